@@ -14,8 +14,8 @@
  *     dispatch                                    tests the kernels and chooses one
  *
  * In ed25519/ they are: scalar, sha512; portable, ifma (ed25519.h); verify; selftest; helpers; signatures, which tests
- * the kernels and chooses one; transfers. Beside them shared and transactions need hash; draws, memory and records need
- * no kernel, and short_ids only cpu.
+ * the kernels and chooses one; transfers. Beside them shared and transactions need hash; draws, memory, records and
+ * table need no kernel, and short_ids only cpu.
  *
  * build_native.py reads the declarations between the two `cffi` lines.
  */
@@ -160,6 +160,22 @@ int64_t pychain_shared_locks(uint32_t latest[2], const uint8_t *data, size_t siz
 int64_t pychain_transfer_rows(pychain_transfer *rows, uint8_t *keys, size_t *key_count, const uint8_t *data, size_t size,
                               const uint32_t *offsets, size_t count);
 
+/* The type of each of `count` transactions, with offsets as above. Returns the bytes of the longest one of type 1, 0 if
+ * there is none; or -1 unless the offsets rise within `size`. */
+int64_t pychain_transaction_types(uint8_t *types, const uint8_t *data, size_t size, const uint32_t *offsets, size_t count);
+
+/* How many of `count` transfers (the bytes of a pychain_transfer each) come before the first whose sequence is 2^64 - 1,
+ * or whose amount and fee together exceed that. */
+size_t pychain_transfers_in_bounds(const uint8_t *transfers, size_t count);
+
+enum { PYCHAIN_ACCOUNT_BYTES = 48 }; /* 32 key | u64 balance | u64 sequence, little-endian */
+
+/* Apply such transfers to the accounts that they index, up to the first that has the wrong sequence or costs more than its
+ * sender has. Writes the fees of those before it and returns their number; or -1 for a bad index. Sums are modulo 2^64,
+ * which no chain's supply reaches. */
+int64_t pychain_apply_transfers(uint8_t *accounts, uint64_t *fees, size_t account_count, const uint8_t *transfers,
+                                size_t count);
+
 /* Verify the signatures of `count` transfers; transfer i is data[starts[i]] to data[ends[i]]. A signature covers `prefix`
  * and its transfer up to the signature; those of a payment from a shared account cover `shared_prefix` and its body. Writes a 1
  * or a 0 for each transfer and returns -1; or the index of the first that is not a complete one; or PYCHAIN_NO_MEMORY.
@@ -211,6 +227,33 @@ enum { PYCHAIN_TOUCH_BYTES = 40 };
  * big-endian. `out` has room for two records per transaction. Returns the number of records, or -1 for a bad index. */
 int64_t pychain_touches(uint8_t *out, const uint8_t *keys, size_t key_count, const uint32_t *senders,
                         const uint32_t *recipients, size_t count, uint64_t first);
+
+/* Each of `count` keys with its number, in the same form. */
+void pychain_numbered(uint8_t *out, const uint8_t *keys, size_t count, uint64_t first);
+
+/* Rows of `size` >= 32 bytes that begin with distinct keys of 32, in the order in which their keys came. A table owns its
+ * memory, and has a lock. NULL without memory or randomness. */
+typedef struct pychain_table pychain_table;
+pychain_table *pychain_table_new(size_t size);
+void pychain_table_free(pychain_table *table);
+
+/* Add `count` rows; one whose key is there already counts only if `replace`. Returns the number of all rows; or
+ * PYCHAIN_NO_MEMORY, and then none was added. */
+int64_t pychain_table_put(pychain_table *table, const uint8_t *rows, size_t count, int replace);
+
+/* Copy the row of a key. Returns 1, or 0 if there is none. */
+int pychain_table_get(uint8_t *row, pychain_table *table, const uint8_t key[32]);
+
+/* Copy the first `count` rows, which it must have. */
+void pychain_table_rows(uint8_t *rows, pychain_table *table, size_t count);
+
+/* Copy the row of each of `count` keys (under 2^32) from the first table that has one; all have rows of one size. Returns
+ * how many keys none has, and writes these and their indexes to `missing` and `places`, which have room for all. */
+size_t pychain_look_up(uint8_t *rows, uint8_t *missing, uint32_t *places, pychain_table *const *tables,
+                       size_t table_count, const uint8_t *keys, size_t count);
+
+/* Complete the rows of pychain_look_up by `count` that were found elsewhere. */
+void pychain_scatter(uint8_t *rows, const uint32_t *places, const uint8_t *found, size_t size, size_t count);
 
 /* The next `count` numbers of SplitMix64 after `state`, which each of them moves on by 0x9e3779b97f4a7c15. */
 void pychain_draws(uint64_t *out, uint64_t state, size_t count);

@@ -154,3 +154,9 @@ int64_t pychain_touches(uint8_t *out, const uint8_t *keys, size_t key_count, con
     }
     return (out - begin) / PYCHAIN_TOUCH_BYTES;
 }
+
+void pychain_numbered(uint8_t *out, const uint8_t *keys, size_t count, uint64_t first)
+{
+    for (size_t i = 0; i < count; i++)
+        out = put_touch(out, keys + i * KEY_BYTES, first + i);
+}

@@ -1,4 +1,4 @@
-/* The transactions of a block in bulk: their offsets, and the fields of transfers. */
+/* The transactions of a block in bulk: their offsets and types, the fields of transfers, and their effect on accounts. */
 #define _GNU_SOURCE /* getentropy */
 
 #include <stdlib.h>
@@ -8,11 +8,12 @@
 #include <sys/random.h>
 #endif
 
+#include "keyed.h"
 #include "pychain.h"
 #include "shared.h"
 #include "transactions.h"
 
-enum { HASH_SEED = 8 };
+enum { BALANCE = ROW_KEY, NEXT_SEQUENCE = ROW_KEY + 8 }; /* offsets in an account's row */
 
 size_t pychain_transaction_offsets(uint32_t *offsets, const uint8_t *data, size_t size, size_t start, size_t count)
 {
@@ -30,59 +31,41 @@ size_t pychain_transaction_offsets(uint32_t *offsets, const uint8_t *data, size_
     return found;
 }
 
-/* A slot of the table for a key: the pair-multiply-shift hash of its words (Thorup, High Speed Hashing for Integers and
- * Strings, 2015), whose collisions nobody can construct without the seed. */
-static size_t slot_of(const uint8_t key[ACCOUNT_KEY], const uint64_t seed[HASH_SEED], unsigned shift)
+int64_t pychain_transaction_types(uint8_t *types, const uint8_t *data, size_t size, const uint32_t *offsets, size_t count)
 {
-    uint64_t sum = 0;
+    uint32_t longest = 0;
 
-    for (int i = 0; i < HASH_SEED; i += 2)
-        sum += (seed[i] + load_le(key + 4 * i, 4)) * (seed[i + 1] + load_le(key + 4 * i + 4, 4));
-    return (size_t)(sum >> shift);
-}
-
-struct key_table {
-    uint8_t *keys;   /* distinct keys in the order of first appearance */
-    size_t count;
-    uint32_t *slots; /* 1 + the index of a key, or 0 */
-    size_t mask;
-    unsigned shift;
-    uint64_t seed[HASH_SEED];
-};
-
-static uint32_t index_of(struct key_table *table, const uint8_t key[ACCOUNT_KEY])
-{
-    size_t slot = slot_of(key, table->seed, table->shift);
-
-    for (; table->slots[slot] != 0; slot = (slot + 1) & table->mask)
-        if (memcmp(table->keys + (size_t)(table->slots[slot] - 1) * ACCOUNT_KEY, key, ACCOUNT_KEY) == 0)
-            return table->slots[slot] - 1;
-    memcpy(table->keys + table->count * ACCOUNT_KEY, key, ACCOUNT_KEY);
-    table->slots[slot] = (uint32_t)++table->count;
-    return (uint32_t)(table->count - 1);
+    for (size_t i = 0; i < count; i++) {
+        if (offsets[i] >= offsets[i + 1] || offsets[i + 1] > size)
+            return -1;
+        types[i] = data[offsets[i]];
+        if (types[i] == TRANSFER && offsets[i + 1] - offsets[i] > longest)
+            longest = offsets[i + 1] - offsets[i];
+    }
+    return longest;
 }
 
 /* The fields of a whole transfer. */
-static pychain_transfer fields_of(struct key_table *table, const uint8_t *transfer)
+static pychain_transfer fields_of(struct keyed *table, const uint8_t *transfer)
 {
-    const uint32_t sender = index_of(table, transfer + SENDER);
+    const uint32_t sender = keyed_index(table, transfer + SENDER);
 
     return (pychain_transfer){.sender = sender,
-                              .recipient = index_of(table, transfer + RECIPIENT),
+                              .recipient = keyed_index(table, transfer + RECIPIENT),
                               .sequence = load_le(transfer + SEQUENCE, 8),
                               .amount = load_le(transfer + AMOUNT, 8),
                               .fee = load_le(transfer + FEE, 8)};
 }
 
-static pychain_transfer shared_fields(struct key_table *table, const uint8_t *payment, const pychain_shared *shared)
+static pychain_transfer shared_fields(struct keyed *table, const uint8_t *payment, const pychain_shared *shared)
 {
     uint8_t account[ACCOUNT_KEY];
 
     shared_account(account, payment, shared);
-    const uint32_t sender = index_of(table, account);
+    const uint32_t sender = keyed_index(table, account);
 
     return (pychain_transfer){.sender = sender,
-                              .recipient = index_of(table, payment + SHARED_RECIPIENT),
+                              .recipient = keyed_index(table, payment + SHARED_RECIPIENT),
                               .sequence = load_le(payment + SHARED_SEQUENCE, 8),
                               .amount = load_le(payment + SHARED_AMOUNT, 8),
                               .fee = load_le(payment + SHARED_FEE, 8)};
@@ -91,20 +74,14 @@ static pychain_transfer shared_fields(struct key_table *table, const uint8_t *pa
 int64_t pychain_transfer_rows(pychain_transfer *rows, uint8_t *keys, size_t *key_count, const uint8_t *data, size_t size,
                               const uint32_t *offsets, size_t count)
 {
-    struct key_table table = {.keys = keys, .shift = 61};
+    struct keyed table = {.rows = keys, .size = ROW_KEY, .bits = keyed_bits(2 * count)};
     pychain_shared shared;
-    size_t slots = 8;
 
-    while (slots < 4 * count) { /* two keys per transfer: never more than half full */
-        slots *= 2;
-        table.shift--;
-    }
     for (size_t i = 0; i < count; i++)
         if (!is_transfer(data, size, offsets[i], offsets[i + 1]) &&
             !is_shared(&shared, data, size, offsets[i], offsets[i + 1]))
             return (int64_t)i;
-    table.mask = slots - 1;
-    table.slots = calloc(slots, sizeof *table.slots);
+    table.slots = calloc((size_t)1 << table.bits, sizeof *table.slots);
     if (table.slots == NULL || getentropy(table.seed, sizeof table.seed) != 0) {
         free(table.slots);
         return PYCHAIN_NO_MEMORY;
@@ -117,4 +94,53 @@ int64_t pychain_transfer_rows(pychain_transfer *rows, uint8_t *keys, size_t *key
     *key_count = table.count;
     free(table.slots);
     return -1;
+}
+
+static pychain_transfer transfer_at(const uint8_t *transfers, size_t i)
+{
+    pychain_transfer transfer;
+
+    memcpy(&transfer, transfers + i * sizeof transfer, sizeof transfer);
+    return transfer;
+}
+
+size_t pychain_transfers_in_bounds(const uint8_t *transfers, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        const pychain_transfer transfer = transfer_at(transfers, i);
+
+        if (transfer.sequence == UINT64_MAX || transfer.amount > UINT64_MAX - transfer.fee)
+            return i;
+    }
+    return count;
+}
+
+static void store_le(uint8_t *data, uint64_t value)
+{
+    for (int i = 0; i < 8; i++)
+        data[i] = (uint8_t)(value >> 8 * i);
+}
+
+int64_t pychain_apply_transfers(uint8_t *accounts, uint64_t *fees, size_t account_count, const uint8_t *transfers,
+                                size_t count)
+{
+    *fees = 0;
+    for (size_t i = 0; i < count; i++) {
+        const pychain_transfer transfer = transfer_at(transfers, i);
+
+        if (transfer.sender >= account_count || transfer.recipient >= account_count)
+            return -1;
+        uint8_t *const sender = accounts + (size_t)transfer.sender * PYCHAIN_ACCOUNT_BYTES;
+        uint8_t *const recipient = accounts + (size_t)transfer.recipient * PYCHAIN_ACCOUNT_BYTES;
+        const uint64_t balance = load_le(sender + BALANCE, 8);
+
+        if (transfer.sequence != load_le(sender + NEXT_SEQUENCE, 8) || transfer.amount > balance ||
+            transfer.fee > balance - transfer.amount)
+            return (int64_t)i;
+        store_le(sender + BALANCE, balance - transfer.amount - transfer.fee);
+        store_le(sender + NEXT_SEQUENCE, transfer.sequence + 1);
+        store_le(recipient + BALANCE, load_le(recipient + BALANCE, 8) + transfer.amount);
+        *fees += transfer.fee;
+    }
+    return (int64_t)count;
 }

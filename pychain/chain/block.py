@@ -9,6 +9,7 @@ from __future__ import annotations
 import struct
 from array import array
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from pychain import native
 from pychain.base.codec import Reader, compact_size
@@ -25,6 +26,7 @@ from pychain.chain.transaction import (
     build_transaction,
     coinbase_end,
     transaction_end,
+    transaction_ids,
 )
 
 Move = tuple[int, int, int, int, int]
@@ -42,6 +44,27 @@ _ONLY_A_COINBASE = bytes((1, COINBASE_TYPE))
 _MOVE = struct.Struct("=IIQQQ")
 
 
+class Columns(NamedTuple):
+    """The transfers of a block as the C core reads them (`native.transfer_rows`), and the keys of their accounts."""
+
+    transfers: bytes
+    keys: bytes
+
+    def move(self, number: int) -> Move:
+        """One transfer, from 0."""
+        return _MOVE.unpack_from(self.transfers, number * _MOVE.size)
+
+    def parties(self) -> tuple[array[int], array[int]]:
+        """The senders and the recipients of all transfers, as indexes into the keys."""
+        words = array("I", self.transfers)
+        step = _MOVE.size // words.itemsize
+        return words[::step], words[1::step]
+
+
+_NO_TRANSFERS = Columns(b"", b"")
+_COINBASE_ALONE = bytes((COINBASE_TYPE,)), 0
+
+
 class Block:
     """A header and its decoded transactions; the rules check whether the first is a coinbase.
 
@@ -51,6 +74,7 @@ class Block:
 
     __slots__ = (
         "__weakref__",
+        "_columns",
         "_locks",
         "_moves_and_keys",
         "_transactions",
@@ -75,9 +99,10 @@ class Block:
         first = self.transaction(0) if self.count and raw[offsets[0]] == COINBASE_TYPE else None
         self.coinbase = first if isinstance(first, Coinbase) else None
         """The coinbase, if the first transaction is one."""
-        self._moves_and_keys: tuple[list[Move], list[bytes]] | None = None if self.count > 1 else ([], [])
+        self._moves_and_keys: tuple[list[Move], list[bytes]] | None = None
+        self._columns = None if self.count > 1 else _NO_TRANSFERS
         self._transactions: tuple[Transaction, ...] | None = None
-        self._types: bytes | None = None
+        self._types = _COINBASE_ALONE if self.count == 1 and first is not None else None
         self._locks: tuple[int, int] | None = None if self.count > 1 else (0, 0)
 
     @property
@@ -89,8 +114,15 @@ class Block:
     @property
     def types(self) -> bytes:
         """The type of each transaction."""
-        if self._types is None:
-            self._types = bytes(map(self.raw.__getitem__, self.offsets[:-1]))
+        return (self._types or self._survey())[0]
+
+    @property
+    def longest_transfer(self) -> int:
+        """The bytes of the longest transfer that is not from a shared account, 0 if there is none."""
+        return (self._types or self._survey())[1]
+
+    def _survey(self) -> tuple[bytes, int]:
+        self._types = native.transaction_types(self.raw, self.offsets)
         return self._types
 
     @property
@@ -123,6 +155,14 @@ class Block:
     # --- effects of the transactions after the first, all of them transfers (ValueError if one is not)
 
     @property
+    def columns(self) -> Columns:
+        """`moves` and `accounts` without an object for each, which is all that validation and the store need."""
+        columns = self._columns
+        if columns is None:
+            columns = self._columns = Columns(*native.transfer_rows(self.raw, self.offsets[1:]))
+        return columns
+
+    @property
     def moves(self) -> list[Move]:
         """The effect of each transfer, in order."""
         return self._look()[0]
@@ -136,7 +176,7 @@ class Block:
         """Any thread may call it; the first call computes it for all."""
         seen = self._moves_and_keys
         if seen is None:
-            rows, keys = native.transfer_rows(self.raw, self.offsets[1:])
+            rows, keys = self.columns
             seen = list(_MOVE.iter_unpack(rows)), split_hashes(keys)
             self._moves_and_keys = seen
         return seen
@@ -144,7 +184,7 @@ class Block:
     def forget_moves(self) -> None:
         """Drop what can be recomputed: it takes several times the memory of the raw block."""
         if self.count > 1:
-            self._moves_and_keys = None
+            self._moves_and_keys = self._columns = None
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Block) and self.raw == other.raw
@@ -171,9 +211,6 @@ def decode_block(raw: bytes, header: Header | None = None) -> Block:
     left before anything is allocated."""
     if header is None:
         header = decode_header(raw[:HEADER_BYTES])
-    is_empty = raw[HEADER_BYTES : _FIRST + 1] == _ONLY_A_COINBASE and len(raw) >= _FIRST + MIN_TRANSACTION_BYTES
-    if is_empty and coinbase_end(raw, _FIRST) == len(raw):  # long chains are full of them
-        return Block(raw, header, array("I", (_FIRST, len(raw))), native.sha256d(raw[_FIRST:]))
     reader = Reader(raw, HEADER_BYTES)
     count = reader.compact_size()
     if count > reader.remaining // MIN_TRANSACTION_BYTES:
@@ -185,6 +222,21 @@ def decode_block(raw: bytes, header: Header | None = None) -> Block:
     if offsets[-1] != len(raw):
         raise DecodeError(f"{len(raw) - offsets[-1]} trailing bytes after the last transaction")
     return Block(raw, header, offsets, native.sha256d_many(raw, offsets))
+
+
+def empty_blocks(raws: Sequence[bytes], headers: Sequence[Header]) -> dict[int, Block]:
+    """Those of some raw blocks that are a header and one coinbase, by their numbers. Long chains are full of them, so
+    they are hashed together."""
+    coinbases = {
+        at: raw[_FIRST:]
+        for at, raw in enumerate(raws)
+        if raw.startswith(_ONLY_A_COINBASE, HEADER_BYTES)
+        and _FIRST + MIN_TRANSACTION_BYTES <= len(raw) == coinbase_end(raw, _FIRST)
+    }
+    return {
+        at: Block(raws[at], headers[at], array("I", (_FIRST, len(raws[at]))), txid)
+        for at, txid in zip(coinbases, transaction_ids(list(coinbases.values())), strict=True)
+    }
 
 
 def named_height(raw: bytes) -> int:

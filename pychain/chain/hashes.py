@@ -15,6 +15,14 @@ def split_hashes(joined: bytes) -> list[bytes]:
     return [joined[at : at + HASH_BYTES] for at in range(0, len(joined), HASH_BYTES)]
 
 
+def index_in(joined: bytes, wanted: bytes) -> int:
+    """The number of a hash or key among joined ones; -1 if it is none of them."""
+    at = joined.find(wanted)
+    while at > 0 and at % HASH_BYTES:  # the end of one and the beginning of the next
+        at = joined.find(wanted, at + 1)
+    return at // HASH_BYTES
+
+
 def matching(
     hashes: bytes | bytearray, part: bytes, at: int, limit: int, start: int = 0, stop: int | None = None
 ) -> list[int]:

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Container, Sequence, Sized
-from itertools import pairwise, repeat
+from itertools import repeat
 from typing import Protocol
 
 from pychain import native
 from pychain.base.codec import U64_MAX
 from pychain.base.errors import DecodeError
-from pychain.chain.block import Block
+from pychain.chain.block import Block, empty_blocks
 from pychain.chain.header import HEADER_BYTES, Header, decode_headers
 from pychain.chain.spec import ChainSpec
 from pychain.chain.target import target_from_bits
@@ -121,18 +121,17 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
     check_mark(rules, coinbase)
     if block.count == 1:
         return
-    longest = max([end - start for start, end in pairwise(block.offsets[1:])])
-    if longest > TRANSFER_BYTES + MAX_MEMO_BYTES:
+    if block.longest_transfer > TRANSFER_BYTES + MAX_MEMO_BYTES:
         _check_memos(block)
     if SHARED_TYPE in block.types:
         _check_shared(block)
-    for _, _, sequence, amount, fee in block.moves:
-        if sequence == U64_MAX or amount + fee > U64_MAX:
-            _check_bounds(sequence, amount, fee)
+    sound = native.transfers_in_bounds(block.columns.transfers)
+    if sound < block.count - 1:
+        _check_bounds(*block.columns.move(sound)[2:])
 
 
 def _check_memos(block: Block) -> None:
-    """Find out whether a long transfer is one from a shared account, which `_check_shared` judges."""
+    """Name the first memo that is too long; `_check_shared` judges those of shared accounts."""
     for kind, start, end in zip(block.types, block.offsets, block.offsets[1:], strict=False):
         if kind == TRANSFER_TYPE and end - start > TRANSFER_BYTES + MAX_MEMO_BYTES:
             raise memo_too_long(end - start - TRANSFER_BYTES)
@@ -163,19 +162,19 @@ def check_signatures(
     starts, ends = array("I"), array("I")
     positions: list[Sequence[int]] = []
     """For each block, the positions of the transfers whose signatures are to be checked."""
-    base = 0
+    raws, base = b"".join([block.raw for block in blocks]), 0
     for block in blocks:
         positions.append(_unknown(block, known))
-        begins, stops = block.offsets[1:-1], block.offsets[2:]
-        if len(positions[-1]) < block.count - 1 or base:
-            begins = array("I", [base + block.offsets[position] for position in positions[-1]])
-            stops = array("I", [base + block.offsets[position + 1] for position in positions[-1]])
-        starts += begins
-        ends += stops
+        offsets = native.transaction_offsets(raws, base + block.offsets[0], block.count) if base else block.offsets
+        if len(positions[-1]) == block.count - 1:
+            starts += offsets[1:-1]
+            ends += offsets[2:]
+        else:
+            starts.extend([offsets[position] for position in positions[-1]])
+            ends.extend([offsets[position + 1] for position in positions[-1]])
         base += len(block.raw)
     if not starts:
         return [None] * len(blocks)
-    raws = blocks[0].raw if len(blocks) == 1 else b"".join([block.raw for block in blocks])
     prefix, shared_prefix = signing_message(spec.genesis_hash, b""), shared_signing_message(spec.genesis_hash, b"")
     valid = native.verify_transfers(raws, starts, ends, prefix, shared_prefix=shared_prefix)
     verdicts: list[RuleError | None] = []
@@ -234,15 +233,17 @@ def verify_blocks(
 def parsed_blocks(spec: ChainSpec, raws: Sequence[bytes], heights: Sequence[int] = ()) -> list[Block | RuleError]:
     """The first part of `verify_blocks`: level 1."""
     begins = [raw[:HEADER_BYTES] for raw in raws]
-    whole = set(map(len, begins)) == {HEADER_BYTES}
-    headers: Sequence[Header | None] = decode_headers(begins) if whole else [None] * len(raws)
-    return [_parsed(spec, *each) for each in zip(raws, heights or repeat(1, len(raws)), headers, strict=True)]
+    empty = empty_blocks(raws, decode_headers(begins)) if set(map(len, begins)) == {HEADER_BYTES} else {}
+    return [
+        empty[at] if at in empty and len(raw) <= rules_at(spec, height).max_block_bytes else _parsed(spec, raw, height)
+        for at, (raw, height) in enumerate(zip(raws, heights or repeat(1, len(raws)), strict=True))
+    ]
 
 
 def sound_blocks(
     spec: ChainSpec, results: Sequence[Block | RuleError], heights: Sequence[int] = ()
 ) -> list[Block | RuleError]:
-    """The second part, for blocks that passed the first: level 2 except signatures. Mostly Python."""
+    """The second part, for blocks that passed the first: level 2 except signatures."""
     return [
         _sound(spec, result, height) if isinstance(result, Block) else result
         for result, height in zip(results, heights or repeat(1), strict=False)
@@ -261,9 +262,9 @@ def signed_blocks(
     return judged
 
 
-def _parsed(spec: ChainSpec, raw: bytes, height: int, header: Header | None) -> Block | RuleError:
+def _parsed(spec: ChainSpec, raw: bytes, height: int) -> Block | RuleError:
     try:
-        return parse_block(spec, raw, height, header)
+        return parse_block(spec, raw, height)
     except RuleError as error:
         return error
 

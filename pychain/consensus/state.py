@@ -7,37 +7,25 @@ block h - maturity on the same branch, so a reward can first be spent in the nex
 
 from __future__ import annotations
 
-import struct
-from collections.abc import Iterator, Sequence
-from operator import length_hint
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
-import msgspec
-
+from pychain import native
 from pychain.base.codec import Reader, compact_size
 from pychain.base.errors import DecodeError
 from pychain.chain.block import Block
+from pychain.chain.hashes import index_in
 from pychain.chain.spec import ChainSpec
-from pychain.chain.transaction import Coinbase
+from pychain.chain.transaction import KEY_BYTES, Coinbase
+from pychain.consensus.accounts import ABSENT as ABSENT
+from pychain.consensus.accounts import ROW, AccountTable, decode_rows, rows_of
+from pychain.consensus.accounts import Account as Account
+from pychain.consensus.accounts import AccountReader as AccountReader
+from pychain.consensus.accounts import BulkAccountReader as BulkAccountReader
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import coinbase_of
 from pychain.consensus.subsidy import subsidy
 
-_UNDO_ROW = struct.Struct("<32sQQ")
-
-
-class Account(msgspec.Struct, frozen=True, gc=False):
-    """Balance in base units, and the sequence (nonce) that the next transfer must have.
-
-    Hundreds of thousands are in memory. So they are made from columns in one call, and not tracked by the garbage
-    collector, which would stop the node to scan them all.
-    """
-
-    balance: int
-    sequence: int
-
-
-ABSENT = Account(0, 0)
+_NO_ROW, _ONE_ROW = compact_size(0), compact_size(1)
 
 
 class Reward(NamedTuple):
@@ -49,22 +37,6 @@ class Reward(NamedTuple):
 
 Undo = tuple[tuple[bytes, Account], ...]
 """The accounts that a block touched, as they were before it, in the order of first touch."""
-
-
-class AccountReader(Protocol):
-    """A source of accounts."""
-
-    def account(self, key: bytes) -> Account:
-        """The account of a 32-byte public key; `ABSENT` if there is none."""
-        ...
-
-
-class BulkAccountReader(AccountReader, Protocol):
-    """A source of accounts that can read those of a whole block at once."""
-
-    def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        """`account` of each key, in order; cheaper than one by one."""
-        ...
 
 
 def reward_of(coinbase: Coinbase) -> Reward:
@@ -83,7 +55,8 @@ def genesis_accounts(spec: ChainSpec) -> dict[bytes, Account]:
 
 
 class BlockConnection:
-    """One block being applied to a state, in slices.
+    """One block being applied to a state. Its accounts are read in slices, since they may come from a disk; then the C
+    core applies all transfers at once.
 
     Call `advance` until it returns True; then `changes` has the touched accounts as they are after the block and `undo`
     as they were before. A RuleError leaves the state unchanged: nothing is written until the caller takes `changes`.
@@ -94,100 +67,60 @@ class BlockConnection:
         self, spec: ChainSpec, block: Block, height: int, accounts: BulkAccountReader, matured: Reward | None
     ) -> None:
         """`matured` is the reward of the block at `maturing_height`; with maturity 0 the block's own reward is used."""
-        self.coinbase = coinbase_of(block)
-        if self.coinbase.height != height:
-            raise RuleError(Rule.COINBASE_HEIGHT, f"it names {self.coinbase.height}, the block is at {height}")
+        self.coinbase = _coinbase_at(block, height)
         self._spec = spec
-        self._height = height
         self._accounts = accounts
-        self._matured = reward_of(self.coinbase) if spec.maturity == 0 else matured
-        self._keys = block.accounts
-        self._moves = block.moves
-        self._applied = 0
-        self._fees = 0
-        self._before: list[Account] = []
-        self._undo_rows: list[bytes] = []
-        self._balances: list[int] = []
-        self._sequences: list[int] = []
-        """The accounts of `_keys`, in order: before the block, and balance and sequence so far."""
-        self._touched_last: tuple[bytes, Account] | None = None
-        """The recipient of a matured reward and its account before, if no transfer touches it."""
-        self.changes: dict[bytes, Account] = {}
+        self._credit = _credit(spec, self.coinbase, matured)
+        self._columns, self._transfers = block.columns, block.count - 1
+        self._keys = self._columns.keys
+        if self._credit is not None and index_in(self._keys, self._credit.recipient) < 0:
+            self._keys += self._credit.recipient
+        self._before = b""
+        self.rows = b""
+        """`changes` as rows."""
+
+    @property
+    def changes(self) -> AccountTable:
+        return AccountTable(self.rows)
 
     @property
     def undo(self) -> Undo:
-        rows = tuple(zip(self._keys, self._before, strict=True))
-        return rows if self._touched_last is None else (*rows, self._touched_last)
+        return tuple(decode_rows(self._before))
 
     @property
     def undo_record(self) -> bytes:
-        """`undo` encoded; the rows are made while the block is applied, so this is always cheap."""
-        return compact_size(len(self._undo_rows)) + b"".join(self._undo_rows)
+        """`undo` encoded."""
+        return compact_size(self.work_done) + self._before
 
     @property
     def work_done(self) -> int:
-        """Accounts read and transfers applied so far."""
-        return len(self._before) + self._applied
+        """Accounts read so far."""
+        return len(self._before) // ROW.size
 
     def advance(self, budget: int) -> bool:
-        """Read up to `budget` accounts, or apply up to `budget` transfers; True when the whole block is applied."""
-        if self._moves and not self._apply_some(budget):
+        """Read up to `budget` accounts; True when they were the last ones, and the whole block is applied."""
+        start, end = KEY_BYTES * self.work_done, KEY_BYTES * (self.work_done + budget)
+        self._before += rows_of(self._accounts, self._keys[start:end])
+        if end < len(self._keys):
             return False
-        due = subsidy(self._spec, self._height) + self._fees
-        if self.coinbase.amount != due:
-            raise RuleError(Rule.COINBASE_AMOUNT, f"it claims {self.coinbase.amount} where {due} is due")
-        self.changes = dict(zip(self._keys, map(Account, self._balances, self._sequences), strict=True))
-        if self._matured is not None and self._matured.amount:
-            self._credit(self._matured)
+        rows, applied, fees = native.apply_transfers(self._before, self._columns.transfers)
+        if applied < self._transfers:
+            raise self._fault(rows, applied)
+        _check_amount(self._spec, self.coinbase, fees)
+        if self._credit is not None:
+            at = ROW.size * index_in(self._keys, self._credit.recipient)
+            key, balance, sequence = ROW.unpack_from(rows, at)
+            rows = b"".join((rows[:at], ROW.pack(key, balance + self._credit.amount, sequence), rows[at + ROW.size :]))
+        self.rows = rows
         return True
 
-    def _apply_some(self, budget: int) -> bool:
-        """The part of `advance` that reads accounts and applies transfers."""
-        if len(self._before) < len(self._keys):
-            self._read(self._keys[len(self._before) : len(self._before) + budget])
-            if len(self._keys) > budget:
-                return False
-        end = min(len(self._moves), self._applied + budget)
-        self._apply(end)
-        return end == len(self._moves)
-
-    def _read(self, keys: Sequence[bytes]) -> None:
-        accounts = self._accounts.accounts(keys)
-        balances = [account.balance for account in accounts]
-        sequences = [account.sequence for account in accounts]
-        self._before += accounts
-        self._balances += balances
-        self._sequences += sequences
-        self._undo_rows += map(_UNDO_ROW.pack, keys, balances, sequences)
-
-    def _apply(self, end: int) -> None:
-        """The inner loop of validation: apply the transfers up to number `end`, one by one."""
-        balances, sequences, fees = self._balances, self._sequences, self._fees
-        moves = iter(self._moves[self._applied : end])
-        for sender, recipient, sequence, amount, fee in moves:
-            if sequence != sequences[sender]:
-                number = end - length_hint(moves)
-                text = f"transfer {number} has {sequence}, its account is at {sequences[sender]}"
-                raise RuleError(Rule.TX_SEQUENCE, text)
-            left = balances[sender] - amount - fee
-            if left < 0:
-                number = end - length_hint(moves)
-                text = f"transfer {number} costs {amount + fee}, its account has {balances[sender]}"
-                raise RuleError(Rule.TX_BALANCE, text)
-            balances[sender] = left
-            sequences[sender] = sequence + 1
-            balances[recipient] += amount
-            fees += fee
-        self._fees = fees
-        self._applied = end
-
-    def _credit(self, reward: Reward) -> None:
-        account = self.changes.get(reward.recipient)
-        if account is None:
-            account = self._accounts.account(reward.recipient)
-            self._touched_last = (reward.recipient, account)
-            self._undo_rows.append(_UNDO_ROW.pack(reward.recipient, account.balance, account.sequence))
-        self.changes[reward.recipient] = Account(account.balance + reward.amount, account.sequence)
+    def _fault(self, rows: bytes, applied: int) -> RuleError:
+        """Why the next transfer cannot be applied to these accounts."""
+        sender, _, sequence, amount, fee = self._columns.move(applied)
+        _, balance, due = ROW.unpack_from(rows, ROW.size * sender)
+        if sequence != due:
+            return RuleError(Rule.TX_SEQUENCE, f"transfer {applied + 1} has {sequence}, its account is at {due}")
+        return RuleError(Rule.TX_BALANCE, f"transfer {applied + 1} costs {amount + fee}, its account has {balance}")
 
 
 def connect_block(
@@ -195,20 +128,60 @@ def connect_block(
 ) -> BlockConnection:
     """A completed `BlockConnection`."""
     connection = BlockConnection(spec, block, height, accounts, matured)
-    connection.advance(max(1, len(block.accounts), len(block.moves)))
+    connection.advance(2 * block.count)
     return connection
+
+
+class EmptyBlocks:
+    """Consecutive blocks without transfers being applied to a state, as `BlockConnection` would, at a fraction of its
+    cost. `changes` has the accounts that they have credited."""
+
+    def __init__(self, spec: ChainSpec, accounts: AccountReader) -> None:
+        self._spec = spec
+        self._accounts = accounts
+        self.changes: dict[bytes, Account] = {}
+
+    def connect(self, block: Block, height: int, matured: Reward | None) -> bytes:
+        """Apply the next block. Returns its undo record."""
+        coinbase = _coinbase_at(block, height)
+        _check_amount(self._spec, coinbase, 0)
+        credit = _credit(self._spec, coinbase, matured)
+        if credit is None:
+            return _NO_ROW
+        key, amount = credit
+        before = self.changes.get(key) or self._accounts.account(key)
+        self.changes[key] = Account(before.balance + amount, before.sequence)
+        return _ONE_ROW + ROW.pack(key, before.balance, before.sequence)
+
+
+def _coinbase_at(block: Block, height: int) -> Coinbase:
+    coinbase = coinbase_of(block)
+    if coinbase.height != height:
+        raise RuleError(Rule.COINBASE_HEIGHT, f"it names {coinbase.height}, the block is at {height}")
+    return coinbase
+
+
+def _check_amount(spec: ChainSpec, coinbase: Coinbase, fees: int) -> None:
+    due = subsidy(spec, coinbase.height) + fees
+    if coinbase.amount != due:
+        raise RuleError(Rule.COINBASE_AMOUNT, f"it claims {coinbase.amount} where {due} is due")
+
+
+def _credit(spec: ChainSpec, coinbase: Coinbase, matured: Reward | None) -> Reward | None:
+    """What a block credits; a reward of nothing touches no account."""
+    reward = reward_of(coinbase) if spec.maturity == 0 else matured
+    return reward if reward is not None and reward.amount else None
 
 
 def decode_undo(data: bytes) -> Undo:
     """The undo record in `data`; DecodeError if it is damaged."""
-    return tuple([(key, Account(balance, sequence)) for key, balance, sequence in undo_rows(data)])
+    return tuple(decode_rows(rows_of_undo(data)))
 
 
-def undo_rows(data: bytes) -> Iterator[tuple[bytes, int, int]]:
-    """The rows of an undo record (key, balance, sequence), decoded one by one. DecodeError at once if it is
-    damaged."""
+def rows_of_undo(data: bytes) -> bytes:
+    """The accounts of an undo record, as rows; DecodeError if it is damaged."""
     reader = Reader(data)
     count = reader.compact_size()
-    if count * _UNDO_ROW.size != reader.remaining:
+    if count * ROW.size != reader.remaining:
         raise DecodeError(f"an undo record of {count} accounts has {reader.remaining} bytes")
-    return _UNDO_ROW.iter_unpack(reader.take(reader.remaining))
+    return reader.take(reader.remaining)

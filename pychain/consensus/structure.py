@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pychain.base.errors import DecodeError
 from pychain.chain.block import Block, decode_block
-from pychain.chain.header import Header
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import (
     MAX_EXTRA_BYTES,
@@ -38,14 +37,14 @@ _MARKS = range(MAX_EXTRA_BYTES + 1, MAX_MARK_BYTES + 1)
 """Lengths of a coinbase's extra."""
 
 
-def parse_block(spec: ChainSpec, raw: bytes, height: int = 1, header: Header | None = None) -> Block:
-    """The block in `raw`, by the rules of its height; `header`: if it is decoded already. The length is checked before
-    the rest is decoded, the sizes of its parts later by `check_sizes`."""
+def parse_block(spec: ChainSpec, raw: bytes, height: int = 1) -> Block:
+    """The block in `raw`, by the rules of its height. The length is checked before the rest is decoded, the
+    sizes of its parts later by `check_sizes`."""
     limit = rules_at(spec, height).max_block_bytes
     if len(raw) > limit:
         raise RuleError(Rule.BLOCK_LENGTH, f"{len(raw)} bytes, at most {limit}")
     try:
-        return decode_block(raw, header)
+        return decode_block(raw)
     except DecodeError as error:
         raise RuleError(Rule.BLOCK_ENCODING, str(error)) from None
 

@@ -140,7 +140,9 @@ class Workers:
     def _blocks_verified(self, effect: VerifyBlocks) -> Input:
         with self._examining:
             results = parsed_blocks(self._spec, effect.raws, effect.heights)
-            prefetch = self._begin_prefetch([block for block in results if isinstance(block, Block)])
+            prefetch = self._begin_prefetch(
+                [block for block in results if isinstance(block, Block) and block.count > 1]
+            )
             results = sound_blocks(self._spec, results, effect.heights)
         results = signed_blocks(self._spec, results, self._known)
         if prefetch is not None:
@@ -152,7 +154,7 @@ class Workers:
         keys: list[bytes] = []
         for block in blocks:
             with suppress(ValueError):  # it has something other than transfers, which the checks report
-                keys += block.accounts
+                keys.append(block.columns.keys)
         return self._prefetcher.submit(self._store.prefetch, keys) if keys else None
 
     def _transfers_verified(self, job: int, transfers: tuple[Transfer, ...]) -> Input:

@@ -8,23 +8,23 @@ out invalid here (level 3) is marked invalid, and the next best candidate is tri
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator
-from itertools import islice
 
 from msgspec import Struct
 
 from pychain.base.errors import DecodeError
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
+from pychain.consensus.accounts import ROW
 from pychain.consensus.contextual import check_locks
 from pychain.consensus.rules import RuleError
+from pychain.consensus.semantic import coinbase_of
 from pychain.consensus.state import (
-    Account,
     BlockConnection,
+    EmptyBlocks,
     Reward,
     maturing_height,
     reward_of,
-    undo_rows,
+    rows_of_undo,
 )
 from pychain.ledger.bodies import Bodies
 from pychain.ledger.entry import EntryBranch
@@ -35,11 +35,12 @@ from pychain.ledger.overlay import AccountLayer, Overlay
 from pychain.ledger.store import DamagedStoreError
 from pychain.ledger.tree import BlockTree, Entry
 
-WORK_A_TURN = 1_500
-"""Accounts read or restored, or transfers applied, in one turn: 1 to 2 ms of Python, several times that in wall time
-where other threads compete for the interpreter."""
-BLOCK_WORK = 15
-"""Cost of a block besides its transfers, in transfers."""
+WORK_A_TURN = 4_096
+"""Accounts read or restored in one turn: under a millisecond from memory, a few from the store's tables."""
+BLOCK_WORK = 32
+"""Cost of a block besides its accounts, in accounts."""
+TRANSFERS_AN_ACCOUNT = 4
+"""Transfers that cost as much to apply as an account to read."""
 PREFETCH = 16
 """Bodies read ahead of the one that is needed."""
 MAX_UNCOMMITTED_TRANSACTIONS = 50_000
@@ -52,7 +53,7 @@ class _Undone(Struct):
     block: Block | None
 
 
-class _Connected(Struct):
+class _Connected(Struct, gc=False):
     entry: Entry
     block: Block
     undo: bytes
@@ -73,10 +74,13 @@ class _Transition:
         self.connected: list[_Connected] = []
         self.rewards: dict[bytes, Reward] = {}
         """Those of the blocks in `connected`, by block hash."""
-        self.undoing: Iterator[tuple[bytes, int, int]] | None = None
-        """The rest of the undo record of the block that is being disconnected."""
         self.connection: BlockConnection | None = None
         self.connecting: Block | None = None
+
+    def add(self, block: Block, undo: bytes) -> None:
+        """The next block is connected."""
+        reward = self.rewards[block.hash] = reward_of(coinbase_of(block))
+        self.connected.append(_Connected(self.to_connect.pop(), block, undo, reward))
 
     @property
     def is_invalid(self) -> bool:
@@ -154,9 +158,9 @@ class Activation:
     def _advance(self, transition: _Transition, budget: int) -> int:
         """Do one step; returns its cost, or sets `_waiting` where a body is not in memory."""
         if transition.to_undo:
-            cost = self._undo(transition, transition.to_undo[-1], budget)
+            cost = self._undo(transition, transition.to_undo[-1])
         elif transition.to_connect:
-            cost = self._connect(transition, transition.to_connect[-1], budget)
+            cost = self._connect(transition, budget)
         else:
             cost = BLOCK_WORK
         if transition.done and self._transition is transition:
@@ -167,55 +171,67 @@ class Activation:
         """Whether a block to disconnect has become final meanwhile."""
         return bool(plan.disconnect) and self._tree.is_final(plan.disconnect[-1])
 
-    def _undo(self, transition: _Transition, entry: Entry, budget: int) -> int:
-        if transition.undoing is None:
-            transition.undoing = self._finality.undo(entry)
-            if transition.undoing is None:
-                self._transition = None
-                return BLOCK_WORK
+    def _undo(self, transition: _Transition, entry: Entry) -> int:
+        rows = self._finality.undo(entry)
+        if rows is None:
+            self._transition = None
+            return BLOCK_WORK
         block = self._bodies.block(entry)
         if block is None and not self._bodies.is_damaged(entry):
             self._wait_for(transition.to_undo)
             return 0
-        rows = list(islice(transition.undoing, budget))
-        changes = transition.layer.changes
-        changes.update({key: Account(balance, sequence) for key, balance, sequence in rows if key not in changes})
-        if len(rows) < budget:
-            transition.undone.append(_Undone(transition.to_undo.pop(), block))
-            transition.undoing = None
-        return BLOCK_WORK + len(rows)
+        transition.layer.changes.table.put(rows, replace=False)
+        transition.undone.append(_Undone(transition.to_undo.pop(), block))
+        return BLOCK_WORK + len(rows) // ROW.size
 
-    def _connect(self, transition: _Transition, entry: Entry, budget: int) -> int:
+    def _connect(self, transition: _Transition, budget: int) -> int:
+        block = transition.connecting or self._bodies.block(transition.to_connect[-1])
+        if block is None:
+            self._await_body(transition, transition.to_connect[-1])
+            return 0
         try:
-            if transition.connection is None:
-                block = self._bodies.block(entry)
-                if block is None:
-                    self._await_body(transition, entry)
-                    return 0
-                if any(block.locks) and entry.parent is not None:
-                    check_locks(block.locks, EntryBranch(entry.parent))
-                transition.connecting = block
-                matured = self._maturing_reward(transition, entry)
-                transition.connection = BlockConnection(self._spec, block, entry.height, transition.layer, matured)
-            connection, block = transition.connection, transition.connecting
-            assert block is not None
-            before = connection.work_done
-            is_whole = connection.advance(budget)
-            cost = BLOCK_WORK + connection.work_done - before
-            if is_whole:
-                transition.layer.changes.update(connection.changes)
-                reward = reward_of(connection.coinbase)
-                transition.connected.append(
-                    _Connected(transition.to_connect.pop(), block, connection.undo_record, reward)
-                )
-                transition.rewards[block.hash] = reward
-                transition.connection = transition.connecting = None
-            return cost
+            if block.count == 1:
+                return self._connect_empty(transition, budget)
+            if transition.extends_by_whole_blocks and 2 * block.count > WORK_A_TURN:
+                self._finish(transition)  # which it could not while this one is half read
+                return BLOCK_WORK
+            return self._connect_full(transition, block)
         except RuleError as error:
             self._transition = None
-            self._tree.invalidate(entry)
-            self._outcomes.invalid.append(InvalidBlock(entry, error))
+            self._tree.invalidate(transition.to_connect[-1])
+            self._outcomes.invalid.append(InvalidBlock(transition.to_connect[-1], error))
             return BLOCK_WORK
+
+    def _connect_full(self, transition: _Transition, block: Block) -> int:
+        """Go on with a block that has transfers."""
+        if transition.connection is None:
+            entry = transition.to_connect[-1]
+            if any(block.locks) and entry.parent is not None:
+                check_locks(block.locks, EntryBranch(entry.parent))
+            transition.connecting = block
+            matured = self._maturing_reward(transition, entry)
+            transition.connection = BlockConnection(self._spec, block, entry.height, transition.layer, matured)
+        connection = transition.connection
+        before = connection.work_done
+        # Slices are whole, whatever is left of the turn: one that ends within a block cannot move the tip.
+        if connection.advance(WORK_A_TURN):
+            transition.layer.changes.table.put(connection.rows)
+            transition.add(block, connection.undo_record)
+            transition.connection = transition.connecting = None
+        return BLOCK_WORK + connection.work_done - before + block.count // TRANSFERS_AN_ACCOUNT
+
+    def _connect_empty(self, transition: _Transition, budget: int) -> int:
+        """Connect blocks as long as they have no transfers."""
+        blocks, cost = EmptyBlocks(self._spec, transition.layer), 0
+        while transition.to_connect and cost < budget:
+            entry = transition.to_connect[-1]
+            block = self._bodies.recent(entry.hash)
+            if block is None or block.count > 1:
+                break
+            transition.add(block, blocks.connect(block, entry.height, self._maturing_reward(transition, entry)))
+            cost += BLOCK_WORK
+        transition.layer.changes.update(blocks.changes.items())
+        return cost
 
     def _await_body(self, transition: _Transition, entry: Entry) -> None:
         """Wait for the disk to read a body; a damaged one must come from the network again."""
@@ -260,15 +276,15 @@ class Activation:
             TipChange(
                 tuple([undone.block for undone in reversed(transition.undone) if undone.block is not None]),
                 tuple([step.block for step in transition.connected]),
-                tuple(transition.layer.changes),
+                transition.layer.changes,
             )
         )
 
 
 # A reorganisation as data: what to disconnect, what to connect, in order.
 
-EXTENSION_STEP = 16
-"""Blocks of a plain extension planned at once: bodies are read ahead this far."""
+EXTENSION_STEP = WORK_A_TURN // BLOCK_WORK
+"""Blocks of a plain extension planned at once: as many empty ones as a turn connects."""
 
 
 class ReorgPlan(Struct, frozen=True):
@@ -319,12 +335,12 @@ class Finality:
         self._told: Entry | None = None
         """The first block of the branch that the operator was last told about."""
 
-    def undo(self, entry: Entry) -> Iterator[tuple[bytes, int, int]] | None:
+    def undo(self, entry: Entry) -> bytes | None:
         """The rows of an active block's undo record. None if it is missing or damaged: then the block is final."""
         try:
             record = self._overlay.undo(entry.hash)
             if record is not None:
-                return undo_rows(record)
+                return rows_of_undo(record)
         except (DecodeError, DamagedStoreError):
             pass
         self._tree.finalize(entry)

@@ -6,6 +6,8 @@ verification, so a stored body is always the one that its header commits to, sig
 
 from __future__ import annotations
 
+from collections import OrderedDict
+
 from pychain.chain.block import Block
 from pychain.consensus.rules import Blame, RuleError
 from pychain.ledger.jobs import BlocksRead, BlocksVerified, ReadBlocks, VerifyBlocks
@@ -16,7 +18,9 @@ from pychain.ledger.tree import BlockTree, Entry
 
 RECENT_BYTES = 32 * 1024 * 1024
 """Decoded blocks kept for connecting, serving and reorganising; older ones are read from disk."""
-BATCH_BLOCKS = 64
+DECODED_BYTES = 1_000
+"""Memory of a decoded block beside its bytes: six times what an empty one has."""
+BATCH_BLOCKS = 128
 BATCH_BYTES = 2 * 1024 * 1024
 """Blocks verified by one job: small ones share its overhead and a batch of signatures, large ones get separate jobs."""
 MAX_READS = 64
@@ -38,7 +42,7 @@ class Bodies:
         self._verifying: dict[int, list[Verification]] = {}
         self._under_verification: dict[bytes, int] = {}
         """Number of pending verifications of each block."""
-        self._recent: dict[bytes, Block] = {}
+        self._recent: OrderedDict[bytes, Block] = OrderedDict()
         self._recent_bytes = 0
         self._reading: dict[int, bytes] = {}
         self._being_read: dict[bytes, None] = {}
@@ -189,7 +193,7 @@ class Bodies:
         if block.hash in self._recent:
             return
         self._recent[block.hash] = block
-        self._recent_bytes += len(block.raw)
+        self._recent_bytes += len(block.raw) + DECODED_BYTES
         while self._recent_bytes > RECENT_BYTES and len(self._recent) > 1:
-            oldest = next(iter(self._recent))
-            self._recent_bytes -= len(self._recent.pop(oldest).raw)
+            _, oldest = self._recent.popitem(last=False)
+            self._recent_bytes -= len(oldest.raw) + DECODED_BYTES

@@ -16,7 +16,7 @@ from itertools import islice
 
 from pychain.base.errors import DecodeError
 from pychain.chain.block import Block, named_height
-from pychain.chain.hashes import HASH_BYTES
+from pychain.chain.hashes import index_in
 from pychain.chain.transaction import Transaction, Transfer
 from pychain.consensus.state import ABSENT, Account, Reward
 from pychain.ledger.store import (
@@ -66,11 +66,8 @@ class _Rows:
         """The place of a transaction, newest block first. There is no index, which would take more memory than all else
         that a simulated node keeps of a transaction."""
         for block_hash, block in reversed(self.chain.items()):
-            at = block.txids.find(txid)
-            while at % HASH_BYTES and at >= 0:  # bytes of two ids that are next to each other
-                at = block.txids.find(txid, at + 1)
-            if at >= 0:
-                return TransactionPlace(block_hash, at // HASH_BYTES)
+            if (position := index_in(block.txids, txid)) >= 0:
+                return TransactionPlace(block_hash, position)
         return None
 
     def history(self, key: bytes, start: TransactionPlace | None) -> Iterator[TransactionPlace]:

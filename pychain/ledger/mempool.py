@@ -362,7 +362,7 @@ class Mempool:
         txids of connected blocks.
         """
         self.losses += 1
-        for sender in touched:
+        for sender in touched if self._queues else ():
             if sender in self._queues:
                 self._stale.setdefault(sender, {})
         for transfer in returned:

@@ -6,7 +6,7 @@ kept from one turn to the next, and nothing here is visible outside the node.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
@@ -54,7 +54,7 @@ class HeaderList(Struct):
         return self.error is not None or self.lie is not None
 
 
-class Verification(Struct, frozen=True):
+class Verification(Struct, frozen=True, gc=False):
     """A body under verification. `peer` sent it (None: it is our own); `asked`: whether it was requested."""
 
     entry: Entry
@@ -62,7 +62,7 @@ class Verification(Struct, frozen=True):
     asked: bool
 
 
-class BodyVerified(Struct, frozen=True):
+class BodyVerified(Struct, frozen=True, gc=False):
     """The result of a verification: the decoded block, which is stored, or the rule of level 1 or 2 that it breaks."""
 
     verification: Verification
@@ -83,7 +83,7 @@ class TipChange(Struct, frozen=True):
 
     disconnected: tuple[Block, ...]
     connected: tuple[Block, ...]
-    touched: tuple[bytes, ...]
+    touched: Collection[bytes]
 
 
 class Candidate(Struct):

@@ -6,10 +6,12 @@ returns the working changes as a `Batch`, and `settle` drops it once the store h
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import cast
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 
+from pychain import native
 from pychain.chain.block import Block
+from pychain.consensus.accounts import AccountTable, accounts_in, rows_of
 from pychain.consensus.state import Account, BulkAccountReader, Reward
 from pychain.ledger.store import Batch, IndexRecord, Store
 
@@ -21,26 +23,16 @@ class AccountLayer:
 
     def __init__(self, base: BulkAccountReader) -> None:
         self.base = base
-        self.changes: dict[bytes, Account] = {}
+        self.changes = AccountTable()
 
     def account(self, key: bytes) -> Account:
-        account = self.changes.get(key)
-        return self.base.account(key) if account is None else account
+        return self.changes.find(key) or self.base.account(key)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        if not self.changes:
-            return self.base.accounts(keys)
-        return fill_up(list(map(self.changes.get, keys)), keys, self.base.accounts)
+        return accounts_in(self.account_rows(b"".join(keys)))
 
-
-def fill_up(
-    found: list[Account | None], keys: Sequence[bytes], read: Callable[[Sequence[bytes]], list[Account]]
-) -> list[Account]:
-    """The accounts of `keys`: those already found, and the rest from `read`."""
-    if all(found):
-        return cast(list[Account], found)
-    rest = iter(read([key for key, account in zip(keys, found, strict=True) if account is None]))
-    return [next(rest) if account is None else account for account in found]
+    def account_rows(self, keys: bytes) -> bytes:
+        return native.look_up(keys, (self.changes.table,), partial(rows_of, self.base))
 
 
 class Overlay:
@@ -49,12 +41,14 @@ class Overlay:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._under_way = Batch()
+        self._layers: list[AccountTable] = []
+        """The working accounts and those under way, where there are any."""
         self._reset()
 
     def _reset(self) -> None:
         self._bodies: dict[bytes, bytes] = {}
         self._index: dict[bytes, IndexRecord] = {}
-        self._accounts: dict[bytes, Account] = {}
+        self._accounts: AccountTable | None = None
         self._undo: dict[bytes, bytes] = {}
         self._rewards: dict[bytes, Reward] = {}
         self._disconnected: dict[bytes, None] = {}
@@ -70,18 +64,17 @@ class Overlay:
     # --- reads
 
     def account(self, key: bytes) -> Account:
-        for layer in (self._accounts, self._under_way.accounts):
-            account = layer.get(key)
+        for layer in self._layers:
+            account = layer.find(key)
             if account is not None:
                 return account
         return self._store.account(key)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        return fill_up(list(map(self._accounts.get, keys)), keys, self._settled_accounts)
+        return accounts_in(self.account_rows(b"".join(keys)))
 
-    def _settled_accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        """The accounts as they were before the working changes."""
-        return fill_up(list(map(self._under_way.accounts.get, keys)), keys, self._store.accounts)
+    def account_rows(self, keys: bytes) -> bytes:
+        return native.look_up(keys, [layer.table for layer in self._layers], partial(rows_of, self._store))
 
     def undo(self, block_hash: bytes) -> bytes | None:
         return self._undo.get(block_hash) or self._under_way.undo.get(block_hash) or self._store.undo(block_hash)
@@ -107,6 +100,11 @@ class Overlay:
             self.body_bytes += len(raw)
 
     def put_accounts(self, changes: Mapping[bytes, Account]) -> None:
+        if not changes:
+            return
+        if self._accounts is None:
+            self._accounts = AccountTable()
+            self._layers.insert(0, self._accounts)
         self._accounts.update(changes)
 
     def put_table(self, name: str, content: bytes) -> None:
@@ -149,7 +147,7 @@ class Overlay:
         self._under_way = Batch(
             self._bodies,
             tuple(self._index.values()),
-            self._accounts,
+            self._accounts or {},
             self._undo,
             self._rewards,
             tuple(self._disconnected),
@@ -166,3 +164,4 @@ class Overlay:
         for block in self._under_way.connected.values():
             block.forget_moves()
         self._under_way = Batch()
+        self._layers = [] if self._accounts is None else [self._accounts]

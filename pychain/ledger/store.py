@@ -235,8 +235,8 @@ class WritableStore(Store, BodyStore, Protocol):
         ...
 
     def prefetch(self, keys: Sequence[bytes]) -> None:
-        """Load accounts into memory, so that reading them soon does not wait for the disk. Any thread; StoreError as in
-        `Store`.
+        """Load accounts into memory, so that reading them soon does not wait for the disk. An item is one key, or
+        several back to back. Any thread; StoreError as in `Store`.
         """
         ...
 

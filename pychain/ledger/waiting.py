@@ -49,7 +49,7 @@ class WaitingTransfers:
 
     def senders_among(self, accounts: Iterable[bytes]) -> list[bytes]:
         """The accounts among these that have transfers waiting."""
-        return [account for account in accounts if account in self._by_sender]
+        return [account for account in accounts if account in self._by_sender] if self._by_sender else []
 
     def add(self, transfer: Transfer, peer: int | None) -> None:
         """Keep a transfer, unless there are enough for its sequence. If the pool is full, the peer's oldest one is

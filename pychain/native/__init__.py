@@ -48,13 +48,30 @@ try:
         sha256d_records,
         use,
     )
-    from pychain.native._compiled_records import filled_slots, record_fields, record_runs, sort_records, touches
+    from pychain.native._compiled_records import (
+        filled_slots,
+        numbered,
+        record_fields,
+        record_runs,
+        sort_records,
+        touches,
+    )
     from pychain.native._compiled_short_ids import match_short_ids, short_ids
-    from pychain.native._compiled_transactions import read_shared, shared_locks, transaction_offsets, transfer_rows
+    from pychain.native._compiled_table import Table, look_up
+    from pychain.native._compiled_transactions import (
+        apply_transfers,
+        read_shared,
+        shared_locks,
+        transaction_offsets,
+        transaction_types,
+        transfer_rows,
+        transfers_in_bounds,
+    )
 
     compiled, fallback_reason = True, None
 except ImportError as error:
     from pychain.native.reference import (
+        apply_transfers,
         cpu,
         draws,
         filled_slots,
@@ -64,6 +81,7 @@ except ImportError as error:
         match_short_ids,
         merkle_root,
         merkle_root_checked,
+        numbered,
         read_shared,
         record_fields,
         record_runs,
@@ -80,9 +98,14 @@ except ImportError as error:
         sort_records,
         touches,
         transaction_offsets,
+        transaction_types,
         transfer_rows,
+        transfers_in_bounds,
         use,
     )
+
+    if not TYPE_CHECKING:  # to which the twin of a class is another type
+        from pychain.native.reference import Table, look_up
 
     compiled = False
     fallback_reason = f"the C core is not available ({error}), so hashing runs in pure Python, far slower"
@@ -96,7 +119,9 @@ __all__ = [
     "SharedFault",
     "SharedParts",
     "StopFlag",
+    "Table",
     "Way",
+    "apply_transfers",
     "compiled",
     "cpu",
     "draws",
@@ -106,9 +131,11 @@ __all__ = [
     "is_canonical_large_order",
     "kernel",
     "kernels",
+    "look_up",
     "match_short_ids",
     "merkle_root",
     "merkle_root_checked",
+    "numbered",
     "read_shared",
     "record_fields",
     "record_runs",
@@ -125,7 +152,9 @@ __all__ = [
     "sort_records",
     "touches",
     "transaction_offsets",
+    "transaction_types",
     "transfer_rows",
+    "transfers_in_bounds",
     "use",
     "verify",
     "verify_batch",

@@ -19,6 +19,9 @@ Entropy: TypeAlias = Callable[[int], bytes] | bytes | None
 HASH_SIZE = 32
 HEADER_SIZE = 80
 PUBLIC_KEY_SIZE = 32
+KEY_SIZE = 32  # of a table's row: a public key or a hash
+ACCOUNT_SIZE = 48  # a key, a balance and a sequence
+TRANSFER_ROW_SIZE = 32
 SIGNATURE_SIZE = 64
 SEED_SIZE = 32  # of the random weights of a batch
 MAX_THREADS = 64  # of one batch
@@ -143,6 +146,30 @@ def named_keys(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -
         raise ValueError(f"there must be as many senders as recipients, not {len(senders)} and {len(recipients)}")
     integer(first, 0, 2**64 - 1 - len(senders), "first")
     return keys, words(senders, "senders"), words(recipients, "recipients")
+
+
+def keys_from(keys: Bytes, first: int) -> bytes:
+    """Keys, and the first of as many 64-bit numbers."""
+    keys = records(keys, KEY_SIZE)
+    integer(first, 0, 2**64 - 1 - len(keys) // KEY_SIZE, "first")
+    return keys
+
+
+def row_size(size: int) -> int:
+    """The size of a table's rows."""
+    return integer(size, KEY_SIZE, BUFFER_MAX, "row size")
+
+
+def same_row_size(sizes: list[int]) -> int:
+    """The size of the rows of tables that are read together."""
+    if sizes.count(sizes[0]) != len(sizes):
+        raise ValueError(f"the tables must have rows of one size, not of {min(sizes)} and {max(sizes)} bytes")
+    return sizes[0]
+
+
+def not_rising() -> ValueError:
+    """The error for offsets that are not those of transactions."""
+    return ValueError("the offsets do not rise within the data")
 
 
 def unknown_key() -> ValueError:

@@ -6,10 +6,12 @@ from array import array
 from collections.abc import Sequence
 
 from pychain.native._arguments import (
+    KEY_SIZE,
     PUBLIC_KEY_SIZE,
     Bytes,
     Offsets,
     field_bounds,
+    keys_from,
     named_keys,
     record_runs_of,
     records,
@@ -90,3 +92,12 @@ def touches(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> b
     if found < 0:
         raise unknown_key()
     return ffi.unpack(out, found * lib.PYCHAIN_TOUCH_BYTES)
+
+
+def numbered(keys: Bytes, first: int) -> bytes:
+    """Each of some keys of 32 bytes with its number, from `first` on, in the form of `touches`."""
+    keys = keys_from(keys, first)
+    count = len(keys) // KEY_SIZE
+    out = ffi.new(_BYTES, lib.PYCHAIN_TOUCH_BYTES * count)
+    lib.pychain_numbered(out, keys, count, first)
+    return ffi.unpack(out, lib.PYCHAIN_TOUCH_BYTES * count)

@@ -6,7 +6,9 @@ from array import array
 from collections.abc import Sequence
 
 from pychain.native._arguments import (
+    ACCOUNT_SIZE,
     PUBLIC_KEY_SIZE,
+    TRANSFER_ROW_SIZE,
     Bytes,
     Entropy,
     Offsets,
@@ -14,14 +16,18 @@ from pychain.native._arguments import (
     extents,
     message_offsets,
     not_a_transfer,
+    not_rising,
+    records,
     scan_range,
     seed,
+    unknown_key,
 )
 from pychain.native._core import ffi, lib
 from pychain.native.shared import SharedError, SharedFault, SharedParts
 
 _BYTES = ffi.typeof("char[]")
 _WORDS = ffi.typeof("uint32_t[]")
+_NUMBERS = ffi.typeof("uint64_t[]")
 _SIZE = ffi.typeof("size_t[]")
 _ROWS = ffi.typeof("pychain_transfer[]")
 _SHARED = ffi.typeof("pychain_shared *")
@@ -51,6 +57,40 @@ def transfer_rows(data: Bytes, offsets: Offsets) -> tuple[bytes, bytes]:
     words = ffi.from_buffer(_WORDS, offsets)
     _check(lib.pychain_transfer_rows(rows, keys, key_count, data, len(data), words, count))
     return bytes(ffi.buffer(rows)), ffi.unpack(keys, PUBLIC_KEY_SIZE * key_count[0])
+
+
+def transaction_types(data: Bytes, offsets: Offsets) -> tuple[bytes, int]:
+    """The type of each of n transactions, and the bytes of the longest one of type 1 (0 if there is none)."""
+    data, offsets = message_offsets(data, offsets)
+    count = len(offsets) - 1
+    types = ffi.new(_BYTES, count)
+    longest = lib.pychain_transaction_types(types, data, len(data), ffi.from_buffer(_WORDS, offsets), count)
+    if longest < 0:
+        raise not_rising()
+    return ffi.unpack(types, count), longest
+
+
+def transfers_in_bounds(transfers: Bytes) -> int:
+    """How many rows of `transfer_rows` come before the first whose sequence is 2^64 - 1, or whose amount and fee
+    together exceed that."""
+    transfers = records(transfers, TRANSFER_ROW_SIZE)
+    return lib.pychain_transfers_in_bounds(transfers, len(transfers) // TRANSFER_ROW_SIZE)
+
+
+def apply_transfers(accounts: Bytes, transfers: Bytes) -> tuple[bytes, int, int]:
+    """Apply rows of `transfer_rows` to their accounts, up to the first that has the wrong sequence or costs more than
+    its sender has. Returns the accounts then, the number of transfers applied, and their fees.
+
+    An account is `32 key | u64 balance | u64 sequence`, little-endian. Sums are modulo 2^64.
+    """
+    after, transfers = bytearray(records(accounts, ACCOUNT_SIZE)), records(transfers, TRANSFER_ROW_SIZE)
+    fees, count = ffi.new(_NUMBERS, 1), len(transfers) // TRANSFER_ROW_SIZE
+    applied = lib.pychain_apply_transfers(
+        ffi.from_buffer(_BYTES, after), fees, len(after) // ACCOUNT_SIZE, transfers, count
+    )
+    if applied < 0:
+        raise unknown_key()
+    return bytes(after), applied, fees[0]
 
 
 def read_shared(data: Bytes) -> SharedParts:

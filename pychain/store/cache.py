@@ -7,13 +7,14 @@ previous old one.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from itertools import islice
 from threading import Lock
 
-from pychain.consensus.state import Account
+from pychain.consensus.accounts import ROW, AccountTable
 
-_SLICE = 4_096
+CACHED_BYTES = 112
+"""Memory of one account: its row and two slots, twice that when the table has just grown."""
+_SLICE = 4_096 * ROW.size
+"""Rows added at a time, by which a generation may exceed its size."""
 
 
 class AccountCache:
@@ -22,45 +23,35 @@ class AccountCache:
     def __init__(self, limit: int) -> None:
         self._half = limit // 2
         self._lock = Lock()
-        self._young: dict[bytes, Account] = {}
-        self._old: dict[bytes, Account] = {}
+        self.generations = AccountTable(), AccountTable()
+        """The young and the old one, to be read in this order."""
         self.epoch = 0
         """Counts the sweeps."""
 
     def __len__(self) -> int:
-        return len(self._young) + len(self._old)
+        return sum(map(len, self.generations))
 
-    @property
-    def generations(self) -> tuple[Mapping[bytes, Account], Mapping[bytes, Account]]:
-        """The mappings to look a key up in, in this order."""
-        return self._young, self._old
-
-    def get(self, key: bytes) -> Account | None:
-        return self._young.get(key) or self._old.get(key)
-
-    def put(self, accounts: Mapping[bytes, Account], epoch: int) -> None:
+    def put(self, rows: bytes, epoch: int) -> None:
         """Keep accounts read from the table, unless a sweep has ended since: `epoch` is that before the read."""
-        with self._lock:
-            if epoch == self.epoch:
-                self._keep(accounts)
+        for start in range(0, len(rows), _SLICE):
+            with self._lock:
+                if epoch == self.epoch:
+                    self._keep(rows[start : start + _SLICE])
 
-    def swept(self, accounts: Mapping[bytes, Account]) -> None:
+    def swept(self, rows: bytes) -> None:
         """Update with the accounts that a sweep has written, once reads of the table see them."""
         with self._lock:
             self.epoch += 1
-        items = iter(accounts.items())
-        while piece := dict(islice(items, _SLICE)):
-            with self._lock:
-                self._keep(piece)
+        self.put(rows, self.epoch)
 
     def clear(self) -> None:
         """Drop everything, and ignore what was read before."""
         with self._lock:
             self.epoch += 1
-            self._young, self._old = {}, {}
+            self.generations = AccountTable(), AccountTable()
 
-    def _keep(self, accounts: Mapping[bytes, Account]) -> None:
-        self._young.update(accounts)
-        if len(self._young) > self._half:
-            self._old = self._young if self._half else {}
-            self._young = {}
+    def _keep(self, rows: bytes) -> None:
+        young = self.generations[0]
+        young.table.put(rows)
+        if len(young) > self._half:
+            self.generations = AccountTable(), young if self._half else AccountTable()

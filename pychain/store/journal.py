@@ -14,16 +14,14 @@ Numbers are little-endian. A commit is one LMDB transaction, so its rows are all
 from __future__ import annotations
 
 import struct
-from array import array
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import chain, islice
 
-from msgspec.structs import astuple
-
+from pychain import native
 from pychain.base.codec import Reader
 from pychain.base.errors import DecodeError
 from pychain.chain.hashes import HASH_BYTES, split_hashes
 from pychain.chain.transaction import KEY_BYTES
+from pychain.consensus.accounts import as_rows
 from pychain.consensus.state import Account
 from pychain.ledger.store import DamagedStoreError
 from pychain.store.members import Members
@@ -35,6 +33,7 @@ ROW_BYTES = 128 << 10
 
 _ACCOUNTS, _BLOCKS = 1, 2
 _ACCOUNT_BYTES = KEY_BYTES + 16
+_ACCOUNT_FIELDS = (0, KEY_BYTES), (KEY_BYTES, _ACCOUNT_BYTES)
 _COUNT = struct.Struct("<I")
 _BLOCK = struct.Struct("<III")
 _KEY = struct.Struct(">Q")
@@ -46,10 +45,11 @@ def row_key(number: int) -> bytes:
 
 def account_rows(accounts: Mapping[bytes, Account]) -> Iterator[bytes]:
     """Changed accounts as rows."""
-    items = iter(accounts.items())
-    while piece := dict(islice(items, ROW_BYTES // _ACCOUNT_BYTES)):
-        values = array("Q", chain.from_iterable(map(astuple, piece.values())))
-        yield seal(b"".join((bytes((_ACCOUNTS,)), _COUNT.pack(len(piece)), *piece, little_endian(values))))
+    whole, step = as_rows(accounts), ROW_BYTES - ROW_BYTES % _ACCOUNT_BYTES
+    for start in range(0, len(whole), step):
+        piece = whole[start : start + step]
+        columns = [native.record_fields(piece, _ACCOUNT_BYTES, field) for field in _ACCOUNT_FIELDS]
+        yield seal(b"".join((bytes((_ACCOUNTS,)), _COUNT.pack(len(piece) // _ACCOUNT_BYTES), *columns)))
 
 
 def block_rows(blocks: Iterable[tuple[Members, bytes]]) -> Iterator[bytes]:
@@ -101,6 +101,6 @@ def _read(layer: Layer, reader: Reader) -> None:
             if any(max(indexes, default=0) >= accounts for indexes in (senders, recipients)):
                 raise DecodeError("it names accounts that it does not have")
             blocks.append(Members(number, joined, senders, recipients))
-        layer.connect(blocks, b"".join(txids))
+        layer.connect(blocks, txids)
     else:
         raise DecodeError(f"its kind is {kind}")

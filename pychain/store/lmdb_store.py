@@ -21,13 +21,14 @@ from contextlib import contextmanager, suppress
 from math import inf
 from pathlib import Path
 
+from pychain.consensus.accounts import accounts_in
 from pychain.consensus.state import Account, Reward
 from pychain.ledger.store import Batch, DamagedBlockError, IndexSlice, StoreError, TransactionPlace
 from pychain.store.block_files import ROLL_BYTES, START, BlockFiles, Position
+from pychain.store.cache import CACHED_BYTES
 from pychain.store.environment import MAP_BYTES, Environment
 from pychain.store.errors import StoreRefusedError
 from pychain.store.journal import replay
-from pychain.store.memtable import ACCOUNT_BYTES
 from pychain.store.pruning import prune, pruned_below
 from pychain.store.records import (
     decode_end,
@@ -115,7 +116,7 @@ class LmdbStore:
                 sync_directory(state)
                 self._files.cut(self._end)
             recovered = replay(self._journal())
-            self._state = State(self._environment, self._databases, recovered, cache_bytes // 2 // ACCOUNT_BYTES)
+            self._state = State(self._environment, self._databases, recovered, cache_bytes // 2 // CACHED_BYTES)
             next_number = self._environment.pinned.get(self._databases.meta, NEXT)
             self._counters = Counters(0 if next_number is None else decode_number_key(next_number), recovered.end)
             self.damaged = tuple(self._check(newest))
@@ -139,7 +140,10 @@ class LmdbStore:
         return self._state.account(key)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        return self._state.accounts(keys)
+        return accounts_in(self.account_rows(b"".join(keys)))
+
+    def account_rows(self, keys: bytes) -> bytes:
+        return self._state.account_rows(keys)
 
     def scan_accounts(self, prefix: bytes = b"") -> Iterator[Mapping[bytes, Account]]:
         return self._state.scan(prefix)

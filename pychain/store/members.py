@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from array import array
-from operator import itemgetter
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from pychain import native
 from pychain.chain.block import Block
-from pychain.chain.transaction import KEY_BYTES
+from pychain.chain.hashes import index_in
 from pychain.store.records import entry_of
 
 _COINBASE_ALONE = array("I", (0,))
 
 
-class Members(NamedTuple):
+class Members(Struct, frozen=True, gc=False):
     """The accounts of a block, with the number of its connection.
 
     keys: the accounts named, each once, concatenated. senders, recipients: for each transaction, by position, an index
@@ -38,13 +38,15 @@ class Members(NamedTuple):
 
     def positions(self, key: bytes) -> list[int]:
         """The positions of the transactions that name an account, in descending order."""
-        at = self.keys.find(key)
-        while at >= 0 and at % KEY_BYTES:
-            at = self.keys.find(key, at + 1)
-        if at < 0:
+        index = index_in(self.keys, key)
+        if index < 0:
             return []
-        index = at // KEY_BYTES
         return sorted({*_positions(self.senders, index), *_positions(self.recipients, index)}, reverse=True)
+
+    def places(self, txids: bytes) -> bytes:
+        """Each of the block's txids with its entry, concatenated."""
+        first = entry_of(self.number, 0)
+        return txids + first.to_bytes(8, "big") if len(self.senders) == 1 else native.numbered(txids, first)
 
     def touches(self) -> bytes:
         """For each transaction and account that it names: the account's key and the entry, concatenated (see
@@ -68,11 +70,10 @@ def _positions(indexes: array[int], wanted: int) -> list[int]:
 def members_of(number: int, block: Block) -> Members:
     """The accounts of a block that connects as `number`."""
     assert block.coinbase is not None
-    keys, paid = block.accounts, block.coinbase.recipient
+    paid = block.coinbase.recipient
     if block.count == 1:
         return Members(number, paid, _COINBASE_ALONE, _COINBASE_ALONE)
-    coinbase = keys.index(paid) if paid in keys else len(keys)
-    senders, recipients = array("I", (coinbase,)), array("I", (coinbase,))
-    senders.extend(map(itemgetter(0), block.moves))
-    recipients.extend(map(itemgetter(1), block.moves))
-    return Members(number, b"".join([*keys, paid] if coinbase == len(keys) else keys), senders, recipients)
+    columns = block.columns
+    keys = columns.keys if index_in(columns.keys, paid) >= 0 else columns.keys + paid
+    coinbase, (senders, recipients) = array("I", (index_in(keys, paid),)), columns.parties()
+    return Members(number, keys, coinbase + senders, coinbase + recipients)

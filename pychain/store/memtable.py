@@ -13,36 +13,31 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from itertools import chain, islice
 from threading import Lock
 
-from pychain.chain.hashes import split_hashes
-from pychain.consensus.state import Account
+from pychain import native
+from pychain.consensus.accounts import AccountTable
 from pychain.store.members import Members
-from pychain.store.places import Places
-from pychain.store.records import entry_of
+from pychain.store.records import PLACE_RECORD_BYTES
 
-ACCOUNT_BYTES = 260
-"""Memory of one account in a layer (key 65, account 64, two numbers 64, up to 100 in the dictionary)."""
+ACCOUNT_BYTES = 240
+"""Memory of one account in a layer: up to 112 in its table, and 128 while a sweep sorts it."""
 PLACE_BYTES = 300
-"""Memory of one transaction: id 65, place 36, up to 100 in the dictionary, lists while it is written."""
-
-_SLICE = 4_096
-"""Entries copied at a time, in half a millisecond: a copy holds the interpreter's lock."""
+"""Memory of one transaction: up to 96 in its table, the rest while a sweep sorts the histories of its two accounts."""
 
 
 class Layer:
     """The changes of one commit, or of several consecutive ones.
 
-    accounts: key -> account, `ABSENT` if it was removed. places: of transactions. blocks: connected blocks, in order of
-    number. end: the journal's rows below this belong to this layer or older ones.
+    accounts: key -> account, `ABSENT` if it was removed. places: txids and their last entries. blocks: connected
+    blocks, in order of number. end: the journal's rows below this belong to this layer or older ones.
     """
 
     __slots__ = ("_block_size", "accounts", "blocks", "end", "places")
 
     def __init__(self) -> None:
-        self.accounts: dict[bytes, Account] = {}
-        self.places = Places()
+        self.accounts = AccountTable()
+        self.places = native.Table(PLACE_RECORD_BYTES)
         self.blocks: list[Members] = []
         self.end = 0
         self._block_size = 0
@@ -50,22 +45,18 @@ class Layer:
     @property
     def size(self) -> int:
         """Approximate memory in bytes."""
-        return len(self.accounts) * ACCOUNT_BYTES + len(self.places) * PLACE_BYTES + self._block_size
+        return len(self.accounts) * ACCOUNT_BYTES + self.places.count * PLACE_BYTES + self._block_size
 
-    def connect(self, blocks: Sequence[Members], txids: bytes) -> None:
-        """Add connected blocks. txids: of all their transactions, concatenated."""
-        firsts = [entry_of(members.number, 0) for members in blocks]
-        entries = [range(first, first + members.transactions) for first, members in zip(firsts, blocks, strict=True)]
-        places = zip(split_hashes(txids), chain.from_iterable(entries), strict=True)
-        while piece := dict(islice(places, _SLICE)):
-            self.places.update(piece)
+    def connect(self, blocks: Sequence[Members], txids: Sequence[bytes]) -> None:
+        """Add connected blocks. txids: those of each block, concatenated."""
+        self.places.put(b"".join(map(Members.places, blocks, txids)))
         self.blocks += blocks
         self._block_size += sum([members.size for members in blocks])
 
     def absorb(self, newer: Layer) -> None:
         """Merge the next newer layer into this one."""
-        _update(self.accounts, newer.accounts)
-        self.places.absorb(newer.places)
+        self.accounts.update(newer.accounts)
+        self.places.put(newer.places.rows())
         self.blocks.extend(newer.blocks)
         self._block_size += newer._block_size
         self.end = newer.end
@@ -148,12 +139,3 @@ class Memtable:
         self._frozen = None
         with self._lock:
             self.layers = self.layers[:-1]
-
-
-def _update(target: dict[bytes, Account], source: dict[bytes, Account]) -> None:
-    if len(source) <= _SLICE:
-        target.update(source)
-        return
-    items = iter(source.items())
-    while piece := dict(islice(items, _SLICE)):
-        target.update(piece)

@@ -25,14 +25,13 @@ import struct
 import sys
 import zlib
 from array import array
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice
+from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Literal
 
 from pychain import native
 from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.header import HEADER_BYTES
-from pychain.chain.transaction import KEY_BYTES
 from pychain.consensus.state import Account, Reward
 from pychain.ledger.store import DamagedStoreError, IndexRecord, IndexSlice, Status
 from pychain.store.block_files import Place, Position
@@ -49,11 +48,7 @@ _CRC = struct.Struct("<I")
 
 GONE = _ACCOUNT.pack(0, 0)
 """The row of a removed account: no existing account is empty."""
-ACCOUNT_RECORD_BYTES = KEY_BYTES + _ACCOUNT.size
 PLACE_RECORD_BYTES = HASH_BYTES + _ENTRY.size
-
-_RECORDS_PER_CALL = 1_024
-"""Packing these holds the interpreter's lock for a tenth of a millisecond."""
 
 _HEIGHT_BYTES = 4
 _INDEX_ROW_BYTES = _INDEX_KEY.size + HEADER_BYTES + 1
@@ -91,22 +86,16 @@ def decode_index(rows: Sequence[tuple[bytes, bytes]]) -> IndexSlice:
     return IndexSlice(raw, hashes, statuses)
 
 
-def account_records(accounts: Iterable[tuple[bytes, Account]]) -> Iterator[bytes]:
-    """Key and row of each account, hundreds concatenated at a time; `GONE` for a removed one."""
-    return _records(((key, each.balance, each.sequence) for key, each in accounts), "<", "32sQQ")
-
-
 def decode_account(row: bytes) -> Account:
     return Account(*_unpack(_ACCOUNT, row, "an account"))
 
 
-def decode_accounts(rows: Sequence[bytes | None]) -> list[Account]:
-    """Decode many rows by column; `ABSENT` where there is none."""
+def keyed_accounts(keys: Sequence[bytes], rows: Sequence[bytes | None]) -> bytes:
+    """Each key with its row, or `GONE` where there is none, concatenated."""
     present = [GONE if row is None else row for row in rows]
     if set(map(len, present)) - {_ACCOUNT.size}:
-        return list(map(decode_account, present))  # to raise the right error
-    values = numbers("Q", b"".join(present))
-    return list(map(Account, values[::2], values[1::2]))
+        decode_account(next(row for row in present if len(row) != _ACCOUNT.size))  # raises the error
+    return b"".join(chain.from_iterable(zip(keys, present, strict=True)))
 
 
 def encode_reward(reward: Reward) -> bytes:
@@ -129,11 +118,6 @@ def decode_number_key(key: bytes) -> int:
 def entry_of(number: int, position: int) -> int:
     """A transaction's place as one number, increasing along the chain: connection number, position in the block."""
     return number << 32 | position
-
-
-def place_records(places: Iterable[tuple[bytes, int]]) -> Iterator[bytes]:
-    """Key and row of each (txid, entry), hundreds concatenated at a time. For one txid, the later entry sorts last."""
-    return _records(places, ">", "32sQ")
 
 
 def decode_entry(row: bytes) -> int:
@@ -199,13 +183,6 @@ def numbers(code: Literal["I", "Q"], data: bytes) -> array[int]:
     if sys.byteorder == "big":
         values.byteswap()
     return values
-
-
-def _records(records: Iterable[tuple[bytes | int, ...]], order: str, form: str) -> Iterator[bytes]:
-    """Records packed in a form, hundreds per call, since there are very many."""
-    records = iter(records)
-    while some := list(islice(records, _RECORDS_PER_CALL)):
-        yield struct.pack(order + form * len(some), *chain.from_iterable(some))
 
 
 def _unpack(form: struct.Struct, row: bytes, what: str) -> tuple[int, ...]:

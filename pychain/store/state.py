@@ -6,25 +6,26 @@ never ahead of the memtable, since a sweep writes only what reads see (`memtable
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import filterfalse, islice
-from typing import cast
+
+import lmdb
 
 from pychain.chain.hashes import split_hashes
 from pychain.chain.transaction import KEY_BYTES
+from pychain.consensus.accounts import ROW, AccountTable, decode_rows
 from pychain.consensus.state import ABSENT, Account
 from pychain.ledger.store import TransactionPlace
-from pychain.native import sort_records
+from pychain.native import look_up
 from pychain.store.cache import AccountCache
 from pychain.store.environment import Environment
 from pychain.store.history import MAX_ENTRY, places, stored_entries
 from pychain.store.memtable import Layer, Memtable
-from pychain.store.records import decode_account, decode_accounts, decode_entry, entry_of, number_key
+from pychain.store.records import decode_account, decode_entry, entry_of, keyed_accounts, number_key
 from pychain.store.schema import Databases
 
-_PREFETCHED = 4_096
-"""Accounts looked up at a time, which holds the interpreter's lock for less than a millisecond."""
+_PREFETCHED = 4_096 * KEY_BYTES
+"""Keys looked up at a time: those that miss hold the interpreter's lock for less than a millisecond."""
 
 _SCANNED = 2_048
 """Accounts in a piece of a scan, about a millisecond."""
@@ -41,54 +42,40 @@ class State:
         self.cache = AccountCache(cached_accounts)
 
     def account(self, key: bytes) -> Account:
-        for layer in self.memtable.layers:
-            account = layer.accounts.get(key)
+        for accounts in self._memory():
+            account = accounts.find(key)
             if account is not None:
                 return account
-        account = self.cache.get(key)
-        if account is not None:
-            return account
         row = self._environment.newest.get(self._databases.accounts, key)
         return ABSENT if row is None else decode_account(row)
 
-    def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        """As in `Store`; accounts read from the table are cached."""
-        epoch, found = self.cache.epoch, self._in_memory(keys)
-        if all(found):
-            return cast(list[Account], found)
-        missing = sorted({key for key, account in zip(keys, found, strict=True) if account is None})
-        rows = self._environment.newest.get_many(self._databases.accounts, missing)
-        read = dict(zip(missing, decode_accounts(rows), strict=True))
-        self.cache.put(read, epoch)
-        return [account or read[key] for key, account in zip(keys, found, strict=True)]
+    def account_rows(self, keys: bytes) -> bytes:
+        """As `rows_of`; accounts read from the table are cached."""
+        return self._rows(keys, self._environment.newest.get_many)
 
     def scan(self, prefix: bytes) -> Iterator[Mapping[bytes, Account]]:
         """As `scan_accounts` in `Store`: what is in memory first, then the table without it."""
         seen: list[dict[bytes, Account]] = []
         for layer in self.memtable.layers:
-            accounts = layer.accounts.copy()  # at once, while other threads change the layer
-            waiting = iter(accounts.items())
-            while piece := dict(islice(waiting, _SCANNED)):
+            waiting, accounts = layer.accounts.table.rows(), {}  # at once, while other threads change the layer
+            for at in range(0, len(waiting), _SCANNED * ROW.size):
+                piece = dict(decode_rows(waiting[at : at + _SCANNED * ROW.size]))
+                accounts.update(piece)
                 yield _selected(piece, prefix, seen)
             seen.append(accounts)
         start = prefix or b"\0"
         while rows := self._environment.newest.rows(self._databases.accounts, start, _SCANNED):
             keys, values = zip(*rows, strict=True)
-            yield _selected(dict(zip(keys, decode_accounts(values), strict=True)), prefix, seen)
+            yield _selected(dict(decode_rows(keyed_accounts(keys, values))), prefix, seen)
             if not keys[-1].startswith(prefix):
                 return
             start = rows[-1][0] + b"\0"
 
     def prefetch(self, keys: Sequence[bytes]) -> None:
         """As in `WritableStore`."""
-        for start in range(0, len(keys), _PREFETCHED):
-            epoch, missing = self.cache.epoch, keys[start : start + _PREFETCHED]
-            for accounts in self._memory():
-                missing = list(filterfalse(accounts.__contains__, missing))
-            if missing:
-                ordered = split_hashes(sort_records([b"".join(missing)], KEY_BYTES).tobytes())
-                rows = self._environment.read_beside(self._databases.accounts, ordered)
-                self.cache.put(dict(zip(ordered, decode_accounts(rows), strict=True)), epoch)
+        joined = b"".join(keys)
+        for start in range(0, len(joined), _PREFETCHED):
+            self._rows(joined[start : start + _PREFETCHED], self._environment.read_beside)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
         entry = self._entry(txid)
@@ -107,7 +94,7 @@ class State:
         """Retire the frozen layer, as its sweep has ended."""
         layer = self.memtable.frozen
         assert layer is not None
-        self.cache.swept(layer.accounts)
+        self.cache.swept(layer.accounts.table.rows())
         self.memtable.retire()
 
     def forget(self) -> None:
@@ -117,23 +104,27 @@ class State:
 
     # --- inside
 
-    def _in_memory(self, keys: Sequence[bytes]) -> list[Account | None]:
-        found: list[Account | None] = [None] * len(keys)
-        for accounts in self._memory():
-            found = [account or other for account, other in zip(found, map(accounts.get, keys), strict=True)]
-        return found
+    def _rows(self, keys: bytes, read: Callable[[lmdb._Database, Sequence[bytes]], list[bytes | None]]) -> bytes:
+        epoch = self.cache.epoch
 
-    def _memory(self) -> Iterator[Mapping[bytes, Account]]:
-        """The mappings that have accounts in memory, newest first."""
-        layers = [layer.accounts for layer in self.memtable.layers]
-        return (accounts for accounts in (*layers, *self.cache.generations) if accounts)
+        def stored(missing: bytes) -> bytes:
+            wanted = split_hashes(missing)
+            rows = keyed_accounts(wanted, read(self._databases.accounts, wanted))
+            self.cache.put(rows, epoch)
+            return rows
+
+        return look_up(keys, [accounts.table for accounts in self._memory()], stored)
+
+    def _memory(self) -> list[AccountTable]:
+        """The tables that have accounts in memory, newest first."""
+        return [*[layer.accounts for layer in self.memtable.layers], *self.cache.generations]
 
     def _entry(self, txid: bytes) -> int | None:
         """The last place of a transaction, whether or not its block is still connected."""
         for layer in self.memtable.layers:
-            entry = layer.places.get(txid)
-            if entry is not None:
-                return entry
+            place = layer.places.get(txid)
+            if place is not None:
+                return decode_entry(place[len(txid) :])
         row = self._environment.newest.get(self._databases.transactions, txid)
         return None if row is None else decode_entry(row)
 

@@ -15,18 +15,14 @@ from struct import Struct
 import lmdb
 
 from pychain.chain.transaction import KEY_BYTES
-from pychain.native import sort_records
+from pychain.native import Table, sort_records
 from pychain.store.environment import Environment
 from pychain.store.history import TOUCH_BYTES, history_rows
 from pychain.store.journal import row_key
 from pychain.store.members import Members
 from pychain.store.memtable import Layer
 from pychain.store.records import (
-    ACCOUNT_RECORD_BYTES,
     GONE,
-    PLACE_RECORD_BYTES,
-    account_records,
-    place_records,
 )
 from pychain.store.schema import Databases
 
@@ -75,11 +71,11 @@ def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pa
         environment.write(lambda transaction: _change(transaction, database, rows, gone))
         pace.took(len(rows) + len(gone), time.monotonic_ns() - start_ns)
 
-    for rows in _in_order(account_records(layer.accounts.items()), ACCOUNT_RECORD_BYTES, pace):
+    for rows in _in_order(layer.accounts.table, pace):
         gone = [key for key, row in rows if row == GONE]
         write(databases.accounts, [row for row in rows if row[1] != GONE] if gone else rows, gone)
         yield
-    for rows in _in_order(place_records(layer.places.items()), PLACE_RECORD_BYTES, pace):
+    for rows in _in_order(layer.places, pace):
         write(databases.transactions, rows)
         yield
     touches: list[bytes] = []
@@ -105,9 +101,10 @@ def _touches(blocks: Iterable[Members]) -> Iterator[bytes]:
     yield b"".join(some)
 
 
-def _in_order(records: Iterable[bytes], size: int, pace: Pace) -> Iterator[Rows]:
-    """Records of `size` bytes (a key of 32 and a value) as sorted rows, `pace.rows` at a time."""
-    data = sort_records(list(records), size)
+def _in_order(table: Table, pace: Pace) -> Iterator[Rows]:
+    """The keys and values of a table, sorted, `pace.rows` at a time."""
+    size = table.size
+    data = sort_records([table.rows()], size)
     row = Struct(f"{KEY_BYTES}s{size - KEY_BYTES}s")
     at = 0
     while at < len(data):

@@ -54,7 +54,7 @@ def journalled(batch: Batch, counters: Counters) -> Journalled:
     blocks = list(batch.connected.values())
     members = [members_of(number, block) for number, block in enumerate(blocks, counters.connection)]
     txids = [block.txids for block in blocks]
-    layer.connect(members, b"".join(txids))
+    layer.connect(members, txids)
     contents = [*account_rows(batch.accounts), *block_rows(zip(members, txids, strict=True))]
     rows = [(row_key(number), content) for number, content in enumerate(contents, counters.row)]
     layer.end = counters.row + len(rows)

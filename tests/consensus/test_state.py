@@ -163,7 +163,7 @@ def test_any_slicing_gives_the_same(
     arguments = (spec, blocks[-1], height, state, matured_for(network, blocks, height))
     whole = connect_block(*arguments)
     sliced = BlockConnection(*arguments)
-    while not sliced.advance(data.draw(st.integers(0, 3))):
+    while not sliced.advance(data.draw(st.sampled_from([1, 0, 2, 3]))):
         pass
     assert (sliced.changes, sliced.undo, sliced.undo_record) == (whole.changes, whole.undo, whole.undo_record)
 

@@ -60,6 +60,12 @@ def blocks() -> Iterator[bytes]:
     yield bytes((3,)) + raws[0] + LATER + raws[1]
 
 
+def accounts() -> Iterator[bytes]:
+    """Rows for both tables, enough that they grow; and two transfers of an account that can pay them."""
+    yield b"".join(bytes((24 + 2 * (name % 4), 32 + name, 200, 0)) for name in range(16))
+    yield bytes((12, 0, 200, 0, 1, 64, 5, 1, 1, 128, 190, 4))
+
+
 def short_ids() -> Iterator[bytes]:
     """A key, choices of ids, and txids, one of which is there twice."""
     txids = b"".join(transaction.txid for transaction in _transactions())

@@ -1,4 +1,4 @@
-"""The harnesses by name: five of the C core, whose code is in core/, and those of the decoders in Python."""
+"""The harnesses by name: six of the C core, whose code is in core/, and those of the decoders in Python."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ class Harness(NamedTuple):
 HARNESSES = {
     "transactions": Harness(None, core_examples.transactions),
     "shared": Harness(None, core_examples.shared),
+    "accounts": Harness(None, core_examples.accounts, longest=128),
     "blocks": Harness(None, core_examples.blocks),
     "short_ids": Harness(None, core_examples.short_ids),
     "signatures": Harness(None, core_examples.signatures, longest=1024),

@@ -16,10 +16,10 @@ import pytest
 from pychain.base.time import Now
 from pychain.chain.block import decode_block
 from pychain.chain.header import Header
-from pychain.consensus.state import BlockConnection
 from pychain.ledger import template
 from pychain.ledger.entry import EntryBranch
 from pychain.ledger.headers import HeaderIntake
+from pychain.ledger.overlay import Overlay
 from pychain.ledger.pending import Queue
 from pychain.node.effects import Commit, Effect, VerifyBlocks
 from pychain.node.inputs import BlocksVerified, Input, Tick
@@ -91,25 +91,27 @@ def worst(stage: Stage, action: Callable[[], object]) -> int:
     return max(turns)
 
 
-def test_a_block_of_twenty_thousand_transfers_is_applied_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    applied: list[int] = []
-    apply = BlockConnection._apply
+def test_the_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    """And the tip moves to the first block before the second is whole."""
+    read, tips = [0], set[int]()
+    account_rows = Overlay.account_rows
 
-    def counting(self: BlockConnection, end: int) -> None:
-        before = self._applied
-        apply(self, end)
-        applied[-1] += self._applied - before
+    def counting(self: Overlay, keys: bytes) -> bytes:
+        read[-1] += len(keys) // 32
+        tips.add(stage.node._ledger.tip.height)
+        return account_rows(self, keys)
 
-    monkeypatch.setattr(BlockConnection, "_apply", counting)
+    monkeypatch.setattr(Overlay, "account_rows", counting)
     stage = Trusting(NETWORK)
-    block = forge(NETWORK, "big", ROOT, unsigned(20_000))
+    first = forge(NETWORK, "large", ROOT, unsigned(4_000))
+    block = forge(NETWORK, "larger", first, unsigned(20_000, 4_000))
     assert len(block.raw) > 3_000_000
-    applied.append(0)
-    stage.watch(lambda: applied.append(0))
-    stage.chain_puppet([block])
+    stage.watch(lambda: read.append(0))
+    stage.chain_puppet([first, block])
     assert stage.node.queries.tip.hash == block.hash
-    assert sum(applied) == 20_000
-    assert max(applied) <= 2_000
+    assert sum(read) >= 24_000
+    assert max(read) <= 8_192
+    assert tips == {0, 1}
 
 
 def test_two_thousand_headers_are_judged_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:

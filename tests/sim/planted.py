@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
@@ -10,9 +11,9 @@ import pytest
 
 from pychain import native
 from pychain.consensus import state
+from pychain.consensus.accounts import ROW
 from pychain.consensus.fork_choice import Longest, MostWork
 from pychain.consensus.rulebook import Rulebook
-from pychain.consensus.state import BlockConnection
 from pychain.ledger import activation, mining, template
 from pychain.ledger import activation as finality
 from pychain.ledger.memory_store import MemoryStore
@@ -47,33 +48,30 @@ def matures(blocks: int) -> Plant:
 
 
 def fees_are_burnt(patch: pytest.MonkeyPatch) -> None:
-    apply, template_on = BlockConnection._apply, mining.template_on
-
-    def forget_fees(self: BlockConnection, end: int) -> None:
-        apply(self, end)
-        self._fees = 0
-
-    patch.setattr(BlockConnection, "_apply", forget_fees)
+    apply, template_on = native.apply_transfers, mining.template_on
+    patch.setattr(native, "apply_transfers", lambda *args: (*apply(*args)[:2], 0))
     patch.setattr(mining, "template_on", lambda *args: template_on(*args[:4]))
 
 
 def sequences_can_be_reused(patch: pytest.MonkeyPatch) -> None:
-    apply = BlockConnection._apply
+    apply, move = native.apply_transfers, struct.Struct("=IIQQQ")
 
-    def apply_any(self: BlockConnection, end: int) -> None:
-        for place in range(self._applied, end):
-            sender, _, sequence, _, _ = self._moves[place]
-            right = self._sequences[sender]
-            self._sequences[sender] = min(right, sequence)
-            apply(self, place + 1)
-            self._sequences[sender] = max(right, sequence + 1)
+    def apply_any(accounts: bytes, transfers: bytes) -> tuple[bytes, int, int]:
+        count = fees = 0
+        for sender, recipient, sequence, amount, fee in move.iter_unpack(transfers):
+            right = ROW.unpack_from(accounts, ROW.size * sender)[2]
+            accounts, applied, _ = apply(accounts, move.pack(sender, recipient, max(right, sequence), amount, fee))
+            if not applied:
+                break
+            count, fees = count + 1, fees + fee
+        return accounts, count, fees
 
-    patch.setattr(BlockConnection, "_apply", apply_any)
+    patch.setattr(native, "apply_transfers", apply_any)
 
 
 def undo_skips_an_account(patch: pytest.MonkeyPatch) -> None:
-    rows = finality.undo_rows
-    patch.setattr(finality, "undo_rows", lambda record: iter(list(rows(record))[:-1]))
+    rows = finality.rows_of_undo
+    patch.setattr(finality, "rows_of_undo", lambda record: rows(record)[: -ROW.size])
 
 
 def blocks_are_not_relayed(patch: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from array import array
 from contextlib import suppress
 from hashlib import sha256
@@ -49,7 +50,7 @@ def test_rows_are_read_back(
     assert layer.accounts == accounts
     assert layer.blocks == [members for members, _ in blocks]
     assert layer.end == (first + len(rows) if rows else 0)
-    assert dict(layer.places.items()) == {
+    assert dict(struct.iter_unpack(">32sQ", layer.places.rows())) == {
         txids[at : at + 32]: entry_of(members.number, at // 32)
         for members, txids in blocks
         for at in range(0, len(txids), 32)

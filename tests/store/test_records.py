@@ -11,7 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pychain import native
 from pychain.chain.header import new_header
+from pychain.consensus.accounts import accounts_in, encode_rows
 from pychain.consensus.state import ABSENT, Account, Reward
 from pychain.ledger.store import DamagedStoreError, IndexRecord, Status
 from pychain.store import records
@@ -28,15 +30,10 @@ def test_rows_have_the_documented_bytes() -> None:
     record = IndexRecord.of(HEADER, 258, Status.BODY | Status.INVALID)
     assert records.index_rows([record]) == [(b"\0\0\1\2" + HEADER.hash, HEADER.raw + b"\x09")]
     accounts = {KEY: Account(1, 2), KEY[::-1]: ABSENT}
-    assert (
-        b"".join(records.account_records(accounts.items())) == KEY + struct.pack("<QQ", 1, 2) + KEY[::-1] + records.GONE
-    )
+    assert encode_rows(accounts.items()) == KEY + struct.pack("<QQ", 1, 2) + KEY[::-1] + records.GONE
     assert records.encode_reward(Reward(KEY, 3)) == KEY + struct.pack("<Q", 3)
     assert records.number_key(258) == b"\0\0\1\2"
-    places = {KEY: records.entry_of(7, 5), KEY[::-1]: 9}
-    assert b"".join(records.place_records(places.items())) == KEY + struct.pack(">II", 7, 5) + KEY[::-1] + struct.pack(
-        ">II", 0, 9
-    )
+    assert native.numbered(KEY, records.entry_of(7, 5)) == KEY + struct.pack(">II", 7, 5)
     assert records.history_key(KEY, 7 << 32 | 5) == KEY + bytes((0, 0, 0, 7, 0, 0, 0, 5))
     assert records.encode_place(Place(1, 2, 3, 4)) == struct.pack("<IQII", 1, 2, 3, 4)
     assert records.encode_end(Position(1, 2), [KEY]) == struct.pack("<IQ", 1, 2) + KEY
@@ -46,14 +43,14 @@ def test_rows_have_the_documented_bytes() -> None:
 @given(balance=u64, sequence=u64, height=u32, status=st.integers(0, 15), number=u32, position=u32)
 def test_rows_are_read_back(balance: int, sequence: int, height: int, status: int, number: int, position: int) -> None:
     account, reward = Account(balance, sequence), Reward(KEY, balance)
-    assert records.decode_account(b"".join(records.account_records([(KEY, account)]))[32:]) == account
+    assert records.decode_account(encode_rows([(KEY, account)])[32:]) == account
     assert records.decode_reward(records.encode_reward(reward)) == reward
     record = IndexRecord.of(HEADER, height, Status(status))
     part = records.decode_index(records.index_rows([record]))
     assert unpacked(part) == [(HEADER, Status(status))]
     assert records.decode_number_key(records.number_key(number)) == number
     entry = records.entry_of(number, position)
-    assert records.decode_entry(b"".join(records.place_records([(KEY, entry)]))[32:]) == entry
+    assert records.decode_entry(struct.pack(">II", number, position)) == entry
     entries = [number, balance, sequence]
     others = struct.pack(">QQ", *entries[1:])
     assert records.decode_history(records.history_key(KEY, number), others) == entries
@@ -79,15 +76,15 @@ def test_a_flipped_bit_of_sealed_bytes_is_found(data: bytes, bit: int) -> None:
 def test_accounts_are_read_back_together(accounts: list[tuple[int, int] | None]) -> None:
     rows = [None if values is None else struct.pack("<QQ", *values) for values in accounts]
     expected = [ABSENT if values is None else Account(*values) for values in accounts]
-    assert records.decode_accounts(rows) == expected
+    assert accounts_in(records.keyed_accounts([KEY] * len(rows), rows)) == expected
 
 
 def test_one_damaged_account_among_many_is_found() -> None:
     rows = [bytes(16)] * 9 + [bytes(15), None, bytes(17)]
     with pytest.raises(DamagedStoreError, match="its row has 15 bytes"):
-        records.decode_accounts(rows)
+        records.keyed_accounts([KEY] * len(rows), rows)
     with pytest.raises(DamagedStoreError, match="its row has 0 bytes"):
-        records.decode_accounts([b""])
+        records.keyed_accounts([KEY], [b""])
 
 
 DECODERS: list[Callable[[bytes], object]] = [

@@ -25,16 +25,26 @@ from pychain.native.reference.hashing import (
     sha256d_many,
     sha256d_records,
 )
-from pychain.native.reference.records import filled_slots, record_fields, record_runs, sort_records, touches
+from pychain.native.reference.records import filled_slots, numbered, record_fields, record_runs, sort_records, touches
 from pychain.native.reference.shared import read_shared, shared_locks
 from pychain.native.reference.short_ids import match_short_ids, short_ids
-from pychain.native.reference.transactions import transaction_offsets, transfer_rows, verify_transfers
+from pychain.native.reference.table import Table, look_up
+from pychain.native.reference.transactions import (
+    apply_transfers,
+    transaction_offsets,
+    transaction_types,
+    transfer_rows,
+    transfers_in_bounds,
+    verify_transfers,
+)
 from pychain.native.stop import StopFlag
 
 __all__ = [
     "MAX_VERSIONS",
     "KernelError",
     "StopFlag",
+    "Table",
+    "apply_transfers",
     "cpu",
     "draws",
     "filled_slots",
@@ -43,9 +53,11 @@ __all__ = [
     "kernel",
     "kernel_in_use",
     "kernels",
+    "look_up",
     "match_short_ids",
     "merkle_root",
     "merkle_root_checked",
+    "numbered",
     "read_shared",
     "record_fields",
     "record_runs",
@@ -62,7 +74,9 @@ __all__ = [
     "sort_records",
     "touches",
     "transaction_offsets",
+    "transaction_types",
     "transfer_rows",
+    "transfers_in_bounds",
     "use",
     "verify",
     "verify_batch",

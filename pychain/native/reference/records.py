@@ -6,10 +6,12 @@ from array import array
 from collections.abc import Sequence
 
 from pychain.native._arguments import (
+    KEY_SIZE,
     PUBLIC_KEY_SIZE,
     Bytes,
     Offsets,
     field_bounds,
+    keys_from,
     named_keys,
     record_runs_of,
     records,
@@ -66,3 +68,10 @@ def touches(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> b
     except IndexError:
         raise unknown_key() from None
     return b"".join(made)
+
+
+def numbered(keys: Bytes, first: int) -> bytes:
+    """Each key with its number; see `pychain.native`."""
+    keys = keys_from(keys, first)
+    starts = enumerate(range(0, len(keys), KEY_SIZE), first)
+    return b"".join([keys[at : at + KEY_SIZE] + number.to_bytes(8, "big") for number, at in starts])

@@ -8,6 +8,7 @@ from __future__ import annotations
 import struct
 from array import array
 from collections.abc import Sequence
+from itertools import pairwise
 
 from pychain.native._arguments import (
     SIGNATURE_SIZE,
@@ -17,8 +18,11 @@ from pychain.native._arguments import (
     extents,
     message_offsets,
     not_a_transfer,
+    not_rising,
+    records,
     scan_range,
     seed,
+    unknown_key,
 )
 from pychain.native._libsodium import verify_strict
 from pychain.native.reference import ed25519
@@ -26,6 +30,8 @@ from pychain.native.reference.shared import HEAD, account_of, is_shared, signed_
 
 _TRANSFER = struct.Struct("<B32sQ32sQQH")
 _ROW = struct.Struct("=IIQQQ")
+_ACCOUNT = struct.Struct("<32sQQ")
+_U64 = 2**64 - 1
 _COINBASE_BYTES, _EXTRA_SIZE = 46, 45
 _LATER = struct.Struct("<BH")
 """The type of a later version, and the length of what follows."""
@@ -79,6 +85,43 @@ def transfer_rows(data: Bytes, offsets: Offsets) -> tuple[bytes, bytes]:
         places = [indexes.setdefault(key, len(indexes)) for key in (sender, recipient)]
         rows.append(_ROW.pack(*places, sequence, amount, fee))
     return b"".join(rows), b"".join(indexes)
+
+
+def transaction_types(data: Bytes, offsets: Offsets) -> tuple[bytes, int]:
+    """The type of each of n transactions, and the bytes of the longest one of type 1 (0 if there is none)."""
+    data, offsets = message_offsets(data, offsets)
+    if not all(start < end <= len(data) for start, end in pairwise(offsets)):
+        raise not_rising()
+    longest = max((end - start for start, end in pairwise(offsets) if data[start] == 1), default=0)
+    return bytes([data[start] for start in offsets[:-1]]), longest
+
+
+def transfers_in_bounds(transfers: Bytes) -> int:
+    """How many rows of `transfer_rows` come before the first that is out of bounds; see `pychain.native`."""
+    count = 0
+    for _, _, sequence, amount, fee in _ROW.iter_unpack(records(transfers, _ROW.size)):
+        if sequence == _U64 or amount + fee > _U64:
+            break
+        count += 1
+    return count
+
+
+def apply_transfers(accounts: Bytes, transfers: Bytes) -> tuple[bytes, int, int]:
+    """The accounts after as many transfers as can be applied, their number, and their fees; see `pychain.native`."""
+    rows = list(_ACCOUNT.iter_unpack(records(accounts, _ACCOUNT.size)))
+    keys, balances, sequences = ([row[column] for row in rows] for column in range(3))
+    applied = fees = 0
+    for sender, recipient, sequence, amount, fee in _ROW.iter_unpack(records(transfers, _ROW.size)):
+        if max(sender, recipient) >= len(rows):
+            raise unknown_key()
+        if sequence != sequences[sender] or amount + fee > balances[sender]:
+            break
+        balances[sender] -= amount + fee
+        sequences[sender] = (sequence + 1) & _U64
+        balances[recipient] = (balances[recipient] + amount) & _U64
+        fees += fee
+        applied += 1
+    return b"".join(map(_ACCOUNT.pack, keys, balances, sequences)), applied, fees & _U64
 
 
 def verify_transfers(

@@ -72,6 +72,22 @@ static void check_rows(const uint8_t *data, size_t size, const uint32_t *offsets
     free(rows);
 }
 
+static void check_types(const uint8_t *data, size_t size, const uint32_t *offsets, size_t count)
+{
+    uint8_t *const types = room(count);
+    const int64_t longest = pychain_transaction_types(types, data, size, offsets, count);
+    int64_t expected = 0;
+
+    for (size_t i = 0; i < count; i++) {
+        CHECK(types[i] == data[offsets[i]]);
+        if (types[i] == 1 && offsets[i + 1] - offsets[i] > expected)
+            expected = offsets[i + 1] - offsets[i];
+    }
+    CHECK(longest == expected);
+    CHECK(count == 0 || pychain_transaction_types(types, data, offsets[count] - 1, offsets, count) == -1);
+    free(types);
+}
+
 /* The first byte says how many transactions are looked for, the second where they begin. */
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
@@ -86,6 +102,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         CHECK(offsets[i + 1] - offsets[i] == expected_size(data + offsets[i], size - offsets[i]));
     CHECK(found == count || expected_size(data + offsets[found], size - offsets[found]) == 0);
     check_rows(data, size, offsets, found);
+    check_types(data, size, offsets, found);
     free(offsets);
     return 0;
 }

@@ -1,0 +1,60 @@
+/* Rows that begin with distinct keys of 32 bytes, in the order of their arrival, and a hash table that finds them. */
+#ifndef PYCHAIN_KEYED_H
+#define PYCHAIN_KEYED_H
+
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+enum { ROW_KEY = 32, HASH_SEED = 8 };
+
+struct keyed {
+    uint8_t *rows;
+    size_t size, count; /* bytes of a row, and rows */
+    uint32_t *slots;    /* 1 + the index of a row, or 0; never more than half are taken */
+    unsigned bits;      /* there are 2^bits slots */
+    uint64_t seed[HASH_SEED];
+};
+
+/* The `bits` of a table for `count` rows. */
+static inline unsigned keyed_bits(size_t count)
+{
+    unsigned bits = 3;
+
+    while ((size_t)1 << (bits - 1) < count)
+        bits++;
+    return bits;
+}
+
+/* The slot that has a key, or the free one where it belongs. The hash is pair-multiply-shift (Thorup, High Speed Hashing
+ * for Integers and Strings, 2015), whose collisions nobody can construct without the seed. It is linear, so a round of
+ * SplitMix64 follows: otherwise keys that count up would lie in long runs under some seeds. */
+static inline uint32_t *keyed_slot(const struct keyed *table, const uint8_t key[ROW_KEY])
+{
+    const size_t mask = ((size_t)1 << table->bits) - 1;
+    uint32_t words[HASH_SEED];
+    uint64_t sum = 0;
+
+    memcpy(words, key, sizeof words);
+    for (int i = 0; i < HASH_SEED; i += 2)
+        sum += (table->seed[i] + words[i]) * (table->seed[i + 1] + words[i + 1]);
+    size_t slot = (size_t)((sum ^ sum >> 30) * 0xbf58476d1ce4e5b9 >> (64 - table->bits));
+
+    while (table->slots[slot] != 0 && memcmp(table->rows + (table->slots[slot] - 1) * table->size, key, ROW_KEY) != 0)
+        slot = (slot + 1) & mask;
+    return &table->slots[slot];
+}
+
+/* The index of the row with the key of `row`, which is appended if there is none. The caller has made room. */
+static inline uint32_t keyed_index(struct keyed *table, const uint8_t *row)
+{
+    uint32_t *const slot = keyed_slot(table, row);
+
+    if (*slot == 0) {
+        memcpy(table->rows + table->count * table->size, row, table->size);
+        *slot = (uint32_t)++table->count;
+    }
+    return *slot - 1;
+}
+
+#endif

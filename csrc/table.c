@@ -1,0 +1,140 @@
+/* Tables of rows by key that grow, and that threads share: accounts and places of transactions between a block and the disk. */
+#define _GNU_SOURCE /* getentropy */
+
+#include <pthread.h>
+#include <stdlib.h>
+#include <unistd.h>
+#ifdef __APPLE__
+#include <sys/random.h>
+#endif
+
+#include "keyed.h"
+#include "pychain.h"
+
+enum { MOST_ROWS = 1 << 30 }; /* their numbers, and that of the slots, fit into 32 bits */
+
+struct pychain_table {
+    struct keyed keyed;
+    size_t room; /* rows */
+    pthread_mutex_t lock;
+};
+
+pychain_table *pychain_table_new(size_t size)
+{
+    pychain_table *const table = calloc(1, sizeof *table);
+
+    if (table == NULL || getentropy(table->keyed.seed, sizeof table->keyed.seed) != 0 ||
+        pthread_mutex_init(&table->lock, NULL) != 0) {
+        free(table);
+        return NULL;
+    }
+    table->keyed.size = size;
+    return table;
+}
+
+void pychain_table_free(pychain_table *table)
+{
+    pthread_mutex_destroy(&table->lock);
+    free(table->keyed.rows);
+    free(table->keyed.slots);
+    free(table);
+}
+
+/* Make room for `more` rows. Returns 0 without memory, and then nothing has changed. */
+static int reserve(pychain_table *table, size_t more)
+{
+    struct keyed *const keyed = &table->keyed;
+
+    if (more <= table->room - keyed->count)
+        return 1;
+    if (more > MOST_ROWS - keyed->count)
+        return 0;
+    const unsigned bits = keyed_bits(keyed->count + more);
+    const size_t room = (size_t)1 << (bits - 1);
+    uint32_t *const slots = room <= SIZE_MAX / keyed->size ? calloc(2 * room, sizeof *slots) : NULL;
+    uint8_t *const rows = slots != NULL ? realloc(keyed->rows, room * keyed->size) : NULL;
+
+    if (rows == NULL) {
+        free(slots);
+        return 0;
+    }
+    free(keyed->slots);
+    keyed->rows = rows;
+    keyed->slots = slots;
+    keyed->bits = bits;
+    table->room = room;
+    for (size_t i = 0; i < keyed->count; i++)
+        *keyed_slot(keyed, rows + i * keyed->size) = (uint32_t)(i + 1);
+    return 1;
+}
+
+int64_t pychain_table_put(pychain_table *table, const uint8_t *rows, size_t count, int replace)
+{
+    struct keyed *const keyed = &table->keyed;
+    int64_t total = PYCHAIN_NO_MEMORY;
+
+    pthread_mutex_lock(&table->lock);
+    if (reserve(table, count)) {
+        for (size_t i = 0; i < count; i++) {
+            const uint32_t index = keyed_index(keyed, rows + i * keyed->size);
+
+            if (replace)
+                memcpy(keyed->rows + index * keyed->size, rows + i * keyed->size, keyed->size);
+        }
+        total = (int64_t)keyed->count;
+    }
+    pthread_mutex_unlock(&table->lock);
+    return total;
+}
+
+static int copy_row(uint8_t *row, const struct keyed *keyed, const uint8_t *key)
+{
+    const uint32_t found = keyed->count != 0 ? *keyed_slot(keyed, key) : 0;
+
+    if (found != 0)
+        memcpy(row, keyed->rows + (found - 1) * keyed->size, keyed->size);
+    return found != 0;
+}
+
+int pychain_table_get(uint8_t *row, pychain_table *table, const uint8_t key[32])
+{
+    pthread_mutex_lock(&table->lock);
+    const int found = copy_row(row, &table->keyed, key);
+    pthread_mutex_unlock(&table->lock);
+    return found;
+}
+
+void pychain_table_rows(uint8_t *rows, pychain_table *table, size_t count)
+{
+    pthread_mutex_lock(&table->lock);
+    if (count != 0)
+        memcpy(rows, table->keyed.rows, count * table->keyed.size);
+    pthread_mutex_unlock(&table->lock);
+}
+
+size_t pychain_look_up(uint8_t *rows, uint8_t *missing, uint32_t *places, pychain_table *const *tables,
+                       size_t table_count, const uint8_t *keys, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        places[i] = (uint32_t)i;
+    for (size_t t = 0; t < table_count && count != 0; t++) {
+        const struct keyed *const keyed = &tables[t]->keyed;
+        size_t left = 0;
+
+        pthread_mutex_lock(&tables[t]->lock);
+        for (size_t i = 0; i < count; i++)
+            if (!copy_row(rows + places[i] * keyed->size, keyed, keys + (size_t)places[i] * ROW_KEY))
+                places[left++] = places[i];
+        pthread_mutex_unlock(&tables[t]->lock);
+        count = left;
+    }
+    for (size_t i = 0; i < count; i++)
+        memcpy(missing + i * ROW_KEY, keys + (size_t)places[i] * ROW_KEY, ROW_KEY);
+    return count;
+}
+
+void pychain_scatter(uint8_t *rows, const uint32_t *places, const uint8_t *found, size_t size, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        memcpy(rows + places[i] * size, found + i * size, size);
+}

@@ -1,0 +1,150 @@
+"""Drawn blocks, valid or broken in one rule: the C core, its Python twin and the specification give the same accounts,
+undo record and code."""
+
+from __future__ import annotations
+
+from collections import Counter
+from random import Random
+
+import pytest
+
+from pychain import native
+from pychain.chain.spec import ChainSpec
+from pychain.consensus.rules import RuleError
+from pychain.consensus.semantic import verify_block
+from pychain.consensus.state import Account, EmptyBlocks, Reward, connect_block
+from pychain.ledger.overlay import AccountLayer
+from pychain.native import reference
+from pychain.testing.chainspec import wire
+from pychain.testing.chainspec.keys import signer
+from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from pychain.testing.specification import state as specified
+from pychain.testing.specification.blocks import decode_block, judge_block
+from pychain.testing.specification.network import Network as SpecifiedNetwork
+from pychain.testing.specification.network import read_network
+from pychain.testing.specification.rules import BrokenRuleError
+from tests.support.accounts import Accounts
+from tests.support.builder import spec_of
+from tests.support.undo import encode_undo
+
+PEOPLE = [signer(f"person {number}") for number in range(6)]
+NETWORKS = [Network(maturity=each, initial_subsidy=5, halving_interval=2, max_block_bytes=3000) for each in range(3)]
+IN_A_TRANSFER = ("sequence", "balance", "last sequence", "overflow", "memo", "signature")
+FAULTS = (*IN_A_TRANSFER, "height", "amount", "extra", "no coinbase", "two coinbases", "type", "root", "cut", "length")
+TWINS = (
+    *("Table", "look_up", "apply_transfers", "transfers_in_bounds"),
+    *("transaction_types", "transaction_offsets", "transfer_rows"),
+)
+Result = str | tuple[dict[bytes, Account], bytes]
+
+
+def drawn_state(draw: Random, network: Network) -> specified.State:
+    accounts = {
+        each.key: specified.Account(draw.choice((1, 40, 2**32, 2**59)), draw.choice((0, 1, 2**32, 2**63)))
+        for each in draw.sample(PEOPLE, draw.randrange(len(PEOPLE)))
+    }
+    height = draw.randrange(8)
+    rewards = [specified.Reward(draw.choice(PEOPLE).key, draw.randrange(3)) for _ in range(height)]
+    return specified.State(height, accounts, tuple(rewards[: network.maturity]))
+
+
+def drawn_transfers(
+    draw: Random, network: Network, state: specified.State, fault: str
+) -> tuple[list[bytes], list[bytes], int]:
+    """Transfers, the accounts that they name, and their fees."""
+    balances = Counter({key: each.balance for key, each in state.accounts.items()})
+    sequences = Counter({key: each.sequence for key, each in state.accounts.items()})
+    faults = [fault] * (fault in IN_A_TRANSFER) + [""] * draw.randrange(5)
+    raws, named, fees = [], [], 0
+    for wrong in draw.sample(faults, len(faults)):
+        sender, recipient = draw.choice(PEOPLE), draw.choice(PEOPLE).key
+        has, sequence = balances[sender.key], sequences[sender.key]
+        fee = draw.randint(0, has)
+        amount = draw.choice((0, has - fee, draw.randint(0, has - fee)))
+        fields = {
+            "sequence": (sequence ^ 1 << draw.choice((0, 32, 63)), recipient, amount, fee),
+            "last sequence": (2**64 - 1, recipient, amount, fee),
+            "balance": (sequence, recipient, draw.choice((has + 1, 2**64 - 1)) - fee, fee),
+            "overflow": (sequence, recipient, 2**64 - 1 - fee, fee + 1),
+        }.get(wrong, (sequence, recipient, amount, fee))
+        raw = sender.transfer(network.genesis_hash, *fields, bytes(513 if wrong == "memo" else draw.choice((0, 9))))
+        raws.append(raw[:-32] + bytes(32) if wrong == "signature" else raw)
+        balances[sender.key] -= amount + fee
+        balances[recipient] += amount
+        sequences[sender.key] += 1
+        named += sender.key, recipient
+        fees += fee
+    return raws, named, fees
+
+
+def drawn_block(draw: Random, network: Network, state: specified.State, fault: str) -> tuple[bytes, list[bytes]]:
+    """A block, and the accounts that it touches."""
+    raws, touched, fees = drawn_transfers(draw, network, state, fault)
+    height, miner = state.height + 1, draw.choice(PEOPLE).key
+    due = network.subsidy(height) + fees
+    extra = bytes(133 if fault == "extra" else 32)
+    raws.insert(0, wire.coinbase(height ^ (fault == "height"), miner, due ^ (fault == "amount"), extra))
+    raws = {
+        "no coinbase": [PEOPLE[0].transfer(network.genesis_hash, 7, miner, 1), *raws[1:]],
+        "two coinbases": [*raws, wire.coinbase(height, miner, due + 1)],
+        "type": [*raws, wire.later(9, bytes(152))],
+    }.get(fault, raws)
+    root = bytes(32) if fault == "root" else wire.root_of(raws)
+    raw = wire.block(wire.solve(1, network.genesis_hash, root, GENESIS_TIME, network.genesis_bits), raws)
+    credit = matured(state, network.maturity) if network.maturity else Reward(miner, due)
+    touched += [credit.recipient] if credit and credit.amount else []
+    return {"cut": raw[:-1], "length": raw + bytes(3000)}.get(fault, raw), touched
+
+
+def matured(state: specified.State, maturity: int) -> Reward | None:
+    return Reward(*state.rewards[0]) if 0 < maturity <= state.height else None
+
+
+def by_specification(network: SpecifiedNetwork, state: specified.State, raw: bytes, touched: list[bytes]) -> Result:
+    try:
+        judge_block(network, raw, state.height + 1)
+        after = specified.apply_block(network, state, decode_block(network, raw, state.height + 1))
+    except BrokenRuleError as broken:
+        return broken.code
+    undo = tuple({key: Account(*state.accounts.get(key, specified.ABSENT)) for key in touched}.items())
+    return {key: Account(*each) for key, each in after.accounts.items()}, encode_undo(undo)
+
+
+def by_package(spec: ChainSpec, state: specified.State, raw: bytes, *, in_a_row: bool = False) -> Result:
+    """Every other account is in a table, over a store with the rest."""
+    accounts = [(key, Account(*each)) for key, each in state.accounts.items()]
+    layer, after = AccountLayer(Accounts(dict(accounts[::2]))), Accounts(dict(accounts))
+    layer.changes.update(accounts[1::2])
+    height, reward = state.height + 1, matured(state, spec.maturity)
+    try:
+        block = verify_block(spec, raw, height)
+        if in_a_row and block.count == 1:
+            blocks = EmptyBlocks(spec, layer)
+            undo, changes = blocks.connect(block, height, reward), blocks.changes
+        else:
+            connection = connect_block(spec, block, height, layer, reward)
+            undo, changes = connection.undo_record, dict(connection.changes)
+    except RuleError as error:
+        return error.rule.code
+    after.write(changes)
+    return after.held, undo
+
+
+@pytest.mark.parametrize("count", [300, pytest.param(100_000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])])
+def test_core_twin_and_specification_agree(count: int) -> None:
+    networks = [(each, spec_of(each), read_network(each.toml())) for each in NETWORKS]
+    seen = Counter[str]()
+    for seed in range(count):
+        draw = Random(seed)
+        network, spec, written = draw.choice(networks)
+        state = drawn_state(draw, network)
+        raw, touched = drawn_block(draw, network, state, draw.choice(FAULTS) if seed % 2 else "")
+        expected = by_specification(written, state, raw, touched)
+        assert by_package(spec, state, raw) == by_package(spec, state, raw, in_a_row=True) == expected, seed
+        with pytest.MonkeyPatch.context() as patch:
+            for name in TWINS:
+                patch.setattr(native, name, getattr(reference, name))
+            assert by_package(spec, state, raw) == expected, seed
+        seen[expected if isinstance(expected, str) else "valid"] += 1
+    assert seen.pop("valid") == count // 2
+    assert len(seen) == len(FAULTS), seen

@@ -1,0 +1,155 @@
+/* Tables of accounts, and transfers applied to them, against plain arrays. An input is a list of steps of four bytes. */
+#include <string.h>
+
+#include "harness.h"
+
+enum { KEY = 32, ROW = PYCHAIN_ACCOUNT_BYTES, NAMES = 32, TABLES = 2, STEP = 4, MOST = 64 };
+
+struct model {
+    uint8_t rows[NAMES][ROW];
+    size_t count;
+};
+
+int LLVMFuzzerInitialize(int *argc, char ***argv)
+{
+    (void)argc, (void)argv;
+    return 0;
+}
+
+/* Small numbers, and those just below 2^64. */
+static uint64_t edge(uint8_t byte)
+{
+    return byte < 224 ? byte : UINT64_MAX - (255u - byte);
+}
+
+static uint64_t field(const uint8_t *row, int which)
+{
+    uint64_t value = 0;
+
+    for (int i = 0; i < 8; i++)
+        value |= (uint64_t)row[KEY + 8 * which + i] << 8 * i;
+    return value;
+}
+
+/* Keys differ in one byte, each in another. */
+static void make_row(uint8_t *row, size_t name, uint64_t balance, uint64_t sequence)
+{
+    memset(row, 0, KEY);
+    row[name] = 1;
+    for (int i = 0; i < 8; i++) {
+        row[KEY + i] = (uint8_t)(balance >> 8 * i);
+        row[KEY + 8 + i] = (uint8_t)(sequence >> 8 * i);
+    }
+}
+
+static uint8_t *find(struct model *model, size_t name)
+{
+    for (size_t i = 0; i < model->count; i++)
+        if (model->rows[i][name])
+            return model->rows[i];
+    return NULL;
+}
+
+static void put(pychain_table *table, struct model *model, const uint8_t *step)
+{
+    const size_t count = step[0] >> 3 & 3;
+    const int replace = step[0] & 4;
+    uint8_t *const rows = room(count * ROW), got[ROW];
+
+    for (size_t i = 0; i < count; i++) {
+        const size_t name = (step[1] + i * (step[1] / NAMES)) % NAMES;
+        uint8_t *const known = find(model, name);
+
+        make_row(rows + i * ROW, name, edge(step[2]) - i, edge(step[3]));
+        if (i == 0)
+            CHECK(pychain_table_get(got, table, rows) ? known && memcmp(got, known, ROW) == 0 : !known);
+        if (known == NULL || replace)
+            memcpy(known != NULL ? known : model->rows[model->count++], rows + i * ROW, ROW);
+    }
+    CHECK(pychain_table_put(table, rows, count, replace) == (int64_t)model->count);
+    free(rows);
+}
+
+/* All accounts, from the tables or else empty. */
+static void read_all(uint8_t *rows, pychain_table **tables, struct model *models)
+{
+    uint8_t keys[NAMES][KEY] = {{0}}, missing[NAMES][KEY], rest[NAMES][ROW], numbered[NAMES][PYCHAIN_TOUCH_BYTES];
+    uint32_t places[NAMES];
+    size_t lacking = 0;
+
+    for (size_t name = 0; name < NAMES; name++)
+        keys[name][name] = 1;
+    const size_t left = pychain_look_up(rows, (uint8_t *)missing, places, tables, TABLES, (uint8_t *)keys, NAMES);
+    pychain_numbered((uint8_t *)numbered, (uint8_t *)missing, left, 256);
+    for (size_t i = 0; i < left; i++) {
+        CHECK(memcmp(numbered[i], keys[places[i]], KEY) == 0 && numbered[i][KEY + 6] == 1 && numbered[i][KEY + 7] == i);
+        make_row(rest[i], places[i], 0, 0);
+    }
+    pychain_scatter(rows, places, (uint8_t *)rest, ROW, left);
+    for (size_t name = 0; name < NAMES; name++) {
+        const uint8_t *known = find(&models[0], name);
+
+        known = known != NULL ? known : find(&models[1], name);
+        CHECK(rows[name * ROW + name] && memcmp(rows + name * ROW, known != NULL ? known : rest[lacking++], ROW) == 0);
+    }
+    CHECK(lacking == left);
+}
+
+static void check_transfers(uint8_t *rows, const pychain_transfer *transfers, size_t count)
+{
+    uint64_t balances[NAMES], sequences[NAMES], due = 0, fees;
+    size_t sound = 0;
+    int64_t applied = 0;
+
+    while (sound < count && transfers[sound].sequence + 1 != 0 &&
+           transfers[sound].amount + transfers[sound].fee >= transfers[sound].fee)
+        sound++;
+    CHECK(pychain_transfers_in_bounds((const uint8_t *)transfers, count) == sound);
+    for (size_t name = 0; name < NAMES; name++) {
+        balances[name] = field(rows + name * ROW, 0);
+        sequences[name] = field(rows + name * ROW, 1);
+    }
+    for (const pychain_transfer *each = transfers; each < transfers + count; each++, applied++) {
+        const uint64_t cost = each->amount + each->fee;
+
+        if (each->sender >= NAMES || each->recipient >= NAMES)
+            applied = -1;
+        if (applied < 0 || each->sequence != sequences[each->sender] || cost < each->fee || cost > balances[each->sender])
+            break;
+        balances[each->sender] -= cost;
+        sequences[each->sender]++;
+        balances[each->recipient] += each->amount;
+        due += each->fee;
+    }
+    CHECK(pychain_apply_transfers(rows, &fees, NAMES, (const uint8_t *)transfers, count) == applied && fees == due);
+    for (size_t name = 0; name < NAMES; name++)
+        CHECK(field(rows + name * ROW, 0) == balances[name] && field(rows + name * ROW, 1) == sequences[name]);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    pychain_table *tables[TABLES] = {pychain_table_new(ROW), pychain_table_new(ROW)};
+    struct model models[TABLES] = {{.count = 0}, {.count = 0}};
+    pychain_transfer transfers[MOST] = {{0}};
+    uint8_t rows[NAMES * ROW];
+    size_t count = 0;
+
+    CHECK(tables[0] != NULL && tables[1] != NULL);
+    for (; size >= STEP && count < MOST; data += STEP, size -= STEP)
+        if (data[0] & 1)
+            transfers[count++] = (pychain_transfer){.sender = (data[0] >> 1) % (NAMES + 1),
+                                                    .recipient = data[1] % (NAMES + 1),
+                                                    .sequence = (uint64_t)(data[1] >> 6) - 1,
+                                                    .amount = edge(data[2]),
+                                                    .fee = edge(data[3])};
+        else
+            put(tables[data[0] >> 1 & 1], &models[data[0] >> 1 & 1], data);
+    read_all(rows, tables, models);
+    check_transfers(rows, transfers, count);
+    for (size_t i = 0; i < TABLES; i++) {
+        pychain_table_rows(rows, tables[i], models[i].count);
+        CHECK(memcmp(rows, models[i].rows, models[i].count * ROW) == 0);
+        pychain_table_free(tables[i]);
+    }
+    return 0;
+}

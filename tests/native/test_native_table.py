@@ -1,0 +1,90 @@
+"""Tables and the columns of a block: the C core and its twin against dictionaries, and against each other."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from copy import deepcopy
+from types import ModuleType
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pychain import native
+from pychain.native import reference
+
+both = pytest.mark.parametrize("door", [native, reference], ids=["core", "twin"])
+keys = st.integers(0, 31).map(lambda place: (1 << 8 * place).to_bytes(32, "big"))
+rows = st.tuples(keys, st.binary(min_size=3, max_size=3)).map(b"".join)
+edges = st.sampled_from([0, 0, 1, 2, 9, 2**63, 2**64 - 2, 2**64 - 1])
+
+
+@both
+@given(st.lists(st.tuples(st.integers(0, 2), st.lists(rows), st.booleans())), st.lists(keys))
+def test_tables_are_dictionaries_read_in_order(
+    door: ModuleType, puts: list[tuple[int, list[bytes], bool]], wanted: list[bytes]
+) -> None:
+    tables, models = [door.Table(35) for _ in range(3)], [dict[bytes, bytes]() for _ in range(3)]
+    for which, some, replace in puts:
+        tables[which].put(b"".join(some), replace=replace)
+        for row in some:
+            (models[which].__setitem__ if replace else models[which].setdefault)(row[:32], row)
+    for table, model in zip(deepcopy(tables), models, strict=True):
+        assert (table.count, table.rows()) == (len(model), b"".join(model.values()))
+        assert [table.get(key) for key in (*wanted, b"short")] == [*map(model.get, wanted), None]
+    known = models[2] | models[1] | models[0]
+
+    def rest(missing: bytes) -> bytes:
+        assert missing == b"".join([key for key in wanted if key not in known]) != b""
+        return b"".join([key + b"new" for key in wanted if key not in known])
+
+    assert door.look_up(b"".join(wanted), tables, rest) == b"".join([known.get(key, key + b"new") for key in wanted])
+
+
+@both
+def test_a_table_is_read_while_it_grows(door: ModuleType) -> None:
+    whole = door.numbered(b"".join([number.to_bytes(32, "big") for number in range(40_000)]), 7)
+    table = door.Table(40, whole[:40])
+    with ThreadPoolExecutor(1) as pool:
+        puts = [pool.submit(table.put, whole[at : at + 4_000]) for at in range(0, len(whole), 4_000)]
+        while not puts[-1].done():
+            last = table.count - 1
+            assert table.get(last.to_bytes(32, "big")) == last.to_bytes(32, "big") + (7 + last).to_bytes(8, "big")
+            assert whole.startswith(table.rows())
+    assert table.rows() == whole
+
+
+@given(
+    st.lists(st.tuples(keys, edges, edges), min_size=2, max_size=2),
+    st.lists(st.tuples(st.integers(0, 1), st.integers(0, 1), edges, edges, edges), max_size=4),
+)
+def test_core_and_twin_agree_at_the_ends_of_64_bits(
+    accounts: list[tuple[bytes, int, int]], moves: list[tuple[int, ...]]
+) -> None:
+    before = b"".join([struct.pack("<32sQQ", *each) for each in accounts])
+    transfers = b"".join([struct.pack("=IIQQQ", *each) for each in moves])
+    assert native.apply_transfers(before, transfers) == reference.apply_transfers(before, transfers)
+    assert native.transfers_in_bounds(transfers) == reference.transfers_in_bounds(transfers)
+
+
+@both
+@pytest.mark.parametrize(
+    ("call", "words"),
+    [
+        (lambda door: door.Table(31), "row size"),
+        (lambda door: door.Table(40, bytes(41)), "multiple of 40"),
+        (lambda door: door.look_up(bytes(33), [], bytes), "multiple of 32"),
+        (lambda door: door.look_up(b"k" * 32, [door.Table(40, bytes(40))], bytes), "must be 40 bytes"),
+        (lambda door: door.look_up(bytes(32), [door.Table(n, bytes(n)) for n in (40, 48)], bytes), "of one size"),
+        (lambda door: door.apply_transfers(b"", bytes(32)), "none of the keys"),
+        (lambda door: door.apply_transfers(bytes(47), b""), "multiple of 48"),
+        (lambda door: door.transaction_types(b"ab", [0, 3]), "do not rise"),
+        (lambda door: door.transaction_types(b"ab", [2, 2]), "do not rise"),
+        (lambda door: door.numbered(bytes(64), 2**64 - 1), "first"),
+    ],
+)
+def test_wrong_arguments_are_refused(door: ModuleType, call: Callable[[ModuleType], object], words: str) -> None:
+    with pytest.raises(ValueError, match=words):
+        call(door)
