@@ -9,7 +9,7 @@ import msgspec
 from pychain import native
 from pychain.base.errors import DecodeError
 from pychain.base.time import MAX_WALL_S
-from pychain.chain.hashes import HASH_BYTES
+from pychain.chain.hashes import HASH_BYTES, split_hashes
 
 HEADER_BYTES = 80
 PREV_HASH = slice(4, 36)
@@ -72,7 +72,10 @@ def known_header(raw: bytes, block_hash: bytes) -> Header:
 
 def decode_headers(raws: list[bytes]) -> list[Header]:
     """Many headers, hashed in one call."""
-    if any(len(raw) != HEADER_BYTES for raw in raws):
+    if set(map(len, raws)) - {HEADER_BYTES}:
         raise DecodeError(f"a header has {HEADER_BYTES} bytes")
-    hashes = native.sha256d_records(b"".join(raws), HEADER_BYTES)
-    return [Header(raw, hashes[32 * i : 32 * i + 32], *_FIELDS.unpack(raw)) for i, raw in enumerate(raws)]
+    if len(raws) < 2:
+        return [decode_header(raw) for raw in raws]
+    joined = b"".join(raws)
+    hashes = split_hashes(native.sha256d_records(joined, HEADER_BYTES))
+    return list(map(Header, raws, hashes, *zip(*_FIELDS.iter_unpack(joined), strict=True)))

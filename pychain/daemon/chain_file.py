@@ -51,23 +51,22 @@ def read_chain(source: BinaryIO, genesis_hash: bytes, max_block_bytes: int) -> I
     magic, number, start = magic_of(genesis_hash), 0, 0
     while head := source.read(RECORD_BYTES):
         number += 1
-        record = f"record {number} (at byte {start:,})"
-        found = head[: len(magic)]
+        found, length = head[: len(magic)], int.from_bytes(head[len(magic) :], "little")
         if not magic.startswith(found):
-            what = f"{record} is damaged" if number > 1 else _other_file(found)
+            what = f"{_record(number, start)} is damaged" if number > 1 else _other_file(found)
             raise ChainFileError(f"{what}: {magic.hex()} is expected, not {found.hex()}")
-        if len(head) < RECORD_BYTES:
-            raise ChainFileError(f"the file ends within {record}")
-        length = _RECORD.unpack(head)[1]
-        if length > max_block_bytes:
-            raise ChainFileError(f"{record} has {length} bytes, a block at most {max_block_bytes}")
-        raw = source.read(length)
-        if len(raw) < length:
-            raise ChainFileError(f"the file ends within {record}")
+        if len(head) == RECORD_BYTES and length > max_block_bytes:
+            raise ChainFileError(f"{_record(number, start)} has {length} bytes, a block at most {max_block_bytes}")
+        if len(head) < RECORD_BYTES or len(raw := source.read(length)) < length:
+            raise ChainFileError(f"the file ends within {_record(number, start)}")
         yield raw
         start += RECORD_BYTES + length
     if number == 0:
         raise ChainFileError("the file is empty: it has no block")
+
+
+def _record(number: int, start: int) -> str:
+    return f"record {number} (at byte {start:,})"
 
 
 def _other_file(start: bytes) -> str:

@@ -54,7 +54,7 @@ class Bodies:
         """Verify a body, unless it is here or under verification. Our own body is verified even in the latter case: the
         one from a peer may be wrong.
         """
-        if self._is_here(entry) or (peer is not None and self.is_settled(entry)):
+        if self._is_here(entry) or (peer is not None and entry.hash in self._under_verification):
             return
         self._under_verification[entry.hash] = self._under_verification.get(entry.hash, 0) + 1
         self._gathered.append((Verification(entry, peer, asked), raw))
@@ -118,28 +118,30 @@ class Bodies:
         """Process the results of a job. A valid body enters the tree and the overlay; a block that breaks a rule is
         marked invalid, unless the fault is a body that does not belong to its header.
         """
-        verified = list(zip(self._verifying.pop(incoming.job), incoming.results, strict=True))
-        arrived, bodies = [], {}
-        for verification, result in verified:
-            entry = verification.entry
-            self._under_verification[entry.hash] -= 1
-            if not self._under_verification[entry.hash]:
-                del self._under_verification[entry.hash]
-            if isinstance(result, Block) and entry.row not in bodies and not self._is_here(entry):
-                bodies[entry.row] = result
-                self._in_repair.pop(entry.hash, None)
-                if not entry.has_body:
-                    arrived.append(entry.row)
+        verified = list(map(BodyVerified, self._verifying.pop(incoming.job), incoming.results))
+        arrived: dict[int, None] = {}
+        invalid: list[InvalidBlock] = []
+        for each in verified:
+            entry, result = each.verification.entry, each.result
+            if (pending := self._under_verification.pop(entry.hash)) > 1:
+                self._under_verification[entry.hash] = pending - 1
+            if isinstance(result, RuleError):
+                if result.rule.blame is not Blame.BODY:
+                    invalid.append(InvalidBlock(entry, result))
+                continue
+            if not entry.has_body:
+                arrived[entry.row] = None
+            elif entry.hash not in self._in_repair:
+                continue
+            self._in_repair.pop(entry.hash, None)
+            self._overlay.put_body(result.hash, result.raw)
+            self._keep(result)
         self._tree.bodies_arrived(arrived)
-        for block in bodies.values():
-            self._overlay.put_body(block.hash, block.raw)
-            self._keep(block)
-        for verification, result in verified:
-            self._outcomes.bodies.append(BodyVerified(verification, result))
-            if isinstance(result, RuleError) and result.rule.blame is not Blame.BODY:
-                is_newer = result.rule.blame is Blame.VERSION
-                (self._tree.leave_to_newer if is_newer else self._tree.invalidate)(verification.entry)
-                self._outcomes.invalid.append(InvalidBlock(verification.entry, result))
+        for broken in invalid:
+            is_newer = broken.error.rule.blame is Blame.VERSION
+            (self._tree.leave_to_newer if is_newer else self._tree.invalidate)(broken.entry)
+        self._outcomes.bodies += verified
+        self._outcomes.invalid += invalid
 
     def block(self, entry: Entry) -> Block | None:
         """The decoded block of a stored body. None: it is being read and will be here in a later turn, or it is

@@ -35,21 +35,15 @@ class Entry:
     in which blocks became linked, since the first seen wins a tie.
     """
 
-    __slots__ = ("__weakref__", "_hash", "_header", "_tree", "_work", "height", "row")
+    __slots__ = ("__weakref__", "_header", "_tree", "_work", "hash", "height", "row")
 
     def __init__(self, tree: Entries, row: int, header: Header | None = None) -> None:
         self._tree = tree
         self._header = header
-        self._hash = None if header is None else header.hash
+        self.hash: bytes = tree.headers.hash(row) if header is None else header.hash
         self._work: int | None = None
         self.row = row
         self.height: int = tree.headers.height(row)
-
-    @property
-    def hash(self) -> bytes:
-        if self._hash is None:
-            self._hash = self._tree.headers.hash(self.row)
-        return self._hash
 
     @property
     def index(self) -> PackedHeaders:

@@ -18,7 +18,7 @@ from itertools import chain, islice
 from struct import Struct
 
 from pychain import native
-from pychain.chain.hashes import HASH_BYTES, ZERO_HASH, matching
+from pychain.chain.hashes import HASH_BYTES, ZERO_HASH, matching, split_hashes
 from pychain.chain.header import OWN_BYTES, PREV_HASH, Header, known_header, whole_header
 from pychain.chain.target import work_from_bits
 from pychain.ledger.store import IndexRecord, Status
@@ -29,10 +29,12 @@ INVALID_BRANCH = 1 << 7
 """This block or an ancestor of it is invalid."""
 NEWER_BRANCH = 1 << 5
 """Invalid only because this block or an ancestor needs a newer version."""
+_BODY = int(Status.BODY)
 _STATUS_MASK = 0x0F
 _STATUSES = tuple(Status(value) for value in range(_STATUS_MASK + 1))
 
 _U32 = struct.Struct("<I")
+_AROUND_PARENT = struct.Struct(f"{PREV_HASH.start}s{OWN_BYTES - PREV_HASH.start}s")
 _BITS_AT = 40
 """The place of the bits in a header without the hash of its parent."""
 
@@ -50,6 +52,7 @@ class PackedHeaders:
         self._state = bytearray(1)
         """Status, LINKED, INVALID_BRANCH and NEWER_BRANCH of each row."""
         self._arrivals = array("I", (0,))
+        self._last_arrival = 0
         self._base = 1
         """Rows below this one are their own heights."""
         self._parents = array("I")
@@ -101,8 +104,7 @@ class PackedHeaders:
         self._hashes += b"".join(hashes)
         self._state += bytes((self._state[parent] & (INVALID_BRANCH | NEWER_BRANCH),)) * len(headers)
         self._arrivals.extend([0] * len(headers))
-        for block_hash in hashes:
-            self._rows.add(block_hash)
+        self._rows.extend(hashes)
         return rows
 
     def fill(self, own: bytearray, hashes: bytearray, state: bytearray) -> None:
@@ -157,7 +159,8 @@ class PackedHeaders:
         return matching(self._hashes, part, at, limit, start, min(stop, len(self)))
 
     def hash(self, row: int) -> bytes:
-        return bytes(self._hashes[HASH_BYTES * row : HASH_BYTES * row + HASH_BYTES])
+        found: bytes = _HASH.unpack_from(self._hashes, HASH_BYTES * row)[0]
+        return found
 
     def prev_hash(self, row: int) -> bytes:
         parent = self.parent(row)
@@ -174,14 +177,13 @@ class PackedHeaders:
         """The records of some rows, as the store keeps them."""
         own, hashes, state, base = self._own, self._hashes, self._state, self._base
         found = []
-        for row in rows:  # each header two or three times in a sync, so no calls
-            beyond = row - base
-            parent = HASH_BYTES * (row - 1 if beyond < 0 else self._parents[beyond])
-            at, its = OWN_BYTES * row, HASH_BYTES * row
-            prev_hash = hashes[parent : parent + HASH_BYTES] if parent >= 0 else ZERO_HASH
-            raw = b"".join((own[at : at + PREV_HASH.start], prev_hash, own[at + PREV_HASH.start : at + OWN_BYTES]))
-            height = row if beyond < 0 else self._heights[beyond]
-            found.append(IndexRecord(height, bytes(hashes[its : its + HASH_BYTES]), raw, state[row] & _STATUS_MASK))
+        last, block_hash = -1, ZERO_HASH
+        for row in rows:  # each header of a sync, most of them in a row
+            height, parent = (row, row - 1) if row < base else (self.height(row), self.parent(row))
+            prev_hash = block_hash if parent == last else self.prev_hash(row)
+            last, block_hash = row, _HASH.unpack_from(hashes, HASH_BYTES * row)[0]
+            raw = prev_hash.join(_AROUND_PARENT.unpack_from(own, OWN_BYTES * row))
+            found.append(IndexRecord(height, block_hash, raw, state[row] & _STATUS_MASK))
         return found
 
     def bits(self, row: int) -> int:
@@ -246,10 +248,21 @@ class PackedHeaders:
     def clear(self, row: int, bits: int) -> None:
         self._state[row] &= ~bits
 
-    def link(self, row: int, arrival: int) -> None:
-        """Mark the block as linked, with its number in the order of arrival."""
-        self._state[row] |= LINKED
-        self._arrivals[row] = arrival
+    def link(self, arrived: Iterable[int], bits: int) -> list[int]:
+        """Set these bits of rows whose bodies have arrived. Returns the rows that are linked by that, in the order of
+        their arrival."""
+        state, linked = self._state, list[int]()
+        for first in arrived:
+            state[first] |= bits
+            waiting = [first] if first and state[self.parent(first)] & LINKED else []
+            while waiting:
+                row = waiting.pop()
+                state[row] |= LINKED
+                self._arrivals[row] = self._last_arrival = self._last_arrival + 1
+                linked.append(row)
+                if row in self._branches or (row + 1 < len(state) and state[row + 1] & _BODY):
+                    waiting += [child for child in reversed(self.children(row)) if state[child] & _BODY]
+        return linked
 
     def rows_with(self, bits: int) -> list[int]:
         """All rows where all of these bits are set."""
@@ -349,6 +362,8 @@ def skip_height(height: int) -> int:
 
 _HASH = Struct(f"{HASH_BYTES}s")
 _LEAST_SLOTS = 256
+_ADDED_TOGETHER = _LEAST_SLOTS // 8
+"""Rows by which a table may be more than half full."""
 _MOVED_PER_ROW = 4
 """Old rows that move to a larger table with each new row: all have moved long before that table is half full."""
 
@@ -376,14 +391,19 @@ class HashTable:
 
     def add(self, block_hash: bytes) -> None:
         """Add the next row, whose hash no other row has."""
-        if 2 * self._used >= len(self._slots):
-            assert self._smaller is None
-            self._smaller, self._moved, self._to_move, self._used = self._slots, 0, self._rows, 0
-            self._slots = _empty(len(self._slots) * (2 if 4 * self._rows >= len(self._slots) else 1))
-        if self._smaller is not None:
-            self._move()
-        self._place(block_hash, self._rows)
-        self._rows += 1
+        self.extend((block_hash,))
+
+    def extend(self, hashes: Sequence[bytes]) -> None:
+        """Add the next rows."""
+        for start in range(0, len(hashes), _ADDED_TOGETHER):
+            some = hashes[start : start + _ADDED_TOGETHER]
+            if self._smaller is None and 2 * self._used >= len(self._slots):
+                self._smaller, self._moved, self._to_move, self._used = self._slots, 0, self._rows, 0
+                self._slots = _empty(len(self._slots) * (2 if 4 * self._rows >= len(self._slots) else 1))
+            if self._smaller is not None:
+                self._move(_MOVED_PER_ROW * len(some))
+            self._place(some, self._rows)
+            self._rows += len(some)
 
     def truncate(self, count: int) -> None:
         """Remove all rows from number `count` on; the caller has removed their hashes."""
@@ -409,20 +429,19 @@ class HashTable:
             slot = slot + 1 & mask
         return None
 
-    def _place(self, block_hash: bytes, row: int) -> None:
+    def _place(self, hashes: Sequence[bytes], first: int) -> None:
         slots = self._slots
         mask = len(slots) - 1
-        slot = hash(block_hash) & mask
-        while slots[slot]:
-            slot = slot + 1 & mask
-        slots[slot] = row + 1
-        self._used += 1
+        for following, block_hash in enumerate(hashes, first + 1):
+            slot = hash(block_hash) & mask
+            while slots[slot]:
+                slot = slot + 1 & mask
+            slots[slot] = following
+        self._used += len(hashes)
 
-    def _move(self) -> None:
-        end = min(self._moved + _MOVED_PER_ROW, self._to_move)
-        for row in range(self._moved, end):
-            (block_hash,) = _HASH.unpack_from(self._hashes, HASH_BYTES * row)
-            self._place(block_hash, row)
+    def _move(self, count: int) -> None:
+        end = min(self._moved + count, self._to_move)
+        self._place(split_hashes(bytes(self._hashes[HASH_BYTES * self._moved : HASH_BYTES * end])), self._moved)
         self._moved = end
         if end == self._to_move:
             self._smaller = None

@@ -56,7 +56,6 @@ class BlockTree:
         """Rows that are invalid by themselves."""
         self._candidates: dict[int, Rank] = {}
         """Rows that may rank above the active tip."""
-        self._arrivals = 0
         self._precious: dict[int, int] = {}
         """Rows that count as arrived before all others, and their places: the later a call, the lower."""
         self._final = 0
@@ -209,19 +208,9 @@ class BlockTree:
         """The bodies of some blocks are stored and verified: they, and blocks that waited for them, may become
         candidates.
         """
-        headers = self.headers
-        linked: list[int] = []
-        for arrived in rows:
-            headers.set(arrived, _READY)
-            self._changed[arrived] = None
-            waiting = [arrived] if arrived and headers.has(headers.parent(arrived), LINKED) else []
-            while waiting:
-                row = waiting.pop()
-                self._arrivals += 1
-                headers.link(row, self._arrivals)
-                linked.append(row)
-                waiting.extend([child for child in reversed(headers.children(row)) if headers.has(child, _BODY)])
-        self._consider(linked)
+        arrived = dict.fromkeys(rows)
+        self._changed.update(arrived)
+        self._consider(self.headers.link(arrived, _READY))
 
     def body_lost(self, entry: Entry) -> None:
         """The stored body of `entry` is lost: it must be fetched again before the block or a descendant can connect."""
@@ -277,9 +266,9 @@ class BlockTree:
 
     def _consider(self, linked: Sequence[int]) -> None:
         """Add candidates. Weight grows along a chain, so of a parent and its child only the child is one."""
-        sound = [row for row in linked if not self._is_invalid(row)]
+        sound = [row for row in linked if not self.headers.has(row, INVALID_BRANCH)]
         surpassed = dict.fromkeys(map(self.headers.parent, sound))
-        for row in surpassed:
+        for row in surpassed if self._candidates else ():
             self._candidates.pop(row, None)
         bar = self._rank(self.valid_tip.row)
         for row in sound:
