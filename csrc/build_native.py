@@ -7,7 +7,7 @@ from pathlib import Path
 from cffi import FFI
 
 HERE = Path(__file__).resolve().parent
-SLOWEST = ("sha256_avx512.c", "ifma.c", "sha256_avx2.c", "portable.c", "sha256_shani.c", "sha256_portable.c")
+SLOWEST = ("sha256_avx512.c", "ifma.c", "sha256_avx2.c", "portable.c", "avx2.c", "sha256_shani.c", "sha256_portable.c")
 """Each takes the compiler seconds, any other tenths. They begin first, so that no CPU waits for one at the end."""
 
 

@@ -13,7 +13,7 @@
  *     hash, batch, merkle, search (hashing.h)     the work, on a given kernel or the one in use
  *     dispatch                                    tests the kernels and chooses one
  *
- * In ed25519/ they are: scalar, sha512; portable, ifma (ed25519.h); verify; selftest; helpers; signatures, which tests
+ * In ed25519/ they are: scalar, sha512; portable, avx2, ifma (ed25519.h); verify; selftest; helpers; signatures, which tests
  * the kernels and chooses one; transfers. Beside them shared and transactions need hash; draws, memory, records and
  * table need no kernel, and short_ids only cpu.
  *

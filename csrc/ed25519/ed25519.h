@@ -50,6 +50,8 @@ struct ed25519_kernel {
 
     /* The number of signatures from which a batch costs less than one at a time. */
     size_t worthwhile;
+    /* The most signatures in one sum: more gain little, and all are searched when one is bad. */
+    size_t chunk;
     /* Decompress `count` encodings; valid[i] is 1 or 0, and points[i] is undefined if it is 0. */
     void (*decompress)(struct ed25519_affine *points, uint8_t *valid, const uint8_t *const *encodings, size_t count);
     /* Whether each of `count` decompressed points is in the group of prime order, and not the identity: 1 or 0. */
@@ -64,7 +66,7 @@ struct ed25519_kernel {
     void (*single)(struct ed25519_point *out, const struct ed25519_single *equation);
 };
 
-extern const struct ed25519_kernel ED25519_PORTABLE, ED25519_IFMA;
+extern const struct ed25519_kernel ED25519_PORTABLE, ED25519_AVX2, ED25519_IFMA;
 
 /* Multiples 1 to BASE_MULTIPLES of the base point, and of 2^128 times it; filled by ed25519_fill_base. */
 enum { BASE_MULTIPLES = 128 };

@@ -79,6 +79,9 @@ FIELD_FUNCTION addend point_to_addend(const point *p)
 /* At least one, and at most WAYS, vectors of elements. */
 #define EACH_WAY for (int w = 0; w == 0 || w < ways; w++)
 
+#ifndef FIELD_HAS_SQUARES
+enum { WAYS = 2 };
+
 /* In each of `ways` vectors, x^(2^count). The ways are independent, so one fills the gaps of the other. */
 FIELD_FUNCTION void fe_square_times(fe *x, int ways, int count)
 {
@@ -92,6 +95,7 @@ FIELD_FUNCTION void fe_square_times(fe *x, int ways, int count)
     x[ways - 1] = second;
     x[0] = first;
 }
+#endif
 
 /* r = r^(2^count) * y */
 FIELD_FUNCTION void fe_shift_multiply(fe *r, int ways, int count, const fe *y)
@@ -100,8 +104,6 @@ FIELD_FUNCTION void fe_shift_multiply(fe *r, int ways, int count, const fe *y)
     EACH_WAY
         r[w] = fe_product(r[w], y[w]);
 }
-
-enum { WAYS = 2 };
 
 /* r = x^(2^252 - 3), which is (p - 5) / 8: powers x^(2^n - 1) for growing n. */
 FIELD_PROCEDURE void fe_power_p58(fe *r, const fe *x, int ways)

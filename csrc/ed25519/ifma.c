@@ -429,6 +429,7 @@ const struct ed25519_kernel ED25519_IFMA = {
     .name = "ed25519:ifma",
     .needs = CPU_AVX512F | CPU_AVX512IFMA,
     .worthwhile = 6,
+    .chunk = 512,
     .decompress = decompress_all,
     .in_prime_group = in_prime_group_all,
     .hash = hash_all,

@@ -5,8 +5,7 @@
 #ifdef __SIZEOF_INT128__
 
 #include "field.h"
-#include "group.h"
-#include "halving.h"
+#include "points.h"
 #include "windows.h"
 
 struct ed25519_affine ED25519_BASE[2][BASE_MULTIPLES];
@@ -22,18 +21,6 @@ static void store_point(struct ed25519_point *out, const point *p)
     memcpy(out->sum, p->sum.v, sizeof out->sum);
     memcpy(out->z, p->z.v, sizeof out->z);
     memcpy(out->t, p->t.v, sizeof out->t);
-}
-
-static affine load_affine(const struct ed25519_affine *p)
-{
-    return (affine){fe_constant(p->diff), fe_constant(p->sum), fe_constant(p->t2d)};
-}
-
-static void store_affine(struct ed25519_affine *out, const affine *p)
-{
-    memcpy(out->diff, p->diff.v, sizeof out->diff);
-    memcpy(out->sum, p->sum.v, sizeof out->sum);
-    memcpy(out->t2d, p->t2d.v, sizeof out->t2d);
 }
 
 static fe negative(fe a)
@@ -89,36 +76,6 @@ int ed25519_is_small(const struct ed25519_point *p)
         r = point_double(&r);
     /* [8]p is in the group of prime order, where no point but the identity has X = 0. */
     return fe_is_zero(fe_carry(wide_sub(r.sum, r.diff)));
-}
-
-static void decompress_all(struct ed25519_affine *points, uint8_t *valid, const uint8_t *const *encodings, size_t count)
-{
-    for (size_t i = 0; i < count; i += WAYS) {
-        const int ways = count - i < WAYS ? (int)(count - i) : WAYS;
-        fe y[WAYS];
-        lanes sign[WAYS];
-        affine found[WAYS];
-
-        for (int w = 0; w < ways; w++) {
-            field_from_bytes(y[w].v, encodings[i + w]);
-            sign[w] = encodings[i + w][ENCODING - 1] >> 7;
-        }
-        decompress(found, valid + i, y, sign, ways);
-        for (int w = 0; w < ways; w++)
-            store_affine(&points[i + w], &found[w]);
-    }
-}
-
-static void in_prime_group_all(uint8_t *prime, const struct ed25519_affine *points, size_t count)
-{
-    for (size_t i = 0; i < count; i += WAYS) {
-        const int ways = count - i < WAYS ? (int)(count - i) : WAYS;
-        affine loaded[WAYS];
-
-        EACH_WAY
-            loaded[w] = load_affine(&points[i + w]);
-        in_prime_group(prime + i, loaded, ways);
-    }
 }
 
 /* --- Straus's method with sparse digits (1964; the non-adjacent form of width w) */
@@ -373,6 +330,7 @@ const struct ed25519_kernel ED25519_PORTABLE = {
     .name = "ed25519:portable",
     .needs = 0,
     .worthwhile = 4,
+    .chunk = 2048,
     .decompress = decompress_all,
     .in_prime_group = in_prime_group_all,
     .hash = sha512_hash,

@@ -11,6 +11,7 @@
 
 #ifdef __SIZEOF_INT128__
 
+#include <pthread.h>
 #include <sched.h>
 #include <stdatomic.h>
 #include <string.h>
@@ -20,7 +21,6 @@
 #endif
 
 enum {
-    CHUNK = 512,        /* signatures summed together: more gains little, fewer are searched when one is bad */
     THREAD_SHARE = 128, /* the fewest signatures for which another thread is used */
     MOST_THREADS = MOST_HELPERS + 1,
     LAST_ROUND = 40, /* its first chunk is larger by this part */
@@ -29,6 +29,7 @@ enum {
 static const struct ed25519_kernel *const TABLE[] = {
 #ifdef PYCHAIN_X86
     &ED25519_IFMA,
+    &ED25519_AVX2,
 #endif
     &ED25519_PORTABLE,
 };
@@ -38,18 +39,23 @@ static const struct ed25519_kernel *usable[TABLE_SIZE];
 static size_t usable_count;
 static _Atomic(const struct ed25519_kernel *) in_use;
 
-size_t pychain_ed25519_init(void)
+static void choose_kernel(void)
 {
     const unsigned features = cpu_features();
 
-    if (usable_count != 0)
-        return usable_count;
     ed25519_fill_base();
     helpers_init();
     for (size_t i = 0; i < TABLE_SIZE; i++)
         if (!(TABLE[i]->needs & ~features) && ed25519_selftest(TABLE[i]))
             usable[usable_count++] = TABLE[i];
     atomic_store(&in_use, usable_count != 0 ? usable[0] : NULL);
+}
+
+size_t pychain_ed25519_init(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+
+    pthread_once(&once, choose_kernel);
     return usable_count;
 }
 
@@ -185,7 +191,7 @@ void verify_all(struct signature_batch batch, unsigned threads)
     most = most < MOST_THREADS ? most : MOST_THREADS;
     most = most < batch.count / THREAD_SHARE ? most : batch.count / THREAD_SHARE;
     most = most > 1 ? most : 1;
-    const size_t chunks = (batch.count + most * CHUNK - 1) / (most * CHUNK) * most;
+    const size_t chunks = (batch.count + most * kernel->chunk - 1) / (most * kernel->chunk) * most;
     struct job job = {.kernel = kernel, .batch = &batch, .threads = most, .chunks = chunks};
     job.size = (batch.count + chunks - 1) / chunks;
     struct task task = {.run = run, .context = &job};

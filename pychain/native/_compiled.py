@@ -44,7 +44,6 @@ _HITS_A_CALL = 4096  # nonces that one call of the core may return
 
 if lib.pychain_init() == 0:
     raise ImportError("no kernel of the compiled core passes its self-test")
-lib.pychain_ed25519_init()  # without a kernel, signatures are checked in `pychain.native.signatures` without the core
 
 
 def hash_kernels() -> list[str]:
@@ -53,7 +52,10 @@ def hash_kernels() -> list[str]:
 
 
 def signature_kernels() -> list[str]:
-    """The kernels of Ed25519, fastest first; none where the compiler has no integers of 128 bits."""
+    """The kernels of Ed25519, fastest first; none where the compiler has no integers of 128 bits.
+
+    The first call tests them, for some milliseconds, and must come before any signature is checked."""
+    lib.pychain_ed25519_init()
     return _names(lib.pychain_ed25519_name)
 
 
@@ -70,7 +72,7 @@ def kernel_in_use() -> str:
     """
     name, rolling = _text(lib.pychain_kernel_in_use()), _text(lib.pychain_rolling_kernel_in_use())
     names = [name if rolling == name else f"{name}+{rolling.removeprefix(_SHA256)}"]
-    if lib.pychain_ed25519_in_use() != ffi.NULL:
+    if signature_kernels():
         names.append(_text(lib.pychain_ed25519_in_use()))
     return ",".join(names)
 

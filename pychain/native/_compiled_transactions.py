@@ -121,12 +121,7 @@ def verify_transfers(
     threads: int = 0,
     shared_prefix: bytes = b"",
 ) -> bytes:
-    """For each transfer `data[starts[i]:ends[i]]` a byte: 1 if its signatures are valid by ZIP-215, else 0.
-
-    A signature covers `prefix` and its transfer up to the signature; those of a payment from a shared account cover
-    `shared_prefix` and its body. `entropy` and `threads` as for `verify_batch`. ValueError if something is not a
-    complete transfer.
-    """
+    """As `signatures.verify_transfers`."""
     data, starts, ends = extents(data, starts, ends)
     count = len(starts)
     valid, weights = ffi.new(_BYTES, count), seed(entropy)

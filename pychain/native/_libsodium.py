@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from nacl.bindings import crypto_sign_open
-from nacl.exceptions import BadSignatureError
-
 from pychain.native._arguments import MAX_THREADS, Bytes, Entropy, integer, same_length, seed, signed
 
 _ORDER = 2**252 + 27742317777372353535851937790883648493  # of the base point (RFC 8032, 5.1)
@@ -17,6 +14,9 @@ def verify_strict(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
 
     S is checked here too, since a libsodium built in compatibility mode does not. Runs without the interpreter's lock.
     """
+    from nacl.bindings import crypto_sign_open  # with the core, a node seldom gets here
+    from nacl.exceptions import BadSignatureError
+
     public_key, message, signature = signed(public_key, message, signature)
     if int.from_bytes(signature[32:], "little") >= _ORDER:
         return False

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Sequence
+from functools import cache
 
 from pychain.native import _libsodium
 from pychain.native._arguments import (
@@ -40,9 +41,15 @@ try:
     )
     from pychain.native._compiled_transactions import verify_transfers as verify_transfers_in_core
 except ImportError:
-    _in_core = False
+    _is_built = False
 else:
-    _in_core = signature_kernels() != []
+    _is_built = True
+
+
+@cache
+def _in_core() -> bool:
+    """Whether the core has a kernel. Most commands check no signature, and start sooner without its self-test."""
+    return _is_built and signature_kernels() != []
 
 
 def verify(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
@@ -51,7 +58,7 @@ def verify(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
     The interpreter's lock is released.
     """
     public_key, message, signature = signed(public_key, message, signature)
-    if _in_core and len(message) <= BUFFER_MAX:
+    if _in_core() and len(message) <= BUFFER_MAX:
         return verify_signature(public_key, message, signature)
     return verify_strict(public_key, message, signature) or ed25519.verify(public_key, message, signature)
 
@@ -71,7 +78,7 @@ def verify_batch(
     core, if the batch is large enough. The interpreter's lock is released.
     """
     arguments = _batch(public_keys, messages, signatures, entropy, threads)
-    if not _in_core:
+    if not _in_core():
         return [verify(*each) for each in zip(public_keys, messages, signatures, strict=True)]
     return verify_signatures(*arguments)
 
@@ -88,7 +95,7 @@ def verify_strict_batch(
     The core answers if the key and R are canonical points of the group of prime order, as all honest ones are: there
     the two rules agree. libsodium itself checks the others, one by one.
     """
-    if not _in_core:
+    if not _in_core():
         return _libsodium.verify_strict_batch(public_keys, messages, signatures, entropy, threads)
     answers = verify_signatures_strictly(*_batch(public_keys, messages, signatures, entropy, threads))
     return [
@@ -102,7 +109,7 @@ def is_canonical_large_order(public_key: Bytes) -> bool:
 
     Under a key of small order every message has valid signatures that anyone can write, so no coin may be paid to it.
     """
-    if not _in_core:
+    if not _in_core():
         return ed25519.is_canonical_large_order(public_key)
     return is_safe_key(sized(public_key, PUBLIC_KEY_SIZE, "public key"))
 
@@ -122,4 +129,20 @@ def _batch(
     return keys, *joined_messages(messages), packed, seed(entropy), threads
 
 
-verify_transfers = verify_transfers_in_core if _in_core else verify_transfers_one_by_one
+def verify_transfers(
+    data: Bytes,
+    starts: Sequence[int],
+    ends: Sequence[int],
+    prefix: bytes,
+    entropy: Entropy = None,
+    threads: int = 0,
+    shared_prefix: bytes = b"",
+) -> bytes:
+    """For each transfer `data[starts[i]:ends[i]]` a byte: 1 if its signatures are valid by ZIP-215, else 0.
+
+    A signature covers `prefix` and its transfer up to the signature; those of a payment from a shared account cover
+    `shared_prefix` and its body. `entropy` and `threads` as for `verify_batch`. ValueError if something is not a
+    complete transfer.
+    """
+    check = verify_transfers_in_core if _in_core() else verify_transfers_one_by_one
+    return check(data, starts, ends, prefix, entropy, threads, shared_prefix)

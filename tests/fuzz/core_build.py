@@ -30,7 +30,7 @@ def fuzzer(name: str) -> Path:
     for source in sorted(CSRC.rglob("*.c")):
         target = BUILD / f"{source.relative_to(CSRC).as_posix().replace('/', '-')}.o"
         if not target.exists() or target.stat().st_mtime < max(newest, source.stat().st_mtime):
-            is_arithmetic = source.name.startswith("sha256_") or source.name in {"ifma.c", "portable.c"}
+            is_arithmetic = source.name.startswith("sha256_") or source.name in {"ifma.c", "avx2.c", "portable.c"}
             checks = ARITHMETIC if is_arithmetic else CHECKED
             print(f"compiling {source.relative_to(ROOT)}", flush=True)
             subprocess.run([compiler, *FLAGS, *checks, "-c", str(source), "-o", str(target)], check=True)

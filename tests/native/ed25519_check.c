@@ -126,7 +126,7 @@ static int wrong_transfers(size_t count)
         at += HEAD + i % 40 + SIGNATURE;
         ends[i] = (uint32_t)at;
     }
-    wrong += pychain_verify_transfers(valid.bytes, data.bytes, at, starts, ends, count, prefix.bytes, PREFIX, NULL, 2) != -1;
+    wrong += pychain_verify_transfers(valid.bytes, data.bytes, at, starts, ends, count, prefix.bytes, PREFIX, NULL, 0, NULL, 2) != -1;
     for (size_t i = 0; i < count; i++) {
         const uint32_t body = ends[i] - starts[i] - SIGNATURE;
 
@@ -137,7 +137,7 @@ static int wrong_transfers(size_t count)
     }
     if (count != 0) {
         ends[count - 1]--;
-        wrong += pychain_verify_transfers(valid.bytes, data.bytes, at, starts, ends, count, prefix.bytes, PREFIX, NULL, 1) !=
+        wrong += pychain_verify_transfers(valid.bytes, data.bytes, at, starts, ends, count, prefix.bytes, PREFIX, NULL, 0, NULL, 1) !=
                  (int64_t)count - 1;
     }
     free(data.memory);

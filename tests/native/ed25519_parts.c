@@ -8,6 +8,10 @@
 #include "ed25519/field_ifma.h"
 #define TARGET IFMA_TARGET
 #define KERNEL ED25519_IFMA
+#elif defined(AVX2)
+#include "ed25519/squares_avx2.h"
+#define TARGET
+#define KERNEL ED25519_AVX2
 #else
 #include "ed25519/field.h"
 #define TARGET
@@ -118,13 +122,28 @@ TARGET void part_select(element *out, const element *a, const element *b, size_t
     FOR_EACH store(out + i, fe_select(load(a + i), load(b + i), (lanes)(LANES == 1 ? i & 1 : 0xaa)));
 }
 
+/* a squared b times, in each way in turn. */
+TARGET void part_squares(element *out, const element *a, const element *b, size_t count)
+{
+    FOR_EACH {
+        const int way = (int)(i / LANES % WAYS);
+        fe x[WAYS];
+
+        for (int w = 0; w < WAYS; w++)
+            x[w] = w == way ? load(a + i) : fe_small(3);
+        fe_square_times(x, way + 1, (int)b[i][0]);
+        store(out + i, x[way]);
+    }
+}
+
 TARGET void part_power(element *out, const element *a, const element *b, size_t count)
 {
     (void)b;
     FOR_EACH {
-        const fe x[WAYS] = {load(a + i), load(a + i)};
-        fe r[WAYS];
+        fe x[WAYS], r[WAYS];
 
+        for (int w = 0; w < WAYS; w++)
+            x[w] = load(a + i);
         fe_power_p58(r, x, WAYS);
         store(out + i, r[i / LANES % WAYS]);
     }

@@ -27,6 +27,7 @@ WARNINGS = ("-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Werror")
 FLAGS = ("-std=c11", *WARNINGS, "-O1", "-shared", "-fPIC", f"-I{CSRC.parent}")
 SOURCES = {
     "ed25519:portable": ("portable.c", "scalar.c", "sha512.c"),
+    "ed25519:avx2": ("avx2.c", "portable.c", "scalar.c", "sha512.c"),
     "ed25519:ifma": ("ifma.c", "portable.c", "scalar.c", "sha512.c"),
 }
 
@@ -43,6 +44,7 @@ BOUNDS = {
     "ed25519:portable": {"factor": 2**54, "product": TIGHT + 2**13, "subtrahend": 2**53 - 76, "minuend": 2**53},
     "ed25519:ifma": {"factor": 2**52, "product": 267 * 2**52, "subtrahend": 2**62 + 2**58, "minuend": 2**62 + 2**58},
 }
+BOUNDS["ed25519:avx2"] = BOUNDS["ed25519:portable"]
 Element = tuple[int, ...]
 
 
@@ -127,15 +129,24 @@ def test_multiplication_and_squaring(parts: Parts) -> None:
     check_field(parts, "square", factors, None, parts.bounds["product"], lambda x, _: x * x)
 
 
+@pytest.mark.parametrize("count", [1, 2, 100])
+def test_runs_of_squarings(parts: Parts, count: int) -> None:
+    """Also where the halves of 26 and 25 bits, into which AVX2 cuts a limb, are at their edges."""
+    halves = itertools.product((0, 2**26 - 1, TIGHT - 2**26, TIGHT - 1, TIGHT + 2**13 - 1), repeat=LIMBS)
+    products = [*extremes(TIGHT + 2**13), *halves]
+    counts: list[Element] = [(count, 0, 0, 0, 0)] * len(products)
+    check_field(parts, "squares", products, counts, 2**52, lambda x, times: pow(x, 2**times, P))
+
+
 def test_sums_and_differences(parts: Parts) -> None:
     a, b = pairs(extremes(parts.bounds["minuend"]), extremes(parts.bounds["subtrahend"]))
     check_field(parts, "add", a, b, 2**64, lambda x, y: x + y)
-    check_field(parts, "sub", a, b, 2**54 if parts.kernel == "ed25519:portable" else 2**64, lambda x, y: x - y)
+    check_field(parts, "sub", a, b, 2**54 if parts.kernel != "ed25519:ifma" else 2**64, lambda x, y: x - y)
 
 
 def test_carries(parts: Parts) -> None:
     """Lanes carry any columns to elements; the portable products need none."""
-    if parts.kernel == "ed25519:portable":
+    if parts.kernel != "ed25519:ifma":
         products = extremes(parts.bounds["product"])
         assert parts.each("carry", products) == products
     else:

@@ -119,7 +119,7 @@ def test_few_at_a_time(kernel: str) -> None:
 
 
 def test_without_the_core(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(signatures, "_in_core", False)
+    monkeypatch.setattr(signatures, "_in_core", lambda: False)
     rng = random.Random(5)
     batch = [mixture(rng)[0] for _ in range(50)]
     check(batch)
