@@ -25,7 +25,16 @@ COMMANDS = {
     "pychain getblockcount": ["-m", "pychain", "getblockcount"],
     "pychain status": ["-m", "pychain", "status"],
     "pychain wallet balance": ["-m", "pychain", "wallet", "balance"],
-    "a first test with pychain_node": ["-m", "pytest", "-q", "-p", "no:cacheprovider", "test_first.py"],
+    "a first test with pychain_node": [
+        "-m",
+        "pytest",
+        "-q",
+        "-p",
+        "no:cacheprovider",
+        "-p",
+        "pychain.testing.plugin",
+        "test_first.py",
+    ],
     "pychain devnet up -n 3": ["-m", "pychain", "devnet", "up", "-n", "3", "--no-mine", "--detach"],
 }
 
@@ -43,6 +52,7 @@ class Installation:
             "HOME": str(home),
             "PYCHAIN_NETWORK": "dev",
             "PYCHAIN_PASSWORD": "x",
+            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",  # those of others take their own time
             "PYTHONPYCACHEPREFIX": str(home / "compiled"),
         }
         for variable in ("XDG_DATA_HOME", "XDG_CONFIG_HOME"):

@@ -1,0 +1,92 @@
+"""The work of `chains`, for Bitcoin Core: regtest blocks of transfers with one P2WPKH input and one output each."""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+import time
+from collections.abc import Iterator
+from itertools import count, cycle, islice
+from pathlib import Path
+
+from chains import BITS, FEE, Shape
+from coincurve import PrivateKey
+
+from pychain.base.codec import compact_size
+from pychain.chain import new_header, parse_hash_hex, target_from_bits
+from pychain.daemon.chain_file import write_chain
+from pychain.native import merkle_root, sha256d
+
+GENESIS = parse_hash_hex("0f9188f13cb7b2c71f2a335e3a4fc328bf5beb436012afca590b1a11466e2206")
+MAGIC = bytes.fromhex("fabfb5da")
+MATURITY = 100
+SUBSIDY = 50 * 10**8
+VERSION, FINAL, NO_LOCK, SIGHASH_ALL = (struct.pack("<I", each) for each in (2, 2**32 - 1, 0, 1))
+
+Transaction = tuple[bytes, bytes]
+"""Its id, and its bytes with the witness."""
+
+
+def sized(data: bytes) -> bytes:
+    return compact_size(len(data)) + data
+
+
+def transaction(outpoint: bytes, script: bytes, outputs: list[bytes], witness: list[bytes]) -> Transaction:
+    """One with a single input (BIP 144)."""
+    middle = b"".join((b"\1", outpoint, sized(script), FINAL, compact_size(len(outputs)), *outputs))
+    stack = compact_size(len(witness)) + b"".join(map(sized, witness))
+    return sha256d(VERSION + middle + NO_LOCK), VERSION + b"\0\1" + middle + stack + NO_LOCK
+
+
+class Holder:
+    """A key with one coin, which it pays to itself again and again: Core's work does not depend on the recipient."""
+
+    def __init__(self, number: int, value: int) -> None:
+        self._secret = PrivateKey.from_int(number + 1)
+        self._public = self._secret.public_key.format()
+        self._hash = hashlib.new("ripemd160", hashlib.sha256(self._public).digest()).digest()
+        self._value = value
+        self.outpoint = b""
+
+    def output(self) -> bytes:
+        return struct.pack("<Q", self._value) + sized(b"\0" + sized(self._hash))
+
+    def pay(self) -> Transaction:
+        """Signed as BIP 143 says."""
+        spent = self.outpoint + sized(b"\x76\xa9" + sized(self._hash) + b"\x88\xac") + self.output()[:8] + FINAL
+        self._value -= FEE
+        signed = (VERSION, sha256d(self.outpoint), sha256d(FINAL), spent, sha256d(self.output()), NO_LOCK, SIGHASH_ALL)
+        signature = self._secret.sign(b"".join(signed), hasher=sha256d) + SIGHASH_ALL[:1]
+        txid, raw = transaction(self.outpoint, b"", [self.output()], [signature, self._public])
+        self.outpoint = txid + bytes(4)
+        return txid, raw
+
+
+def blocks(holders: list[Holder], shape: Shape) -> Iterator[bytes]:
+    """A block that gives each holder its coin, empty ones until these can be spent, and as many full ones as `shape`
+    has. They end now: a node whose tip is a day old serves no blocks."""
+    last = MATURITY + (shape.accounts + shape.transfers) // shape.a_block
+    tip, payers, begin = GENESIS, cycle(holders), int(time.time()) - last
+    for height in range(1, last + 1):
+        paid = [holder.pay() for holder in islice(payers, shape.a_block if height > MATURITY else 0)]
+        witnesses = merkle_root(bytes(32) + b"".join([sha256d(raw) for _, raw in paid]))
+        commitment = bytes(8) + sized(b"\x6a" + sized(bytes.fromhex("aa21a9ed") + sha256d(witnesses + bytes(32))))
+        number = sized(height.to_bytes(height.bit_length() // 8 + 1, "little"))  # BIP 34
+        script = (number if height > 16 else bytes((0x50 + height,))) + b"\0"
+        funded = holders if height == 1 else []
+        coinbase = transaction(bytes(32) + FINAL, script, [*map(Holder.output, funded), commitment], [bytes(32)])
+        for index, holder in enumerate(funded):
+            holder.outpoint = coinbase[0] + struct.pack("<I", index)
+        txids, raws = zip(coinbase, *paid, strict=True)
+        tries = (new_header(4, tip, merkle_root(b"".join(txids)), begin + height, BITS, nonce) for nonce in count())
+        header = next(each for each in tries if int.from_bytes(each.hash, "little") <= target_from_bits(BITS))
+        tip = header.hash
+        yield b"".join((header.raw, compact_size(len(raws)), *raws))
+
+
+def write(directory: Path, shape: Shape, further: int) -> list[bytes]:
+    """Make DIRECTORY/chain.dat for `-loadblock`. Returns `further` transfers of each holder, valid on its tip."""
+    holders = [Holder(number, SUBSIDY // shape.accounts) for number in range(shape.accounts)]
+    with (directory / "chain.dat").open("wb") as out:
+        write_chain(out, MAGIC, blocks(holders, shape))
+    return [holder.pay()[1] for holder in holders * further]
