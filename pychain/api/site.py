@@ -18,7 +18,6 @@ from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import table
 from pychain.api.methods.control import GROUPS, help, openrpc
 from pychain.api.methods.core import as_core
-from pychain.api.openapi import document, examples
 from pychain.api.rest.resources import RESOURCES, by_prefix
 from pychain.http.message import JSON, SNIFF_NOT, Counters, Files, Handler, Request, Response, RouteDef
 
@@ -39,8 +38,14 @@ def routes(context: Context, counters: Counters) -> Iterator[RouteDef]:
     yield RouteDef("GET", f"{ROOT}/events", context.faults.over(Events(context.broadcaster).serve))
     yield RouteDef("GET", "/metrics", _metrics(context, counters))
     spec = context.spec
-    yield RouteDef("GET", "/openapi.json", _document(context, lambda: document(RESOURCES, examples(spec))))
+    yield RouteDef("GET", "/openapi.json", _document(context, lambda: _openapi(context)))
     yield RouteDef("GET", "/openrpc.json", _document(context, lambda: openrpc(spec.dev)))
+
+
+def _openapi(context: Context) -> dict[str, Any]:
+    from pychain.api.openapi import document, examples  # few nodes are ever asked for it
+
+    return document(RESOURCES, examples(context.spec))
 
 
 def _rpc(context: Context) -> Iterator[RouteDef]:

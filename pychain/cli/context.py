@@ -78,7 +78,7 @@ class Context:
 
         settings = self.load_settings()
         running = network_of(settings.datadir)
-        if "network" in self.options or running not in PACKAGED_NETWORKS:
+        if "network" in self.options or running not in PACKAGED_NETWORKS or running == settings.options.network:
             return settings
         return self.load_settings({"network": running})
 
@@ -106,19 +106,19 @@ class Context:
         return Keystore(self.datadir / "wallets")
 
     def ask(self, question: Callable[[Client], Awaitable[T]]) -> T:
-        """Query the node of the data directory. UnreachableError if none runs."""
-        import asyncio
-
-        from pychain.client import Client, RefusedError
+        """Query the node of the data directory; `question` awaits only its calls. UnreachableError if none runs."""
+        from pychain.client import RefusedError
+        from pychain.client.client import BlockingClient
         from pychain.client.errors import UnknownFormError
+        from pychain.client.lines import finish
 
         async def put() -> T:
-            async with Client(self.endpoint()) as node:
+            async with BlockingClient(self.endpoint()) as node:
                 await self._require_node(node)
                 return await question(node)
 
         try:
-            return asyncio.run(put())
+            return finish(put())
         except UnknownFormError as error:
             raise UnknownFormError(self.outdated_node() or str(error)) from None
         except RefusedError as error:

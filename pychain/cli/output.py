@@ -9,7 +9,6 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
-from json import dumps, loads
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -37,6 +36,8 @@ def print_json(value: object, *, err: bool = False) -> None:
     try:
         text.encode(encoding)
     except UnicodeEncodeError:  # a terminal in another encoding
+        from json import dumps, loads
+
         text = dumps(loads(text), indent=2)
     click.echo(text, err=err)
 
@@ -63,6 +64,9 @@ def say(context: Context, result: Mapping[str, object], line: str) -> None:
 def progress(what: str, unit: str) -> Iterator[Callable[[float, float], None]]:
     """A progress bar on standard error, on a terminal only. Yields a function to call with the progress: done, of how
     many."""
+    if not sys.stderr.isatty():
+        yield lambda done, total: None
+        return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
@@ -72,7 +76,6 @@ def progress(what: str, unit: str) -> Iterator[Callable[[float, float], None]]:
         TextColumn("{task.completed:,.0f} of {task.total:,.0f} " + unit),
         TimeRemainingColumn(),
         console=Console(stderr=True),
-        disable=not sys.stderr.isatty(),
         transient=True,
     )
     with bar:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from asyncio import CancelledError
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, TypeVar
@@ -18,7 +17,7 @@ from pychain.cli.arguments import to_base_units
 from pychain.cli.context import Context
 from pychain.cli.output import print_json
 from pychain.cli.secret import opened
-from pychain.client import Client, UnreachableError
+from pychain.client import Client, RefusedError, UnauthorizedError
 from pychain.client.results import Account
 from pychain.keystore import AccountName, KeystoreError
 from pychain.keystore.unlocked import AgentKey, unlocked_until
@@ -183,7 +182,9 @@ async def submit(node: Client, transfer: Transfer) -> str:
     is_high = transfer.fee * 1000 > DEFAULT_MAX_FEE * len(transfer.raw)  # older nodes do not know the argument
     try:
         return await node.send(transfer.raw, any_fee=is_high)
-    except (UnreachableError, CancelledError):
+    except (RefusedError, UnauthorizedError):
+        raise
+    except BaseException:  # also Ctrl-C, and an answer that is late or unreadable
         txid = hash_hex(transfer.txid)
         click.echo(
             f"warning: the node may have the payment {txid}: look at `pychain wallet history` before you repeat it",

@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 import click
-from rich.cells import cell_len, chop_cells
 
 GAP = 2
 """Blanks between columns."""
@@ -19,6 +18,15 @@ LEAST_ID = 13
 """Characters of a shortened id: enough to tell those of one table apart."""
 LEAST_TEXT = 16
 """A text is not wrapped into fewer characters than that."""
+
+
+def cell_len(text: str) -> int:
+    """The width of a text on a screen."""
+    if text.isascii() and text.isprintable():  # nearly all, and for them no table of Unicode is loaded
+        return len(text)
+    from rich import cells
+
+    return cells.cell_len(text)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -91,6 +99,8 @@ def wrap(text: str, width: int) -> list[str]:
         if cell_len(longer) <= width:
             lines[-1] = longer
         else:
+            from rich.cells import chop_cells
+
             lines += chop_cells(word, width)
     return lines if lines[0] or len(lines) == 1 else lines[1:]
 

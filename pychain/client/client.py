@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from http import HTTPStatus
 from types import TracebackType
@@ -13,6 +12,7 @@ import msgspec
 from pychain.client.connection import Connection, Response
 from pychain.client.endpoint import Endpoint
 from pychain.client.errors import ClientError, RefusedError, UnauthorizedError, UnknownFormError
+from pychain.client.lines import BlockingLines, Lines
 from pychain.client.results import (
     Account,
     ChainInfo,
@@ -81,6 +81,7 @@ class Client:
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
         self._idle: list[Connection] = []
+        self._lines = Lines()
 
     async def __aenter__(self) -> Client:
         return self
@@ -208,7 +209,7 @@ class Client:
     async def events(self, *kinds: str) -> AsyncIterator[Event]:
         """Follow the events from now on, of these kinds or all. UnreachableError when the node ends; ClientError for
         kinds that do not exist."""
-        connection = await Connection.open(self.endpoint)
+        connection = await Connection.open(self.endpoint, self._lines)
         try:
             kind = ""
             async for line in connection.lines(EVENTS_PATH + (f"?types={','.join(kinds)}" if kinds else "")):
@@ -237,7 +238,7 @@ class Client:
 
     async def _answer(self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None) -> bytes:
         try:
-            async with asyncio.timeout(timeout_s):
+            async with self._lines.within(timeout_s):
                 return await self._body(ask)
         except TimeoutError:
             raise ClientError(f"the node at {self.endpoint.host_port} did not answer within {timeout_s:g} s") from None
@@ -263,7 +264,15 @@ class Client:
             if connection.is_reusable:
                 return connection
             await connection.close()
-        return await Connection.open(self.endpoint)
+        return await Connection.open(self.endpoint, self._lines)
+
+
+class BlockingClient(Client):
+    """One call at a time, without an event loop: see `lines.finish`."""
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        super().__init__(endpoint)
+        self._lines = BlockingLines()
 
 
 def _value(answer: _Answer, result: Any) -> Any:

@@ -1,9 +1,7 @@
-"""One HTTP/1.1 connection over asyncio streams; h11 speaks the protocol."""
+"""One HTTP/1.1 connection; h11 speaks the protocol."""
 
 from __future__ import annotations
 
-import asyncio
-import ssl
 from collections.abc import AsyncIterator
 from http import HTTPStatus
 from typing import NamedTuple
@@ -13,11 +11,11 @@ import h11
 from pychain import __version__
 from pychain.client.endpoint import Endpoint
 from pychain.client.errors import ClientError, UnreachableError
+from pychain.client.lines import Line, Lines
 
 CONNECT_TIMEOUT_S = 10.0
 MAX_ANSWER_BYTES = 1 << 30
 """Ten times a verbose mempool of 400,000 transfers; an endless answer is not read into memory."""
-_READ_BYTES = 64 * 1024
 
 
 class Response(NamedTuple):
@@ -30,30 +28,27 @@ class Response(NamedTuple):
 class Connection:
     """One connection; requests go one after another."""
 
-    def __init__(self, endpoint: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def __init__(self, endpoint: Endpoint, line: Line) -> None:
         self._endpoint = endpoint
-        self._reader = reader
-        self._writer = writer
+        self._line = line
         self._http = h11.Connection(h11.CLIENT)
 
     @classmethod
-    async def open(cls, endpoint: Endpoint) -> Connection:
+    async def open(cls, endpoint: Endpoint, lines: Lines) -> Connection:
         """Connect; UnreachableError if nobody answers."""
-        tls = ssl.create_default_context() if endpoint.tls else None
         try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                reader, writer = await asyncio.open_connection(endpoint.host, endpoint.port, ssl=tls)
+            async with lines.within(CONNECT_TIMEOUT_S):
+                return cls(endpoint, await lines.open(endpoint))
         except TimeoutError:
             raise UnreachableError(f"the node at {endpoint.host_port} does not answer") from None
         except OSError as error:
             why = error.strerror or str(error)
             raise UnreachableError(f"cannot connect to the node at {endpoint.host_port}: {why}") from None
-        return cls(endpoint, reader, writer)
 
     @property
     def is_reusable(self) -> bool:
         """Whether another request may be sent: the last answer was read, and neither side has closed."""
-        return self._http.our_state is h11.IDLE and not self._reader.at_eof() and not self._writer.is_closing()
+        return self._http.our_state is h11.IDLE and self._line.is_open
 
     @property
     def _headers(self) -> list[tuple[str, str]]:
@@ -73,10 +68,11 @@ class Connection:
     async def _ask(self, request: h11.Request, body: bytes = b"") -> Response:
         try:
             parts = (request, h11.Data(data=body), h11.EndOfMessage())
-            self._writer.write(b"".join(self._http.send(part) or b"" for part in parts))
-            await self._writer.drain()
+            await self._line.write(b"".join(self._http.send(part) or b"" for part in parts))
             response = await self._answer()
         except (OSError, h11.RemoteProtocolError) as error:
+            if isinstance(error, TimeoutError) and error.errno is None:  # the caller's limit, not the system's
+                raise
             raise UnreachableError(f"the node at {self._endpoint.host_port} closed the connection: {error}") from None
         if self._http.our_state is h11.DONE and self._http.their_state is h11.DONE:
             self._http.start_next_cycle()
@@ -87,11 +83,11 @@ class Connection:
         request = h11.Request(method="GET", target=path, headers=self._headers)
         held = b""
         try:
-            self._writer.write((self._http.send(request) or b"") + (self._http.send(h11.EndOfMessage()) or b""))
+            await self._line.write((self._http.send(request) or b"") + (self._http.send(h11.EndOfMessage()) or b""))
             while True:
                 event = self._http.next_event()
                 if event is h11.NEED_DATA:
-                    self._http.receive_data(await self._reader.read(_READ_BYTES))
+                    self._http.receive_data(await self._line.read())
                 elif isinstance(event, h11.Response) and event.status_code != HTTPStatus.OK:
                     raise ClientError(f"the node refuses {path}: {event.status_code}")
                 elif isinstance(event, h11.Data):
@@ -109,7 +105,7 @@ class Connection:
         while True:
             event = self._http.next_event()
             if event is h11.NEED_DATA:
-                self._http.receive_data(await self._reader.read(_READ_BYTES))
+                self._http.receive_data(await self._line.read())
             elif isinstance(event, h11.Response):
                 status = event.status_code
             elif isinstance(event, h11.Data):
@@ -123,8 +119,4 @@ class Connection:
 
     async def close(self) -> None:
         """Close the connection."""
-        self._writer.close()
-        try:
-            await self._writer.wait_closed()
-        except OSError:
-            return  # already closed
+        await self._line.close()

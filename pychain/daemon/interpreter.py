@@ -33,6 +33,7 @@ class Sharing(Struct, frozen=True):
     def begin(self) -> None:
         """Apply this to the process, make garbage collections rarer, and threads small."""
         sys.setswitchinterval(self.switch_interval_s)
+        gc.freeze()  # the modules
         gc.set_threshold(*GC_THRESHOLDS)
         threading.stack_size(THREAD_STACK_BYTES)
 

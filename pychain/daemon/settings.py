@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
 
@@ -27,8 +27,10 @@ from pychain.ledger.mempool import DEFAULT_MAX_BYTES, DEFAULT_RELAY_FEE, Mempool
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import PING_INTERVAL_NS
 from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
-from pychain.system.proxy import Proxy
 from pychain.system.reading import NoFileError, naming, read_text, user_directory
+
+if TYPE_CHECKING:
+    from pychain.system.proxy import Proxy
 
 APP_NAME = "pychain"
 CONFIG_FILE = "pychain.toml"
@@ -209,8 +211,10 @@ def load_settings(
     with _naming_variables(variables):
         if config is not None:
             return resolve(Options(**{**_from_file(config, required=True), **chosen}))
-        place = resolve(Options(**chosen)).datadir
-        settings = resolve(Options(**{**_from_file(place / CONFIG_FILE, required=False), **chosen}))
+        settings = resolve(Options(**chosen))
+        place = settings.datadir
+        if written := _from_file(place / CONFIG_FILE, required=False):
+            settings = resolve(Options(**{**written, **chosen}))
     if settings.datadir != place:
         raise ConfigError(
             f"{place / CONFIG_FILE} sets another data directory, {settings.datadir}: use the flag for that"
@@ -434,6 +438,8 @@ def _relayed_endpoint(text: str) -> RelayedEndpoint:
 
 
 def _proxy(url: str) -> Proxy:
+    from pychain.system.proxy import Proxy  # every command reads the settings, and few have a proxy
+
     try:
         return Proxy.parse(url)
     except ConfigError as error:

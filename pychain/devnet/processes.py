@@ -36,7 +36,7 @@ STOP_TIMEOUT_S = 30.0
 PAUSE_TIMEOUT_S = 10.0
 """Time for a process to pause: at once, unless it waits for a disk."""
 LOG_TAIL_BYTES = 4096
-_POLL_S = 0.05
+_POLL_S = 0.01
 _KEPT_VARIABLES = ("PYCHAIN_KERNEL",)
 """The only PYCHAIN_* variable that is passed to the nodes; others would override the options given here."""
 

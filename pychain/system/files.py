@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import errno
 import fcntl
-import logging
 import os
 import re
 import stat
@@ -21,8 +20,6 @@ from typing import BinaryIO
 
 from pychain.base.text import printable
 from pychain.system.changes import put_in_place
-
-_log = logging.getLogger(__name__)
 
 STANDARD = Path("-")
 """The path that stands for standard input or output."""
@@ -103,7 +100,10 @@ def replaced(path: Path, *, private: bool = True, mode: int | None = None) -> It
     try:
         sync_directory(path.parent)
     except OSError as error:
-        _log.warning("%s", printable(f"{path} is written, but may not survive a power cut: {error.strerror}"))
+        import logging  # commands start without it
+
+        text = f"{path} is written, but may not survive a power cut: {error.strerror}"
+        logging.getLogger(__name__).warning("%s", printable(text))
 
 
 def write_whole(path: Path, data: bytes, *, private: bool = True) -> None:

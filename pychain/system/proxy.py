@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import os
-import secrets
 import socket
 from dataclasses import dataclass, field
 from typing import Final
@@ -73,7 +72,7 @@ class ProxyClient:
         from python_socks.async_.asyncio import Proxy as Client
 
         proxy = self._proxy
-        username = proxy.username or secrets.token_hex(ISOLATION_BYTES)
+        username = proxy.username or os.urandom(ISOLATION_BYTES).hex()
         client = Client(ProxyType.SOCKS5, proxy.host, proxy.port, username, proxy.password or username, rdns=True)
         try:
             stream = await client.connect(host, port, timeout=PROXY_TIMEOUT_S)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from statistics import median_low
 from typing import Annotated, Literal, get_args
 
 from msgspec import Meta, Struct
@@ -134,11 +133,12 @@ def getnetworkinfo(context: Context) -> NetworkInfo:
     ready = [peer for peer in queries.peers() if peer.hello is not None]
     inbound = sum(peer.inbound for peer in ready)
     addresses = dict.fromkeys([*machine.addresses, *queries.external_addresses()])
+    offsets = sorted([offset for peer in ready if (offset := time_offset(peer)) is not None]) or [0]
     return NetworkInfo(
         version=version_number(__version__),
         subversion=machine.agent,
         protocolversion=PROTOCOL_VERSION,
-        timeoffset=median_low([offset for peer in ready if (offset := time_offset(peer)) is not None] or [0]),
+        timeoffset=offsets[(len(offsets) - 1) // 2],
         networks=[_network_view(name, machine.proxy) for name in get_args(DialledNetwork)],
         node_id=machine.node_id,
         networkactive=queries.networking,
