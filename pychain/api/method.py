@@ -83,7 +83,7 @@ class Method(msgspec.Struct, frozen=True):
         """Values by position, by name."""
         if len(values) > len(self.parameters):
             raise RpcError(Code.INVALID_PARAMS, f"too many parameters: {self.signature}")
-        return {parameter.name: value for parameter, value in zip(self.parameters, values, strict=False)}
+        return dict(zip(self.arguments.__struct_fields__, values, strict=False))
 
     def _merged(self, params: dict[str, Any]) -> dict[str, Any]:
         """Named parameters, with the first ones by position in `args`, as `bitcoin-cli -named` sends them."""

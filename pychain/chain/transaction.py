@@ -209,6 +209,8 @@ def new_coinbase(height: int, recipient: bytes, amount: int, extra: bytes) -> Co
 
 def transaction_ids(raws: Sequence[bytes]) -> list[bytes]:
     """The ids of raw transactions, hashed together."""
+    if len(raws) == 1:
+        return [native.sha256d(raws[0])]
     offsets = array("I", accumulate(map(len, raws), initial=0))
     return split_hashes(native.sha256d_many(b"".join(raws), offsets))
 

@@ -168,7 +168,7 @@ def _check_amount(spec: ChainSpec, coinbase: Coinbase, fees: int) -> None:
 
 
 def _credit(spec: ChainSpec, coinbase: Coinbase, matured: Reward | None) -> Reward | None:
-    """What a block credits; a reward of nothing touches no account."""
+    """The reward that a block credits; one of nothing touches no account."""
     reward = reward_of(coinbase) if spec.maturity == 0 else matured
     return reward if reward is not None and reward.amount else None
 

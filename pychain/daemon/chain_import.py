@@ -30,7 +30,7 @@ from pychain.node.inputs import Start, Stop
 from pychain.node.requests import INCONCLUSIVE, AwaitRest, LoadBlocks, Refused
 from pychain.system.files import open_input
 
-CHUNK_BLOCKS = 500
+CHUNK_BLOCKS = 2_000
 CHUNK_BYTES = 4 * 1024 * 1024
 """Blocks submitted to the node at once."""
 VERIFIERS = 2

@@ -346,8 +346,8 @@ class Daemon:
         match effect:
             case Send(peer, data):
                 self._transport.send(peer, data)
-            case Publish(event):
-                self._events.publish(event)
+            case Publish():
+                self._events.publish(effect.event)
             case HangUp(peer, reason, at_once):
                 self._transport.hang_up(peer, reason, at_once)
             case Dial(endpoint, from_listener, as_listener):

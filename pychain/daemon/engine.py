@@ -91,6 +91,11 @@ class Engine:
         await self._pruner.prune(min(below, self.node.queries.tip.height - KEPT_BLOCKS))
 
     def _carry(self, effect: Effect) -> None:
+        if type(effect) is Publish:  # once for each transfer, so before all else
+            if type(effect.event) is NewTip:
+                self._pruner.tip_moved(effect.event.height)
+            self._carry_elsewhere(effect)
+            return
         match effect:
             case VerifyBlocks():
                 self.workers.verify_blocks(effect)
@@ -100,8 +105,5 @@ class Engine:
                 self.workers.read_blocks(effect)
             case Commit(job, batch):
                 self.workers.commit(job, batch)
-            case Publish(NewTip(_, height)):
-                self._pruner.tip_moved(height)
-                self._carry_elsewhere(effect)
             case _:
                 self._carry_elsewhere(effect)

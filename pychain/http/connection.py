@@ -12,6 +12,7 @@ import logging
 from collections import deque
 from collections.abc import Awaitable
 from http import HTTPStatus
+from types import CoroutineType
 from typing import Protocol, cast
 
 import httptools
@@ -276,7 +277,7 @@ class Connection(asyncio.Protocol):
         try:
             assert request.route is not None
             outcome = request.route.serve(request)
-            if not isinstance(outcome, Response) and isinstance(outcome, Awaitable):
+            if not isinstance(outcome, Response) and isinstance(outcome, (CoroutineType, Awaitable)):
                 self._task = asyncio.get_running_loop().create_task(self._await(outcome, request))
                 return
         except Exception as error:

@@ -14,7 +14,6 @@ from __future__ import annotations
 import struct
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice
 from struct import Struct
 
 from pychain import native
@@ -41,6 +40,8 @@ _BITS_AT = 40
 _MARK_EVERY = 32
 """Chain work is stored at every 32nd height; in between it is summed, which takes some microseconds."""
 _HELD_WORKS = 4096
+_READ_TOGETHER = 1024
+"""Rows of a stored index that are taken at a time: they stay in the processor's cache."""
 
 
 class PackedHeaders:
@@ -118,7 +119,8 @@ class PackedHeaders:
         self._own, self._hashes, self._state = own, hashes, state
         self._arrivals = array("I", (0,)) * count
         self._base = count
-        bits = native.record_fields(own, OWN_BYTES, (_BITS_AT, _BITS_AT + _U32.size))
+        with memoryview(own) as view:
+            bits = view.cast("I")[_BITS_AT // _U32.size :: OWN_BYTES // _U32.size].tobytes()
         work = done = 0
         for height in range(0, count, _MARK_EVERY):
             end = _U32.size * (height + 1)
@@ -416,8 +418,13 @@ class HashTable:
         size = _LEAST_SLOTS
         while size <= 2 * count:
             size *= 2
-        each = islice(chain.from_iterable(_HASH.iter_unpack(self._hashes)), count)
-        self._slots = native.filled_slots(array("q", map(hash, each)), size)
+        hashes = array("q")
+        for start in range(0, count, _READ_TOGETHER):
+            some = struct.unpack_from(
+                _HASH.format * min(_READ_TOGETHER, count - start), self._hashes, HASH_BYTES * start
+            )
+            hashes.fromlist(list(map(hash, some)))
+        self._slots = native.filled_slots(hashes, size)
         self._rows = self._used = count
 
     def _find_in(self, slots: array[int], block_hash: bytes) -> int | None:

@@ -35,4 +35,4 @@ def fee_rate(transfer: Transfer) -> int:
 
 def cost_of(queue: Queue) -> int:
     """The cost of all transfers of a queue together."""
-    return sum([pending.transfer.amount + pending.transfer.fee for pending in queue])
+    return sum([pending.transfer.amount + pending.transfer.fee for pending in queue]) if queue else 0

@@ -8,6 +8,7 @@ all our traffic.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from typing import Annotated, Final
 
@@ -51,7 +52,7 @@ class OwnTransfers(Manager):
         self._relay = relay
         self._mempool = mempool
         self._random = random
-        self._own: dict[bytes, None] = {}
+        self._own: OrderedDict[bytes, None] = OrderedDict()
         self._first: int | None = None
         """The peer that hears of them first."""
         self._first_until_ns = 0
@@ -70,7 +71,7 @@ class OwnTransfers(Manager):
         for txid, _ in news:
             self._own[txid] = None
         while len(self._own) > MAX_OWN:
-            del self._own[next(iter(self._own))]
+            self._own.popitem(last=False)
         if self._repeat_ns is None:
             self._repeat_at(now.mono_ns + spread(self._random, REPEAT_NS))
         if not (self._hides_origins and self._tell_first([txid for txid, _ in news], now)):
@@ -109,7 +110,7 @@ class OwnTransfers(Manager):
         if self._release_ns is not None and now.mono_ns >= self._release_ns:
             self._release(now)
         if self._repeat_ns is not None and now.mono_ns >= self._repeat_ns:
-            self._own = {txid: None for txid in self._own if txid in self._mempool}
+            self._own = OrderedDict.fromkeys([txid for txid in self._own if txid in self._mempool])
             self._repeat_ns = None
             if self._own:
                 self._tell_first(list(self._own), now)
@@ -130,4 +131,4 @@ class OwnTransfers(Manager):
 
     def load(self, data: bytes) -> None:
         """Go on with those of the last run too. Raises `DecodeError` on any damage, and then changes nothing."""
-        self._own = dict.fromkeys([*saved.load(_MAGIC, data, _DECODER), *self._own][-MAX_OWN:])
+        self._own = OrderedDict.fromkeys([*saved.load(_MAGIC, data, _DECODER), *self._own][-MAX_OWN:])

@@ -74,7 +74,7 @@ def decode_index(rows: Sequence[tuple[bytes, bytes]]) -> IndexSlice:
     if len(data) != _INDEX_ROW_BYTES * len(rows):
         raise DamagedStoreError("a row of the header index is damaged")
     statuses = native.record_fields(data, _INDEX_ROW_BYTES, _STATUS_FIELD)
-    if max(statuses) > _STATUS_MAX:
+    if statuses.translate(None, bytes(range(_STATUS_MAX + 1))):
         raise DamagedStoreError("a row of the header index is damaged")
     raw = native.record_fields(data, _INDEX_ROW_BYTES, _HEADER_FIELD)
     hashes = native.sha256d_records(raw, HEADER_BYTES)

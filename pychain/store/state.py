@@ -13,7 +13,7 @@ import lmdb
 
 from pychain.chain.hashes import split_hashes
 from pychain.chain.transaction import KEY_BYTES
-from pychain.consensus.accounts import ROW, AccountTable, decode_rows
+from pychain.consensus.accounts import ROW, decode_rows
 from pychain.consensus.state import ABSENT, Account
 from pychain.ledger.store import TransactionPlace
 from pychain.native import look_up
@@ -42,9 +42,11 @@ class State:
         self.cache = AccountCache(cached_accounts)
 
     def account(self, key: bytes) -> Account:
-        for accounts in self._memory():
-            account = accounts.find(key)
-            if account is not None:
+        for layer in self.memtable.layers:
+            if layer.accounts.table.count and (account := layer.accounts.find(key)) is not None:
+                return account
+        for cached in self.cache.generations:
+            if cached.table.count and (account := cached.find(key)) is not None:
                 return account
         row = self._environment.newest.get(self._databases.accounts, key)
         return ABSENT if row is None else decode_account(row)
@@ -113,11 +115,8 @@ class State:
             self.cache.put(rows, epoch)
             return rows
 
-        return look_up(keys, [accounts.table for accounts in self._memory()], stored)
-
-    def _memory(self) -> list[AccountTable]:
-        """The tables that have accounts in memory, newest first."""
-        return [*[layer.accounts for layer in self.memtable.layers], *self.cache.generations]
+        in_memory = [*[layer.accounts for layer in self.memtable.layers], *self.cache.generations]
+        return look_up(keys, [accounts.table for accounts in in_memory], stored)
 
     def _entry(self, txid: bytes) -> int | None:
         """The last place of a transaction, whether or not its block is still connected."""
