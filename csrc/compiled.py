@@ -4,6 +4,7 @@ minutes, and since a module so built is for one version of Python."""
 from __future__ import annotations
 
 import os
+import sys
 import tomllib
 from pathlib import Path
 from types import MappingProxyType
@@ -13,12 +14,13 @@ from setuptools import Extension
 MODULES = MappingProxyType(
     {
         "base": "deadlines entropy rate rolling",
-        "ledger": "activation bodies commits headers ledger mempool mining outbox overlay packed template transfers "
-        "tree waiting",
-        "node": "block_requests node request_handlers",
-        "p2p": "address_table addresses buckets fees framing gossip header_sync own_transfers peer peers ping protocol "
-        "relay requests serving slots sources sync timers",
-        "sim": "access driven drains entropy events guest host network world",
+        "consensus": "contextual",
+        "ledger": "activation bodies commits headers ledger mempool mining outbox outcomes overlay packed "
+        "template transfers tree waiting",
+        "node": "assembly block_requests node request_handlers tables",
+        "p2p": "address_table addresses buckets compact fees framing gossip header_sync isolation own_transfers peer "
+        "peers ping protocol relay requests serving slots sources sync timers",
+        "sim": "access driven drains entropy events guest host network shared world",
     }
 )
 """By package. None of them has classes from which others derive, or records that msgspec decodes."""
@@ -42,4 +44,8 @@ def extensions() -> list[Extension]:
         raise SystemExit("PYCHAIN_COMPILED needs mypy where the build runs") from None
     root = Path("pychain")
     files = [str(root / package / f"{name}.py") for package, names in MODULES.items() for name in names.split()]
-    return list(mypycify(files, opt_level="2", debug_level="0", multi_file=True))
+    modules = list(mypycify(files, opt_level="2", debug_level="0", multi_file=True))
+    if sys.platform == "linux":  # most of this code is calls, which would each take the dynamic linker's detour
+        for module in modules:
+            module.extra_compile_args = [*module.extra_compile_args, "-fno-plt", "-fvisibility=hidden"]
+    return modules

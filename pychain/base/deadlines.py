@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, Protocol
 
 from pychain.base.time import Now
@@ -43,30 +44,38 @@ class Deadlines:
 
     def add(self, part: Timed) -> Wake:
         """Take a part in. Parts that are due at once are polled in the order in which they were added."""
-        number, times = len(self._parts), self._times
+        number = len(self._parts)
         self._parts.append(part)
-        times.append(NEVER)
-
-        def wake(at_ns: int) -> None:
-            if at_ns < times[number]:
-                times[number] = at_ns
-                if at_ns < self.next:
-                    self.next = at_ns
-
-        return wake
+        self._times.append(NEVER)
+        return partial(self._wake, number)
 
     def poll(self, now: Now) -> None:
         """Poll each part that is due, once."""
         mono_ns, times = now.mono_ns, self._times
         if self.next > mono_ns:
             return
-        due = [number for number, at_ns in enumerate(times) if at_ns <= mono_ns]
+        first = times.index(self.next)
+        times[first] = NEVER
+        self.next = min(times)
+        if self.next > mono_ns:  # as nearly always, it is the only one
+            self._poll(first, now)
+            return
+        due = [number for number, at_ns in enumerate(times) if at_ns <= mono_ns or number == first]
         for number in due:
             times[number] = NEVER
-        for number in due:
-            part = self._parts[number]
-            part.poll(now)
-            deadline = part.deadline()
-            if deadline is not None and deadline < times[number]:
-                times[number] = deadline
         self.next = min(times)
+        for number in due:
+            self._poll(number, now)
+
+    def _poll(self, number: int, now: Now) -> None:
+        part = self._parts[number]
+        part.poll(now)
+        deadline = part.deadline()
+        if deadline is not None:
+            self._wake(number, deadline)
+
+    def _wake(self, number: int, at_ns: int) -> None:
+        if at_ns < self._times[number]:
+            self._times[number] = at_ns
+            if at_ns < self.next:
+                self.next = at_ns

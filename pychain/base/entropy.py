@@ -7,14 +7,14 @@ one. `Random` is a small integer generator for choices that an attacker may know
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from pychain import native
 
-_MASK = 2**64 - 1
-_STEP = 0x9E3779B97F4A7C15
+_MASK: Final = 2**64 - 1
+_STEP: Final = 0x9E3779B97F4A7C15
 """How far each number moves the state on."""
-_AT_ONCE = 16
+_AT_ONCE: Final = 32
 """Numbers drawn by one call of the core, which costs as much as drawing one in Python."""
 
 T = TypeVar("T")

@@ -13,27 +13,31 @@ class Rate(NamedTuple):
     burst: int
 
 
-class Pace(NamedTuple):
+class Pace:
     """A rate for many buckets, each of which is one number: when it will be full again, 0 for one that is new. (ITU-T
     I.371 calls this the generic cell rate algorithm.)
 
     token_ns: the time in which one token comes. full_ns: that in which an empty bucket is full.
     """
 
-    token_ns: int
-    full_ns: int
+    __slots__ = ("full_ns", "token_ns")
 
-    @classmethod
-    def of(cls, rate: Rate) -> Pace:
+    def __init__(self, rate: Rate) -> None:
         """A token must come in whole nanoseconds."""
         assert rate.period_ns % rate.tokens == 0
-        token_ns = rate.period_ns // rate.tokens
-        return cls(token_ns, rate.burst * token_ns)
+        self.token_ns = rate.period_ns // rate.tokens
+        self.full_ns = rate.burst * self.token_ns
 
-    def take(self, full_at_ns: int, count: int, mono_ns: int) -> int | None:
-        """Take tokens from a bucket: when it is full again after that, None where they are not all there."""
-        full_at_ns = count * self.token_ns + (full_at_ns if full_at_ns > mono_ns else mono_ns)
-        return None if full_at_ns - mono_ns > self.full_ns else full_at_ns
+    def take(self, buckets: dict[Pace, int], count: int, mono_ns: int) -> bool:
+        """Take tokens from the one of somebody's buckets that has this pace, if all are there."""
+        full_at_ns = buckets.get(self, 0)
+        if full_at_ns < mono_ns:
+            full_at_ns = mono_ns
+        full_at_ns += count * self.token_ns
+        if full_at_ns - mono_ns > self.full_ns:
+            return False
+        buckets[self] = full_at_ns
+        return True
 
 
 class TokenBucket:

@@ -52,4 +52,8 @@ _SECONDS = MappingProxyType({"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0})
 
 def earliest(*deadlines: int | None) -> int | None:
     """The earliest of several deadlines (monotonic ns), None if there is none."""
-    return min((deadline for deadline in deadlines if deadline is not None), default=None)
+    first: int | None = None
+    for deadline in deadlines:
+        if deadline is not None and (first is None or deadline < first):
+            first = deadline
+    return first

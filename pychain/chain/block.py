@@ -211,6 +211,8 @@ def decode_block(raw: bytes, header: Header | None = None) -> Block:
     left before anything is allocated."""
     if header is None:
         header = decode_header(raw[:HEADER_BYTES])
+    if _is_empty(raw):
+        return _empty_block(raw, header, native.sha256d(raw[_FIRST:]))
     reader = Reader(raw, HEADER_BYTES)
     count = reader.compact_size()
     if count > reader.remaining // MIN_TRANSACTION_BYTES:
@@ -227,16 +229,18 @@ def decode_block(raw: bytes, header: Header | None = None) -> Block:
 def empty_blocks(raws: Sequence[bytes], headers: Sequence[Header]) -> dict[int, Block]:
     """Those of some raw blocks that are a header and one coinbase, by their numbers. Long chains are full of them, so
     they are hashed together."""
-    coinbases = {
-        at: raw[_FIRST:]
-        for at, raw in enumerate(raws)
-        if raw.startswith(_ONLY_A_COINBASE, HEADER_BYTES)
-        and _FIRST + MIN_TRANSACTION_BYTES <= len(raw) == coinbase_end(raw, _FIRST)
-    }
-    return {
-        at: Block(raws[at], headers[at], array("I", (_FIRST, len(raws[at]))), txid)
-        for at, txid in zip(coinbases, transaction_ids(list(coinbases.values())), strict=True)
-    }
+    chosen = [at for at, raw in enumerate(raws) if _is_empty(raw)]
+    txids = transaction_ids([raws[at][_FIRST:] for at in chosen])
+    return {at: _empty_block(raws[at], headers[at], txid) for at, txid in zip(chosen, txids, strict=True)}
+
+
+def _is_empty(raw: bytes) -> bool:
+    has_one = raw.startswith(_ONLY_A_COINBASE, HEADER_BYTES)
+    return has_one and _FIRST + MIN_TRANSACTION_BYTES <= len(raw) == coinbase_end(raw, _FIRST)
+
+
+def _empty_block(raw: bytes, header: Header, txid: bytes) -> Block:
+    return Block(raw, header, array("I", (_FIRST, len(raw))), txid)
 
 
 def named_height(raw: bytes) -> int:

@@ -148,7 +148,8 @@ class EntryBranch:
     def last_times(self) -> Sequence[int]:
         times = self._last_times
         if not times:
-            times.extend(times_of_last(self))
+            is_indexed = self.height == self._indexed
+            times.extend(self._index.times(self.row, MEDIAN_TIME_SPAN) if is_indexed else times_of_last(self))
         return times
 
     def grow(self, header: Header) -> None:

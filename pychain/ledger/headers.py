@@ -99,7 +99,7 @@ class HeaderIntake:
         """Do one turn: retry early headers that are due, check up to `HEADERS_A_TURN` headers."""
         if not (self._short or self._queue or self._early):
             return
-        for early in self._early.due(now.wall_s):
+        for early in self._early.due(now.wall_s) if self._early else ():
             raws = () if early.raw is None else (early.raw,)
             self.submit(HeaderList(early.peer, (early.header,), raws=raws, is_retry=True))
         budget = HEADERS_A_TURN

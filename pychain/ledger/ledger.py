@@ -159,7 +159,8 @@ class Ledger:
 
     def commit(self, *, at_once: bool = False) -> None:
         """Begin to write what has changed, unless a block is about to follow; `at_once`: whatever follows."""
-        self.commits.work(not at_once and (self.activation.wants_turn or self.bodies.verifying > 0))
+        if self.tree.changed or not self.overlay.empty:
+            self.commits.work(not at_once and (self.activation.wants_turn or self.bodies.verifying > 0))
 
     @property
     def wants_turn(self) -> bool:
@@ -189,7 +190,7 @@ class Ledger:
         return self.tree.best_header.hash
 
     def best_header_weight(self) -> int:
-        return self.tree.weight(self.tree.best_header)
+        return self.tree.best_weight
 
     def claimed_weight(self, work: int, height: int) -> int:
         return self.tree.rulebook.weight(work, height)
@@ -205,6 +206,8 @@ class Ledger:
         best = self.tree.best_header
         if best is self.tree.tip:
             return ()
+        if best.parent is self.tree.tip:  # a new block
+            return [best.hash][:count] if not best.linked and self.bodies.is_needed(best) else ()
         fork = self.tree.fork_point(best, self.tree.tip)
         first = self._first_unlinked(best, fork.height + 1)
         if first > best.height:
@@ -246,7 +249,7 @@ class Ledger:
 
     def reach(self, tip_hash: bytes) -> int:
         entry = self.tree.get(tip_hash)
-        return 0 if entry is None else self.tree.fork_point(entry, self.tree.best_header).height
+        return 0 if entry is None else self.tree.reach(entry)
 
     def weight(self, block_hash: bytes) -> int:
         entry = self.tree.get(block_hash)

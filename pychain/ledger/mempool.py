@@ -230,7 +230,8 @@ class Mempool:
         `coming` are the sender's transfers whose signatures are being checked, by sequence: they count as pending.
         Returns the transfer's place in its account's queue.
         """
-        self._settle_account(transfer.sender)
+        if self._stale:
+            self._settle_account(transfer.sender)
         if transfer.txid in self._by_txid:
             raise PolicyError(Policy.KNOWN, "it is in the mempool")
         size = len(transfer.raw)
@@ -316,8 +317,7 @@ class Mempool:
         pending = Pending(transfer, wall_s)
         self._enter(pending)
         self._set_queue(transfer.sender, (*queue[:place], pending, *queue[place + 1 :]))
-        if self.bytes > self.limits.max_bytes:
-            self._evict(exempt=transfer.sender)
+        self._evict(exempt=transfer.sender)
 
     # --- leaving
 
@@ -472,8 +472,9 @@ class Mempool:
         self._set_queue(sender, self._queues[sender][:-1])
 
     def _evict(self, exempt: bytes | None = None) -> None:
-        for victim in self._ends.cheapest(self.bytes - self.limits.max_bytes, exempt):
-            self._drop_end(victim, Policy.FULL)
+        if self.bytes > self.limits.max_bytes:
+            for victim in self._ends.cheapest(self.bytes - self.limits.max_bytes, exempt):
+                self._drop_end(victim, Policy.FULL)
 
 
 def _misfit(place: int, length: int) -> Policy:
@@ -561,7 +562,8 @@ class QueueEnds:
 
 
 def _end(pending: Pending) -> _End:
-    return pending.rate, pending.transfer.txid, pending.transfer.sender
+    transfer = pending.transfer
+    return fee_rate(transfer), transfer.txid, transfer.sender
 
 
 # The pending transfers by recipient, so that whoever is paid sees it before the next block.

@@ -142,7 +142,7 @@ class Mining:
         """The chain or the mempool may have changed: check at the end of this turn if the template must change."""
         if outcomes.tips:
             self._pace.tip_moved(now)
-        if any(headers.peer is None and headers.has_failed for headers in outcomes.headers):
+        if outcomes.headers and any(headers.peer is None and headers.has_failed for headers in outcomes.headers):
             self._on = None  # if that was the block of our miner, it waits for another template
         if self.recipient is None:
             return

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from pychain.ledger.jobs import Publish
@@ -14,11 +13,12 @@ class Outbox:
     def __init__(self) -> None:
         self._effects: list[Any] = []
         self._jobs = 0
-        self.emit: Callable[[object], None] = self._effects.append
-        """Adds an effect."""
+
+    def emit(self, effect: object) -> None:
+        self._effects.append(effect)
 
     def publish(self, event: object) -> None:
-        self.emit(Publish(event))
+        self._effects.append(Publish(event))
 
     def new_job(self) -> int:
         """A unique id for a job."""
@@ -26,6 +26,5 @@ class Outbox:
         return self._jobs
 
     def take(self) -> list[Any]:
-        effects = self._effects.copy()
-        self._effects.clear()
+        effects, self._effects = self._effects, []
         return effects

@@ -7,6 +7,7 @@ kept from one turn to the next, and nothing here is visible outside the node.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from typing import Any
 
 from msgspec import Struct
 
@@ -33,7 +34,7 @@ class HeaderList(Struct):
     """The complete block of each header, where it came along."""
     is_full: bool = False
     """Whether there are as many as fit in a message: more may follow."""
-    attachment: object = None
+    attachment: Any = None
     """What else came with a header, for whoever submitted it."""
     is_retry: bool = False
     """Whether it was too early for our clock when it came. What followed it then has been dropped."""
@@ -155,27 +156,22 @@ class Outcomes:
 
     def clear(self) -> None:
         """Start a new turn."""
-        self.headers.clear()
-        self.bodies.clear()
-        self.invalid.clear()
-        self.lost_bodies.clear()
-        self.tips.clear()
+        if self.concern_blocks:
+            self.headers.clear()
+            self.bodies.clear()
+            self.invalid.clear()
+            self.lost_bodies.clear()
+            self.tips.clear()
+            self.forgotten = False
         self.arrivals.clear()
         self.accepted.clear()
         self.refused.clear()
         self.mempool_changed = False
-        self.forgotten = False
+
+    @property
+    def concern_blocks(self) -> bool:
+        """Whether there are others than those of transfers."""
+        return bool(self.headers or self.bodies or self.invalid or self.lost_bodies or self.tips or self.forgotten)
 
     def __bool__(self) -> bool:
-        return bool(
-            self.headers
-            or self.bodies
-            or self.invalid
-            or self.lost_bodies
-            or self.tips
-            or self.arrivals
-            or self.accepted
-            or self.refused
-            or self.mempool_changed
-            or self.forgotten
-        )
+        return bool(self.arrivals or self.accepted or self.refused or self.mempool_changed or self.concern_blocks)

@@ -34,8 +34,8 @@ _STATUSES = tuple(Status(value) for value in range(_STATUS_MASK + 1))
 
 _U32 = struct.Struct("<I")
 _AROUND_PARENT = struct.Struct(f"{PREV_HASH.start}s{OWN_BYTES - PREV_HASH.start}s")
-_BITS_AT = 40
-"""The place of the bits in a header without the hash of its parent."""
+_TIME_AT, _BITS_AT = 36, 40
+"""Places in a header without the hash of its parent."""
 
 _MARK_EVERY = 32
 """Chain work is stored at every 32nd height; in between it is summed, which takes some microseconds."""
@@ -192,6 +192,14 @@ class PackedHeaders:
         (bits,) = _U32.unpack_from(self._own, OWN_BYTES * row + _BITS_AT)
         return int(bits)
 
+    def times(self, row: int, count: int) -> list[int]:
+        """The times of the last `count` headers up to this one, or of all."""
+        times: list[int] = []
+        while row >= 0 and len(times) < count:
+            times += _U32.unpack_from(self._own, OWN_BYTES * row + _TIME_AT)
+            row = self.parent(row)
+        return times[::-1]
+
     def height(self, row: int) -> int:
         return row if row < self._base else self._heights[row - self._base]
 
@@ -302,6 +310,8 @@ class PackedHeaders:
 
     def fork_point(self, one: int, other: int) -> int:
         """The last common ancestor."""
+        if one == other or (one < self._base and other < self._base):
+            return one if one < other else other
         height = min(self.height(one), self.height(other))
         one, other = self.ancestor(one, height), self.ancestor(other, height)
         while one != other:

@@ -112,12 +112,13 @@ class TransferIntake:
 
     def unknown(self, txids: Iterable[bytes]) -> list[bytes]:
         """The txids worth requesting: neither in the mempool, nor on the way there, nor rejected since the last tip."""
-        pool, rejected, waiting, checking = self._pending, self._rejected, self._waiting, self._checking
-        return [
-            txid
-            for txid in txids
-            if txid not in pool and txid not in checking and txid not in rejected and txid not in waiting
-        ]
+        unknown = []
+        for txid in txids:
+            if txid in self._pending or txid in self._checking:
+                continue
+            if txid not in self._rejected and txid not in self._waiting:
+                unknown.append(txid)
+        return unknown
 
     # --- offering
 
@@ -378,7 +379,8 @@ class TransferIntake:
         if is_at_best:
             self._look_at_arrived(now)
         self._tell(now)
-        self._start_checks()
+        if self._batch:
+            self._start_checks()
         self._is_busy = bool(self._arrived or self._returning or self._batch or not self.mempool.is_settled)
 
     @property
@@ -486,8 +488,11 @@ class Arrivals:
         while self._queues and budget > 0:
             peer = next(iter(self._queues))
             queue = self._queues.pop(peer)
-            taken = [queue.popleft() for _ in range(min(len(queue), AT_A_TIME, budget))]
-            if queue:
+            count = min(AT_A_TIME, budget)
+            if len(queue) <= count:
+                taken = list(queue)
+            else:
+                taken = [queue.popleft() for _ in range(count)]
                 self._queues[peer] = queue
             budget -= len(taken)
             yield peer, taken

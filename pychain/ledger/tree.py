@@ -67,6 +67,7 @@ class BlockTree:
         self._changed: dict[int, None] = {0: None}
         """Rows that the store lacks or has in an older state."""
         self.genesis = self.entry(0)
+        self._last_found = self.genesis
         self.tip = self.genesis
         """The end of the active chain."""
         self._tip_is_invalid = False
@@ -87,7 +88,12 @@ class BlockTree:
     @property
     def best_header(self) -> Entry:
         """The heaviest header not known to be invalid: the target of sync."""
-        return self.entry(self._best)
+        return self.tip if self._best == self.tip.row else self.entry(self._best)
+
+    @property
+    def best_weight(self) -> int:
+        """The weight of `best_header`."""
+        return self._most
 
     @property
     def lead(self) -> int:
@@ -119,11 +125,17 @@ class BlockTree:
         return entry
 
     def get(self, block_hash: bytes) -> Entry | None:
-        row = self.headers.find(block_hash)
-        return None if row is None else self.entry(row)
+        if block_hash == self.tip.hash:  # peers speak of little else than the tip and the block after it
+            return self.tip
+        if block_hash != self._last_found.hash:
+            row = self.headers.find(block_hash)
+            if row is None:
+                return None
+            self._last_found = self.entry(row)
+        return self._last_found
 
     def weight(self, entry: Entry) -> int:
-        return self.rulebook.weight(entry.work, entry.height)
+        return self._most if entry.row == self._best else self.rulebook.weight(entry.work, entry.height)
 
     def outweighs_tip(self, entry: Entry) -> bool:
         """Whether the chain up to this block is heavier than the active one."""
@@ -197,6 +209,7 @@ class BlockTree:
         assert self.tip.row < count
         records = self.headers.records(range(count, len(self.headers)))
         self.headers.truncate(count)
+        self._last_found = self.genesis
         for rows in (self._entries, self._invalid, self._precious, self._changed):
             for row in [row for row in rows if row >= count]:
                 del rows[row]
@@ -407,7 +420,12 @@ class BlockTree:
 
     def fork_point(self, one: Entry, other: Entry) -> Entry:
         """The last common ancestor."""
-        return self.entry(self.headers.fork_point(one.row, other.row))
+        row = self.headers.fork_point(one.row, other.row)
+        return one if row == one.row else other if row == other.row else self.entry(row)
+
+    def reach(self, entry: Entry) -> int:
+        """The height up to which this block's chain is that of the best header."""
+        return self.headers.height(self.headers.fork_point(entry.row, self._best))
 
     def locator(self, entry: Entry) -> list[bytes]:
         """Hashes from `entry` back to genesis, ten one by one, then at doubling distances, as in Bitcoin."""

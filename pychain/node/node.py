@@ -166,8 +166,8 @@ class Node:
             parts.requests.react(outcomes)
             ledger.tell()
         if not self._stopping:
-            parts.deadlines.poll(now)
-            parts.talk_deadlines.poll(now)
+            self._deadlines.poll(now)
+            self._talk_deadlines.poll(now)
         parts.tables.turned(now)
         ledger.commit(at_once=self._stopping)
         if not self._stopping:

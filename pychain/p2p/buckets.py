@@ -41,20 +41,12 @@ ones are charged to the bucket of all kinds."""
 
 _CHARGED_BY_HANDLER: Final = frozenset((Block, CompactBlock, BlockTxs))
 
-_NUMEROUS: Final = frozenset((Inv, Want, Missing, Txs))
-"""Those that cost more than one token."""
-_ALL: Final = "all"
-"""Key of the bucket of all kinds of messages; each kind's own has its class."""
-_OVERHEAD: Final = "overhead"
-"""Key of the bucket for the work that a channel makes beside carrying messages."""
-
-
-_PACES: Final[dict[type | str, Pace]] = {
-    _ALL: Pace.of(limits.MESSAGE_RATE),
-    _OVERHEAD: Pace.of(OVERHEAD_RATE),
-    **{
-        message: Pace.of(MESSAGE_RATES[number]) for message, number in STANDARD.types.items() if number in MESSAGE_RATES
-    },
+_ALL: Final = Pace(limits.MESSAGE_RATE)
+"""Of all kinds of messages together."""
+_OVERHEAD: Final = Pace(OVERHEAD_RATE)
+"""Of the work that a channel makes beside carrying messages."""
+_PACES: Final[dict[type, Pace]] = {
+    message: Pace(MESSAGE_RATES[number]) for message, number in STANDARD.types.items() if number in MESSAGE_RATES
 }
 
 
@@ -72,36 +64,27 @@ class MessageLimiter:
     """
 
     def __init__(self) -> None:
-        self._full_at: dict[int, dict[type | str, int]] = {}
+        self._full_at: dict[int, dict[Pace, int]] = {}
         """Each peer's buckets."""
 
     def allows(self, peer_id: int, message: Fields | None, mono_ns: int) -> bool:
         """Charge a message that just came (None: of an unknown type); False when it exceeds the rate of its kind, or of
         all kinds, which no honest peer does.
         """
-        kind = type(message)
-        if kind in _CHARGED_BY_HANDLER:
+        pace = _PACES.get(type(message))
+        if pace is None and type(message) in _CHARGED_BY_HANDLER:
             return True
         buckets = self._full_at.get(peer_id)
         if buckets is None:
             buckets = self._full_at[peer_id] = {}
-        if not _take(buckets, _ALL, 1, mono_ns):
+        if not _ALL.take(buckets, 1, mono_ns):
             return False
         # Those of an unknown or private type are charged to the bucket of all kinds alone.
-        return message is None or kind not in _PACES or _take(buckets, kind, cost(message), mono_ns)
+        return message is None or pace is None or pace.take(buckets, cost(message), mono_ns)
 
     def allows_overhead(self, peer_id: int, count: int, mono_ns: int) -> bool:
         """Charge the overhead of a peer's channel (`Channel.take_overhead`)."""
-        return _take(self._full_at.setdefault(peer_id, {}), _OVERHEAD, count, mono_ns)
+        return _OVERHEAD.take(self._full_at.setdefault(peer_id, {}), count, mono_ns)
 
     def peer_closed(self, peer_id: int) -> None:
         self._full_at.pop(peer_id, None)
-
-
-def _take(buckets: dict[type | str, int], key: type | str, count: int, mono_ns: int) -> bool:
-    """Take tokens from one of a peer's buckets if all are there."""
-    full_at_ns = _PACES[key].take(buckets.get(key, 0), count, mono_ns)
-    if full_at_ns is None:
-        return False
-    buckets[key] = full_at_ns
-    return True

@@ -18,7 +18,9 @@ from pychain.base.errors import DecodeError
 from pychain.base.time import Now
 from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import HASH_BYTES
-from pychain.chain.header import decode_header
+from pychain.chain.header import Header, decode_header
+from pychain.consensus.rules import RuleError
+from pychain.consensus.semantic import check_body
 from pychain.consensus.structure import later_rule
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.ledger import Ledger
@@ -91,6 +93,8 @@ class PartialBlock:
         before it, so this takes no longer where many cheaper ones have been waiting. An older one with the same short
         id as one that was found goes unseen, as in Bitcoin Core; then the body does not match.
         """
+        if not self._short_ids:
+            return True
         wanted, short_ids = self.missing, self._short_ids
         end, length = len(txids), HASH_BYTES * (len(wanted) + _LATEST)
         while True:
@@ -128,19 +132,17 @@ class PartialBlock:
         short id meant another one, or the sender lies.
         """
         raws = [raw for raw in self._transactions if raw is not None]
-        return matching_block(self.header.raw + compact_size(len(raws)) + b"".join(raws))
+        return matching_block(self.header.raw + compact_size(len(raws)) + b"".join(raws), self.header)
 
 
-def matching_block(raw: bytes) -> Block | None:
+def matching_block(raw: bytes, header: Header | None = None) -> Block | None:
     """The decoded block, None where its body is not the one to which its header commits."""
     try:
-        block = decode_block(raw)
-    except DecodeError:
+        block = decode_block(raw, header)
+        check_body(block)
+    except (DecodeError, RuleError):
         return None
-    if not block.count:
-        return None
-    root, is_mutated = native.merkle_root_checked(block.txids)
-    return None if is_mutated or root != block.header.merkle_root else block
+    return block
 
 
 def sip_key(header: bytes, nonce: int) -> bytes:
@@ -319,7 +321,7 @@ class CompactBlocks(Manager):
         """A whole block with a valid header came in, or was mined here: push it if it leads on and its body matches."""
         self._settle(entry.hash)
         if self._may_push(entry) and entry.parent is not None and entry.parent.linked:
-            block = matching_block(raw)
+            block = matching_block(raw, entry.header)
             if block is not None:
                 self._push(entry, block)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
+from typing import Final
 
 from pychain.base.time import Now
 from pychain.chain.block import Block
@@ -36,6 +37,8 @@ COMPETING_DEPTH = 16
 """A competing branch with as much work as the tip is fetched at once if at most this many bodies are missing."""
 MAX_UNASKED = 256
 """Unrequested blocks whose senders are remembered until they are connected; the senders of older ones go unpunished."""
+_BLOCK: Final = Kind.BLOCK
+"""Reading a member of an enum costs as much as a call."""
 
 
 class Gossip(Manager):
@@ -91,9 +94,9 @@ class Gossip(Manager):
 
     def _on_inv(self, peer: Peer, inv: Inv, now: Now) -> None:
         peer_id, hashes = peer.peer_id, inv.hashes
-        if inv.kind is Kind.BLOCK:
+        if inv.kind is _BLOCK:
             self._relay.learned_blocks(peer_id, hashes)
-            if any(self._tree.get(block_hash) is None for block_hash in hashes):
+            if None in map(self._tree.get, hashes):
                 self._sync.ask_headers(peer_id, now)
             return
         self._relay.learned(peer_id, hashes)
@@ -171,6 +174,17 @@ class Gossip(Manager):
 
     def react(self, outcomes: Outcomes, now: Now) -> None:
         """Act on the outcomes of a turn that concern peers."""
+        if outcomes.concern_blocks:
+            self._react_to_blocks(outcomes, now)
+        for arrival in outcomes.arrivals:
+            self._relay.learned(arrival.peer, arrival.txids)
+            self._requests.received(arrival.txids, now)
+        for refusal in outcomes.refused:
+            self._transfer_refused(refusal, now)
+        if outcomes.accepted:
+            self._transfers_accepted(outcomes.accepted, now)
+
+    def _react_to_blocks(self, outcomes: Outcomes, now: Now) -> None:
         if outcomes.forgotten:
             self._announced = self._tree.tip
             self._compact.restart()
@@ -191,13 +205,6 @@ class Gossip(Manager):
         for change in outcomes.tips:
             for block in change.connected:
                 self._unasked.pop(block.hash, None)
-        for arrival in outcomes.arrivals:
-            self._relay.learned(arrival.peer, arrival.txids)
-            self._requests.received(arrival.txids, now)
-        for refusal in outcomes.refused:
-            self._transfer_refused(refusal, now)
-        if outcomes.accepted:
-            self._transfers_accepted(outcomes.accepted, now)
 
     def _announce_tip(self) -> None:
         """Announce the blocks that joined our chain since the last time. They need not be on the disk yet: that would
@@ -285,20 +292,19 @@ class Gossip(Manager):
             self._offend(sender, Offence.INVALID_BLOCK, str(invalid.error), now)
 
     def _transfers_accepted(self, accepted: list[Candidate], now: Now) -> None:
-        mempool = self._ledger.transfers.mempool
+        mempool = self._ledger.mempool.by_txid
         news: list[tuple[bytes, int]] = []
         own: list[tuple[bytes, int]] = []
         for each in accepted:
+            sender = None if each.peer is None else self._peers.get(each.peer)
+            if sender is not None:
+                sender.last_transaction_ns = now.mono_ns
             if each.transfer.txid in mempool:
                 (news if each.request is None else own).append((each.transfer.txid, fee_rate(each.transfer)))
         if news:
             self._relay.announce_transactions(news, now)
         if own:
             self._own.submitted(own, now)
-        for peer in dict.fromkeys(candidate.peer for candidate in accepted):
-            sender = None if peer is None else self._peers.get(peer)
-            if sender is not None:
-                sender.last_transaction_ns = now.mono_ns
 
     def _transfer_refused(self, refusal: Refusal, now: Now) -> None:
         if refusal.is_offence:

@@ -10,23 +10,26 @@ is told of no more than it can remember, until it has asked for the earlier ones
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pychain.base.entropy import Random, exponential
 from pychain.base.rolling import RollingSet
-from pychain.base.time import Now
+from pychain.base.time import Now, earliest
 from pychain.p2p import limits
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import FeeFilter, Fields, Headers, Inv, Kind
 from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
-_BATCHES_A_TURN = 16
+_BATCHES_A_TURN: Final = 16
 """Announcements made in one turn: a few milliseconds even at full length."""
-_TOLD_KEPT = 256
+_TOLD_KEPT: Final = 256
 """Transactions that may be in the list until it is cleared of those that all peers have been told of."""
-_INBOUND = -1
+_INBOUND: Final = -1
 """Key of the timer that all inbound peers share; those of outbound peers have the numbers of the peers."""
+
+
+_TRANSACTION: Final = Kind.TRANSACTION
 
 
 class NewBlock(NamedTuple):
@@ -97,8 +100,10 @@ class _News:
         del self._news[: before - self._first]
         self._first = before
 
-    def since(self, place: int, count: int) -> tuple[Sequence[tuple[bytes, int]], int]:
+    def since(self, place: int, count: int) -> tuple[list[tuple[bytes, int]], int]:
         """Up to `count` from number `place` on, or from the oldest that is left; and the number after them."""
+        if place >= self._first and self.end - place <= count:  # it keeps up
+            return self._news[place - self._first :], self.end
         start = max(place, self._first, self.end - limits.MAX_ANNOUNCE_QUEUE)
         return self._news[start - self._first : start - self._first + count], min(start + count, self.end)
 
@@ -198,7 +203,7 @@ class RelayManager(Manager):
         if listener is None or listener.is_full(now):
             return False
         for start in range(0, len(txids), limits.MAX_INV):
-            self._wire.send(peer_id, Inv(Kind.TRANSACTION, tuple(txids[start : start + limits.MAX_INV])))
+            self._wire.send(peer_id, Inv(_TRANSACTION, tuple(txids[start : start + limits.MAX_INV])))
         self._holders.add(txids, listener.bit)
         listener.told(len(txids), now)
         return True
@@ -224,15 +229,17 @@ class RelayManager(Manager):
         for peer_id, listener in self._listeners.items():
             known = listener.blocks
             # A peer that has a block has its ancestors.
-            first = 1 + max((at for at, block in enumerate(blocks) if block.block_hash in known), default=-1)
+            first = len(blocks)
+            while first and blocks[first - 1].block_hash not in known:
+                first -= 1
             unknown = blocks[first:]
             if not unknown:
                 continue
             if len(unknown) <= limits.MAX_ANNOUNCED_HEADERS:
-                self._wire.send(peer_id, Headers(tuple(block.header for block in unknown)))
+                self._wire.send(peer_id, Headers(tuple([block.header for block in unknown])))
             else:
                 self._wire.send(peer_id, Inv(Kind.BLOCK, (unknown[-1].block_hash,)))
-            known.update(block.block_hash for block in unknown)
+            known.update([block.block_hash for block in unknown])
 
     def poll(self, now: Now) -> None:
         """Send the transaction announcements that are due."""
@@ -254,25 +261,29 @@ class RelayManager(Manager):
 
     def _inbound_behind(self, end: int, now: Now) -> list[int]:
         """The inbound peers to tell of transactions. Those that are full are looked at again later."""
-        behind = [
-            (peer_id, each) for peer_id, each in self._listeners.items() if each.place < end and each.timer == _INBOUND
-        ]
-        full = [each for _, each in behind if each.is_full(now)]
-        if full:
-            self._start_timer(_INBOUND, min([each.resume_ns for each in full]))
-        return [peer_id for peer_id, each in behind if each not in full]
+        behind: list[int] = []
+        resume_ns: int | None = None
+        for peer_id, each in self._listeners.items():
+            if each.place < end and each.timer == _INBOUND:
+                if each.is_full(now):
+                    resume_ns = earliest(resume_ns, each.resume_ns)
+                else:
+                    behind.append(peer_id)
+        if resume_ns is not None:
+            self._start_timer(_INBOUND, resume_ns)
+        return behind
 
     def _announce(self, peer_id: int, listener: _Listener, end: int, now: Now) -> None:
         if not listener.is_full(now):
             batch = self._take_batch(listener)
             if batch:
-                self._wire.send(peer_id, Inv(Kind.TRANSACTION, tuple(batch)))
+                self._wire.send(peer_id, Inv(_TRANSACTION, tuple(batch)))
                 listener.told(len(batch), now)
         if listener.place < end:
             self._plan(listener, end, now)
 
     def deadline(self) -> int | None:
-        return min(self._timers.values(), default=None)
+        return min(self._timers.values()) if self._timers else None
 
     def _plan(self, listener: _Listener, end: int, now: Now) -> None:
         """Plan the next announcement to a peer: at once if it fills a message, and later if the peer is full.

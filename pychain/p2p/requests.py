@@ -158,7 +158,8 @@ class RequestTracker(Manager):
                 announcer.idle[txid] = None
         announcer.in_flight += len(request.txids)
         self._send(request)
-        self._assign(unasked, now)
+        if unasked:
+            self._assign(unasked, now)
 
     def received(self, txids: Iterable[bytes], now: Now) -> None:
         """These have arrived, from any peer, or are not wanted any more: drop their requests."""
@@ -173,9 +174,12 @@ class RequestTracker(Manager):
                 announcer.slow = False
                 announcer.in_flight -= 1
                 del announcer.announced[txid]
-                freed[wanted.request.peer] = None
-            self._forget_waiting(txid, wanted)
-        self._refill(freed, now)
+                if announcer.idle:
+                    freed[wanted.request.peer] = None
+            if wanted.waiting:
+                self._forget_waiting(txid, wanted)
+        if freed:
+            self._refill(freed, now)
         self._drop_answered()
 
     def missing(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:

@@ -167,7 +167,7 @@ class SyncManager(Manager):
     def _is_last_coming(self) -> bool:
         """Whether at most one block is missing, and that one is requested."""
         missing = self._view.missing_blocks(2)
-        return len(missing) < 2 and all(each in self._asked for each in missing) and not self._view.damaged_blocks()
+        return len(missing) < 2 and (not missing or missing[0] in self._asked) and not self._view.damaged_blocks()
 
     def headers_answered(self, peer_id: int) -> bool:
         """A headers message that may be an answer came; True if one was pending. `headers_checked` must follow."""
@@ -249,11 +249,11 @@ class SyncManager(Manager):
 
     def poll(self, now: Now) -> None:
         """Give up requests that are overdue, then request what is needed next."""
-        for peer_id, source in list(self._busy.items()):
+        for peer_id, source in list(self._busy.items()) if self._busy else ():
             self._check_overdue(source, now)
             if not source.is_busy:
                 self._busy.pop(peer_id, None)
-        for peer_id, source in list(self._lacking.items()):
+        for peer_id, source in list(self._lacking.items()) if self._lacking else ():
             self._check_lacks(peer_id, source, now)
         self._ask_others(now)
         self._headers.ask_best(now)
@@ -261,14 +261,12 @@ class SyncManager(Manager):
 
     def deadline(self) -> int | None:
         """When the first answer is overdue, or a peer may be asked again for blocks that it did not have."""
-        sources = self._busy.values()
-        return earliest(
-            self._headers.deadline(),
-            self._patience.deadline(),
-            *(source.headers_due_ns for source in sources),
-            *(source.due_ns(self._timeout_ns) for source in sources),
-            *(source.asked_again_ns for source in self._lacking.values()),
-        )
+        due_ns = earliest(self._headers.deadline(), self._patience.deadline())
+        for source in self._busy.values():
+            due_ns = earliest(due_ns, source.headers_due_ns, source.due_ns(self._timeout_ns))
+        for source in self._lacking.values():
+            due_ns = earliest(due_ns, source.asked_again_ns)
+        return due_ns
 
     def _ask_others(self, now: Now) -> None:
         """New blocks that do not come soon are requested from another peer as well; and if neither of them is sending,
@@ -317,10 +315,12 @@ class SyncManager(Manager):
     def _ask_for_blocks(self, now: Now) -> None:
         if self._view.is_complete() and not self._competing:
             return
+        apart = (*self._competing, *self._view.damaged_blocks())
+        if not (apart or self._plan or self._plan_is_stale):  # all is requested
+            return
         if self._view.is_congested() or not any(source.has_room for source in self._peers.values()):
             return
         batches: dict[int, list[bytes]] = {}
-        apart = (*self._competing, *self._view.damaged_blocks())
         if apart:
             self._ask_apart(apart, batches, now)
         room = max(limits.SYNC_BLOCKS_MIN, limits.SYNC_BYTES_IN_FLIGHT // max(1, self._usual_size))
@@ -350,8 +350,7 @@ class SyncManager(Manager):
         passed_over: list[bytes] = []
         for block_hash in self._planned():
             if ranked is None:
-                able = [source for source in self._peers.values() if source.has_room]
-                ranked = Ranking((source, self._view.reach(source.best)) for source in able if source.best is not None)
+                ranked = Ranking(self._reaching(self._view.height(block_hash)))
             source = ranked.take(block_hash, self._view.height(block_hash))
             if source is None:
                 passed_over.append(block_hash)
@@ -362,6 +361,18 @@ class SyncManager(Manager):
             if room == 0 or not ranked or len(passed_over) == _MAX_PASSED_OVER:
                 break
         self._plan.extend(reversed(passed_over))
+
+    def _reaching(self, height: int) -> list[tuple[Source, int]]:
+        """The sources with room that have the best chain up to a height or further, and how far."""
+        reaches: dict[bytes, int] = {}  # most have the same tip
+        able = []
+        for source in self._peers.values():
+            if source.best is not None:
+                if source.best not in reaches:
+                    reaches[source.best] = self._view.reach(source.best)
+                if reaches[source.best] >= height and source.has_room:
+                    able.append((source, reaches[source.best]))
+        return able
 
     def _planned(self) -> Iterator[bytes]:
         """Take the wanted blocks out of the plan, lowest first. Where it is used up, plan the next window, but only

@@ -305,15 +305,15 @@ class Host:
         if node is None:
             return
         if self._held is not None:
-            self._held.append(lambda: self.feed(incoming))
+            self._held.append(partial(self.feed, incoming))
             return
-        note, now_ns = world.trace.note, world.heap.now_ns
+        trace, now_ns = world.trace, world.heap.now_ns
         what, detail = TRACED[type(incoming)]
-        note(now_ns, name, what, incoming if detail is None else detail(incoming))
+        trace.note(now_ns, name, what, incoming if detail is None else detail(incoming))
         for effect in node.handle(incoming, self._now()):
             kind = type(effect)
             what, detail = TRACED[kind]
-            note(now_ns, name, what, effect if detail is None else detail(effect))
+            trace.note(now_ns, name, what, effect if detail is None else detail(effect))
             self._carriers[kind](effect)
         deadline = node.deadline()
         if deadline is not None and deadline < self._tick_ns and self._node is node:
@@ -331,7 +331,7 @@ class Host:
             return  # another one was planned for an earlier time, or the machine went down
         self._tick_ns = NEVER
         if self._held is not None:
-            self._held.append(lambda: self.feed(Tick()))
+            self._held.append(partial(self.feed, Tick()))
             return
         deadline = self._node.deadline()
         if deadline is not None:
