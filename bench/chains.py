@@ -8,6 +8,7 @@ writes DIRECTORY/network.toml and DIRECTORY/chain.dat. Keys follow from numbers,
 from __future__ import annotations
 
 import argparse
+import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, fields
 from hashlib import sha256
@@ -23,6 +24,9 @@ from pychain.chain.target import target_from_bits
 from pychain.chain.transaction import new_coinbase, signing_message, transfer_body
 from pychain.consensus.subsidy import subsidy
 from pychain.daemon.chain_file import write_chain
+
+if not native.compiled:  # every program that measures a chain comes through here
+    print(f"These figures are not a node's: {native.fallback_reason}.", file=sys.stderr)
 
 BITS = 0x207FFFFF
 """The easiest target: mining is not measured."""

@@ -135,14 +135,14 @@ def memory_of(pid: int) -> dict[str, int]:
     return memory
 
 
-def run_node(directory: Path, idle_s: float, bytecode: Path) -> Round:
+def run_node(directory: Path, idle_s: float, bytecode: Path, python: str = sys.executable) -> Round:
     """One node's life on the chain: start, ready, rest, end. Compiled modules are kept in `bytecode`, as an installed
     package has them.
     """
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     environment["PYTHONPYCACHEPREFIX"] = str(bytecode)
     ready = directory / "ready.json"
-    command = [sys.executable, "-m", "pychain", "node", "--network", NETWORK, "--datadir", str(directory)]
+    command = [python, "-Pm", "pychain", "node", "--network", NETWORK, "--datadir", str(directory)]
     command += ["--p2p-port", "0", "--api-port", "0", "--listen", "127.0.0.1", "--log-level", "warning"]
     begin = time.perf_counter()
     process = subprocess.Popen(command, env=environment)

@@ -1,9 +1,10 @@
 """Waiting: how long people sit before a command's result, each a whole process.
 
-    python bench/waiting.py [--rounds N] [--against PYTHON]
+    python bench/waiting.py [--rounds N] [--against PYTHON] [--blocks N] [--chain DIRECTORY]
 
 The commands run in alternating rounds on a fresh development network of their own, beside `python -c pass` and, where
 it is installed, `bitcoin-cli -version`. --against names the interpreter of another installation, for a second column.
+Last comes a node's start on a million blocks, which take minutes to make; --chain keeps them for the next run.
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ import tempfile
 import time
 from pathlib import Path
 from statistics import median
+
+from start import run_node, write_chain
 
 TEST = "def test_a_block(pychain_node):\n    pychain_node.mine()\n    assert pychain_node.rpc.getblockcount() == 1\n"
 COMMANDS = {
@@ -58,7 +61,7 @@ class Installation:
         for variable in ("XDG_DATA_HOME", "XDG_CONFIG_HOME"):
             self._environment.pop(variable, None)
         arguments = ["node", "--p2p-port", "0", "--api-port", "0", "--listen", "127.0.0.1", "--log-level", "error"]
-        self._node = subprocess.Popen([python, "-m", "pychain", *arguments], env=self._environment)
+        self._node = subprocess.Popen([python, "-Pm", "pychain", *arguments], env=self._environment)
         while self.took(["-m", "pychain", "getblockcount"], must_work=False) is None:
             if self._node.poll() is not None:
                 raise RuntimeError("the node did not come up")
@@ -78,15 +81,25 @@ class Installation:
             self.took(["-m", "pychain", "devnet", "down"])
         return None if done.returncode else took
 
+    def start(self, datadir: Path) -> float:
+        """Milliseconds until another node is ready."""
+        return 1000 * run_node(datadir, 0, self.home / "compiled", self.python).ready_s
+
     def close(self) -> None:
         self._node.terminate()
         self._node.wait()
+
+
+def show(name: str, rounds: list[list[float]]) -> None:
+    print(f"{name:<32}" + "".join(f"{median(column):7.0f} ms" for column in zip(*rounds, strict=True)))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="How long people wait for a command, in whole processes.")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--against", metavar="PYTHON", help="the interpreter of another installation")
+    parser.add_argument("--blocks", type=int, default=1_000_000)
+    parser.add_argument("--chain", type=Path)
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as temporary:
         pythons = [sys.executable, *([arguments.against] if arguments.against else [])]
@@ -94,7 +107,12 @@ def main() -> None:
         try:
             for name, words in COMMANDS.items():
                 rounds = [[each.took(words) or 0 for each in installed] for _ in range(arguments.rounds + 1)][1:]
-                print(f"{name:<32}" + "".join(f"{median(column):7.0f} ms" for column in zip(*rounds, strict=True)))
+                show(name, rounds)
+            chain = (arguments.chain or Path(temporary) / "chain").resolve()
+            if not chain.exists():
+                write_chain(chain, arguments.blocks)
+            starts = [[each.start(chain) for each in installed] for _ in range(arguments.rounds + 1)][1:]
+            show(f"a start on {arguments.blocks:,} blocks", starts)
         finally:
             for each in installed:
                 each.close()

@@ -22,6 +22,7 @@
 
 enum {
     THREAD_SHARE = 128, /* the fewest signatures for which another thread is used */
+    STRICT_SHARE = 6,   /* the same under the strict rule: each costs three times as much, and callers wait for few */
     MOST_THREADS = MOST_HELPERS + 1,
     LAST_ROUND = 40, /* its first chunk is larger by this part */
 };
@@ -189,7 +190,8 @@ void verify_all(struct signature_batch batch, unsigned threads)
     }
     size_t most = threads != 0 ? threads : cores();
     most = most < MOST_THREADS ? most : MOST_THREADS;
-    most = most < batch.count / THREAD_SHARE ? most : batch.count / THREAD_SHARE;
+    const size_t worth = batch.count / (batch.asks_group ? STRICT_SHARE : THREAD_SHARE);
+    most = most < worth ? most : worth;
     most = most > 1 ? most : 1;
     const size_t chunks = (batch.count + most * kernel->chunk - 1) / (most * kernel->chunk) * most;
     struct job job = {.kernel = kernel, .batch = &batch, .threads = most, .chunks = chunks};

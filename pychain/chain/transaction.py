@@ -223,6 +223,15 @@ def decode_transfer(raw: bytes) -> Transfer:
     return transaction
 
 
+def usual_transfer(raw: bytes, txid: bytes) -> Transfer | None:
+    """The transfer of a single key that is exactly `raw`, if it is one and its memo is allowed: nearly all are."""
+    if TRANSFER_BYTES <= len(raw) <= TRANSFER_BYTES + MAX_MEMO_BYTES:
+        kind, sender, sequence, _, amount, fee, memo_bytes = _TRANSFER_HEAD.unpack_from(raw)
+        if kind == TRANSFER_TYPE and memo_bytes == len(raw) - TRANSFER_BYTES:
+            return Transfer(raw, txid, sender, sequence, amount, fee)
+    return None
+
+
 def decode_transaction(raw: bytes, txid: bytes | None = None) -> Transaction:
     """The transaction that is exactly `raw`; `txid` is its id if that is already known."""
     end = transaction_end(raw, 0)

@@ -187,8 +187,8 @@ def check_signatures(
     return verdicts
 
 
-def check_strictly(spec: ChainSpec, transfers: Sequence[Transfer]) -> list[bool]:
-    """Whether the signatures of each transfer hold under the strict policy (`native.verify_strict`), on one thread."""
+def check_strictly(spec: ChainSpec, transfers: Sequence[Transfer], threads: int = 1) -> list[bool]:
+    """Whether the signatures of each transfer hold under the strict policy (`native.verify_strict`)."""
     keys, signatures = [transfer.sender for transfer in transfers], [transfer.signature for transfer in transfers]
     messages = [signed_message(spec.genesis_hash, transfer) for transfer in transfers]
     further: dict[int, slice] = {}
@@ -200,7 +200,7 @@ def check_strictly(spec: ChainSpec, transfers: Sequence[Transfer]) -> list[bool]
             keys += [key for key, _ in others]
             signatures += [signature for _, signature in others]
             messages += [messages[at]] * len(others)
-    valid = native.verify_strict_batch(keys, messages, signatures, threads=1)
+    valid = native.verify_strict_batch(keys, messages, signatures, threads=threads)
     for at, others_at in further.items():
         valid[at] = valid[at] and all(valid[others_at])
     return valid[: len(transfers)]

@@ -19,6 +19,7 @@ from pychain.chain.transaction import (
     Transaction,
     Transfer,
     decode_transaction,
+    usual_transfer,
 )
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.upgrades import HeightRules, rules_at
@@ -86,6 +87,8 @@ def parse_transaction(raw: bytes, txid: bytes | None = None) -> Transaction:
 
 def parse_transfer(raw: bytes, txid: bytes | None = None) -> Transfer:
     """As `parse_transaction`, for a transaction outside a block, which must not be a coinbase."""
+    if txid is not None and (usual := usual_transfer(raw, txid)) is not None:
+        return usual
     transaction = parse_transaction(raw, txid)
     if isinstance(transaction, Coinbase):
         raise RuleError(Rule.COINBASE_MULTIPLE, "a coinbase exists only inside its block")

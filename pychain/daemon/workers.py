@@ -21,9 +21,10 @@ from pychain.api.meters import Distribution, Meters
 from pychain.base.errors import DecodeError
 from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import hash_hex
+from pychain.chain.header import HEADER_BYTES
 from pychain.chain.spec import ChainSpec
-from pychain.chain.transaction import Transfer
-from pychain.consensus.semantic import check_strictly, parsed_blocks, signed_blocks, sound_blocks
+from pychain.chain.transaction import MIN_TRANSACTION_BYTES, TRANSFER_BYTES, Transfer
+from pychain.consensus.semantic import check_strictly, parsed_blocks, signed_blocks, sound_blocks, verify_blocks
 from pychain.daemon.committer import Committer
 from pychain.daemon.interpreter import Sharing
 from pychain.ledger.known import KnownSignatures
@@ -45,6 +46,11 @@ _log = logging.getLogger(__name__)
 FEW = 16
 """Signatures checked on the loop's own thread: 0.2 ms with IFMA, 0.5 ms without, twice that if they are bad. Using a
 worker costs more: two threads wake, and each waits for the interpreter's lock."""
+ALL_CORES = 0
+"""As `threads` of the C core. The loop waits for these few, so a helper in C, which needs no lock, takes its share."""
+LEAST_WITH_TRANSFER = HEADER_BYTES + 1 + MIN_TRANSACTION_BYTES + TRANSFER_BYTES
+"""Bytes of a block. Shorter ones have no signature: a job of them is a millisecond of Python, which a worker could not
+run beside the loop anyway."""
 READERS = 2
 """Threads for block bodies: one may wait for a slow disk while the other serves."""
 
@@ -85,16 +91,22 @@ class Workers:
         self._committer = Committer(store, fail)
 
     def verify_blocks(self, effect: VerifyBlocks) -> None:
-        """`BlocksVerified` follows."""
-        self._submit(self._verifiers, lambda: self._blocks_verified(effect), self._meters.block_checks)
+        """`BlocksVerified` follows; if the blocks are empty, before this returns."""
+        if max(map(len, effect.raws), default=0) < LEAST_WITH_TRANSFER:
+            self._done(*_timed(lambda: self._empty_verified(effect)), self._meters.block_checks)
+        else:
+            self._submit(self._verifiers, lambda: self._blocks_verified(effect), self._meters.block_checks)
+
+    def _empty_verified(self, effect: VerifyBlocks) -> Input:
+        return BlocksVerified(effect.job, tuple(verify_blocks(self._spec, effect.raws, heights=effect.heights)))
 
     def verify_transfers(self, job: int, transfers: tuple[Transfer, ...]) -> None:
         """`TransfersVerified` follows; if they are few, before this returns."""
         durations = self._meters.transfer_checks
         if len(transfers) <= FEW:
-            self._done(*_timed(lambda: self._transfers_verified(job, transfers)), durations)
+            self._done(*_timed(lambda: self._transfers_verified(job, transfers, ALL_CORES)), durations)
         else:
-            self._submit(self._verifiers, lambda: self._transfers_verified(job, transfers), durations)
+            self._submit(self._verifiers, lambda: self._transfers_verified(job, transfers, 1), durations)
 
     def read_blocks(self, effect: ReadBlocks) -> None:
         """`BlocksRead` follows."""
@@ -157,8 +169,8 @@ class Workers:
                 keys.append(block.columns.keys)
         return self._prefetcher.submit(self._store.prefetch, keys) if keys else None
 
-    def _transfers_verified(self, job: int, transfers: tuple[Transfer, ...]) -> Input:
-        valid = check_strictly(self._spec, transfers)
+    def _transfers_verified(self, job: int, transfers: tuple[Transfer, ...], threads: int) -> Input:
+        valid = check_strictly(self._spec, transfers, threads)
         self._known.add(transfer.txid for transfer, holds in zip(transfers, valid, strict=True) if holds)
         return TransfersVerified(job, tuple(valid))
 

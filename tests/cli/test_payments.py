@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 import pytest
 
 from pychain.chain.hashes import hash_hex
 from pychain.cli.payments import submit
-from pychain.client import Client, UnreachableError
+from pychain.client import Client, ClientError, UnreachableError
+from pychain.client.lines import finish
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 
@@ -24,9 +24,9 @@ class _Silent(Client):
         raise self.error
 
 
-@pytest.mark.parametrize("error", [UnreachableError("closed"), asyncio.CancelledError()])
+@pytest.mark.parametrize("error", [UnreachableError("closed"), ClientError("did not answer"), KeyboardInterrupt()])
 def test_a_lost_answer_names_the_payment(capsys: pytest.CaptureFixture[str], error: BaseException) -> None:
     transfer = sign_transfer(dev_key(0), bytes(32), 0, Payment(dev_key(1).public_key, 1))
     with pytest.raises(type(error)):
-        asyncio.run(submit(_Silent(error), transfer))
+        finish(submit(_Silent(error), transfer))
     assert f"may have the payment {hash_hex(transfer.txid)}" in capsys.readouterr().err

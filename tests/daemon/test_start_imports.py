@@ -68,6 +68,16 @@ def test_a_node_that_serves_miners_loads_the_stratum_server(tmp_path: Path) -> N
     assert "pychain.daemon.stratum.server" in json.loads(listing.read_text())
 
 
+def test_a_question_to_a_node_loads_no_loop_and_no_keys(tmp_path: Path) -> None:
+    listing = tmp_path / "modules.json"
+    program = f"import sys\n{TELL.format(path=str(listing))}\nfrom pychain.cli import begin\nbegin()"
+    with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
+        command = [sys.executable, "-c", program, "status", "--datadir", str(node.datadir)]
+        subprocess.run(command, capture_output=True, check=True, timeout=60)
+    slow = dict.fromkeys(["asyncio", "ssl", "logging", "rich", "nacl", "lmdb", "pychain.api", "pychain.node"], "")
+    assert unwanted(json.loads(listing.read_text()), slow) == []
+
+
 def test_a_world_whose_api_is_not_asked_loads_none() -> None:
     program = "import json, sys; import pychain.sim.world; print(json.dumps(list(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, timeout=60)

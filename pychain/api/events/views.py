@@ -98,12 +98,12 @@ def tellings(event: Event, queries: Queries) -> Iterator[Telling]:
     """The events that listeners get for one of the node, in order; none for internal ones. Their data are made when
     somebody listens, from nothing that the node may have forgotten by then."""
     match event:
+        case TransferAccepted():
+            yield "tx", partial(_tx, event.transfer, queries.spec.hrp, "accepted", UNSET)
         case NewTip():
             if event.disconnected:
                 yield "reorg", partial(reorg_view, event, fork_of(event, queries))
             yield "tip", partial(_tip, event)
-        case TransferAccepted(transfer):
-            yield "tx", partial(_tx, transfer, queries.spec.hrp, "accepted", UNSET)
         case TransferDropped(transfer, reason):
             yield "tx", partial(_tx, transfer, queries.spec.hrp, "dropped", reason)
         case PeerUp(peer, address, inbound, agent):

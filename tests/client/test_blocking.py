@@ -1,0 +1,68 @@
+"""The client of commands, which has no event loop, against the standard library's HTTP server."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from pychain.client import Client, ClientError, Endpoint, UnreachableError
+from pychain.client.client import BlockingClient
+from pychain.client.lines import finish
+from tests.daemon.process import TIMEOUT_S
+
+
+class Answering(BaseHTTPRequestHandler):
+    """Answers with the caller's port, and does what the method's name says."""
+
+    protocol_version = "HTTP/1.1"
+    has_closed = threading.Event()
+
+    def do_POST(self) -> None:
+        method = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["method"]
+        body = b'{"result": %d}' % self.client_address[1]
+        if method != "stay silent":
+            self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body))
+            self.wfile.write(body[:5] if method == "break off" else body)
+        if method in ("break off", "close afterwards"):
+            self.connection.shutdown(socket.SHUT_RDWR)
+            self.has_closed.set()
+
+
+@pytest.fixture
+def client() -> Iterator[Client]:
+    Answering.has_closed.clear()
+    with ThreadingHTTPServer(("127.0.0.1", 0), Answering) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        made = BlockingClient(Endpoint("127.0.0.1", server.server_port))
+        yield made
+        finish(made.close())
+        server.shutdown()
+
+
+def test_a_connection_is_used_again_until_the_server_closes_it(client: Client) -> None:
+    first = finish(client.call("answer"))
+    assert finish(client.call("close afterwards")) == first
+    assert Answering.has_closed.wait(TIMEOUT_S)
+    assert finish(client.call("answer")) != first
+
+
+def test_a_limit_of_time_is_for_one_call(client: Client) -> None:
+    with pytest.raises(ClientError, match=r"did not answer within 0\.2 s"):
+        finish(client.call("stay silent", timeout_s=0.2))
+    assert finish(client.call("answer", timeout_s=None)) > 0
+
+
+def test_half_an_answer_is_a_closed_connection(client: Client) -> None:
+    with pytest.raises(UnreachableError, match="closed the connection"):
+        finish(client.call("break off"))
+
+
+def test_a_question_must_not_need_a_loop() -> None:
+    with pytest.raises(AssertionError, match="there is none"):
+        finish(asyncio.sleep(0))
