@@ -28,16 +28,7 @@ COMMANDS = {
     "pychain getblockcount": ["-m", "pychain", "getblockcount"],
     "pychain status": ["-m", "pychain", "status"],
     "pychain wallet balance": ["-m", "pychain", "wallet", "balance"],
-    "a first test with pychain_node": [
-        "-m",
-        "pytest",
-        "-q",
-        "-p",
-        "no:cacheprovider",
-        "-p",
-        "pychain.testing.plugin",
-        "test_first.py",
-    ],
+    "a first test with pychain_node": ["-m", "pytest", "-q", "-p", "no:cacheprovider", "test_first.py"],
     "pychain devnet up -n 3": ["-m", "pychain", "devnet", "up", "-n", "3", "--no-mine", "--detach"],
 }
 
@@ -55,7 +46,6 @@ class Installation:
             "HOME": str(home),
             "PYCHAIN_NETWORK": "dev",
             "PYCHAIN_PASSWORD": "x",
-            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",  # those of others take their own time
             "PYTHONPYCACHEPREFIX": str(home / "compiled"),
         }
         for variable in ("XDG_DATA_HOME", "XDG_CONFIG_HOME"):
@@ -77,6 +67,8 @@ class Installation:
         took = 1000 * (time.perf_counter() - begin)
         if done.returncode and must_work:
             raise RuntimeError(f"{' '.join(words)}: {(self.home / 'said').read_text()}")
+        for rewritten in self.home.rglob("*-pytest-*.pyc") if "pytest" in words else ():
+            rewritten.unlink()  # so each test is the first after an installation
         if "up" in words:
             self.took(["-m", "pychain", "devnet", "down"])
         return None if done.returncode else took

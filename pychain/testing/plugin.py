@@ -9,8 +9,10 @@ Pytest imports this module at every start, so it imports nothing of the project 
 from __future__ import annotations
 
 import os
+import sys
 import zlib
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
+from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Any, Literal, cast
 
 import pytest
@@ -25,6 +27,21 @@ MARKED = ("world", "seed")
 """What the marker `pychain` can say."""
 NETWORKS = pytest.StashKey["list[Network]"]()
 """The networks of a test, or those that several tests share, for the report of a failure."""
+
+
+class _AsInstalled:
+    """Finds this package's modules before pytest does. Pytest takes all files of a plugin's distribution for tests, and
+    would compile each again to rewrite its assertions: half of the first test's time."""
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: object = None) -> ModuleSpec | None:
+        return PathFinder.find_spec(name, path) if name.startswith("pychain.") else None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    finder = _AsInstalled()
+    sys.meta_path.insert(0, finder)
+    early_config.add_cleanup(lambda: sys.meta_path.remove(finder) if finder in sys.meta_path else None)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -82,6 +82,13 @@ def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester) -> None:
         assert not Path(directory).exists()
 
 
+def test_pytest_does_not_compile_the_package_again(pytester: pytest.Pytester) -> None:
+    """The conftest marks a module, as pytest marks all of a package that is not installed as editable."""
+    pytester.makeconftest("import pytest\npytest.register_assert_rewrite('pychain.base.codec')")
+    pytester.makepyfile("from pychain.base import codec\ndef test_it():\n    assert '@pytest_ar' not in vars(codec)")
+    assert "1 passed" in run(pytester)
+
+
 def test_who_does_not_use_it_does_not_pay_for_it(tmp_path: Path) -> None:
     code = (
         "import pytest, sys; pytest.main(['--collect-only', '-q', '-p', 'pychain.testing.plugin']); "
