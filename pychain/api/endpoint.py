@@ -8,11 +8,10 @@ from __future__ import annotations
 import hashlib
 import inspect
 from collections.abc import Awaitable, Callable
-from functools import partial, reduce
+from dataclasses import replace
+from functools import partial
 from http import HTTPStatus
-from operator import or_
-from types import NoneType, UnionType
-from typing import Any, TypeVar, Union, get_args, get_origin
+from typing import Any, TypeVar
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
@@ -94,20 +93,10 @@ class Resources:
 
         def register(function: Function) -> Function:
             method = describe(function, self.title, **details)
-            self.endpoints.append(Endpoint(path, msgspec.structs.replace(method, arguments=_given(method)), media))
+            self.endpoints.append(Endpoint(path, replace(method, in_query=True), media))
             return function
 
         return register
-
-
-def _given(method: Method) -> type[msgspec.Struct]:
-    """The types of given parameters: text in a query cannot be null, which optional parameters allow."""
-    fields = []
-    for each in method.parameters:
-        options = tuple(option for option in get_args(each.type) if option is not NoneType)
-        given = reduce(or_, options) if get_origin(each.type) in (Union, UnionType) else each.type
-        fields.append((each.name, given) if each.required else (each.name, given, each.default))
-    return msgspec.defstruct(f"{method.name}_given", fields, forbid_unknown_fields=True)
 
 
 class Rest:

@@ -8,7 +8,11 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeVar, get_type_hints
+from dataclasses import dataclass
+from functools import cached_property, reduce
+from operator import or_
+from types import NoneType, UnionType
+from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -42,23 +46,51 @@ class Parameter(msgspec.Struct, frozen=True):
             return False
 
 
-class Method(msgspec.Struct, frozen=True):
+@dataclass(frozen=True)
+class Method:
     """A method as it is called and described. `errors`: those it raises itself, and when. `aliases`: other names of
-    parameters, which Core has too. `waits`: it may take for ever."""
+    parameters, which Core has too. `waits`: it may take for ever. `in_query`: its parameters come as text, which
+    cannot be null.
+
+    Its function's types are read when they are first needed: a node starts sooner, and never calls most methods."""
 
     name: str
     group: str
-    summary: str
-    description: str
-    parameters: tuple[Parameter, ...]
-    result: Any
     errors: Mapping[Code, str]
     example: tuple[Any, ...]
     aliases: Mapping[str, str]
     dev_only: bool
     waits: bool
     function: Callable[..., Any]
-    arguments: type[msgspec.Struct]
+    in_query: bool = False
+
+    @property
+    def summary(self) -> str:
+        return (inspect.getdoc(self.function) or "").partition("\n")[0]
+
+    @property
+    def description(self) -> str:
+        return (inspect.getdoc(self.function) or "").partition("\n")[2].strip()
+
+    @cached_property
+    def parameters(self) -> tuple[Parameter, ...]:
+        hints = get_type_hints(self.function, include_extras=True)
+        _, *parameters = inspect.signature(self.function).parameters.values()  # the first is the context
+        return tuple(Parameter(each.name, hints[each.name], each.default) for each in parameters)
+
+    @cached_property
+    def result(self) -> Any:
+        return get_type_hints(self.function, include_extras=True)["return"]
+
+    @cached_property
+    def arguments(self) -> type[msgspec.Struct]:
+        fields = []
+        for each in self.parameters:
+            given = each.type
+            if self.in_query and get_origin(given) in (Union, UnionType):
+                given = reduce(or_, [option for option in get_args(given) if option is not NoneType])
+            fields.append((each.name, given) if each.required else (each.name, given, each.default))
+        return msgspec.defstruct(f"{self.function.__name__}_arguments", fields, forbid_unknown_fields=True)
 
     def bind(self, params: Any) -> Sequence[Any]:
         """The function's arguments from a call's `params` (a list, an object, or None), converted and checked."""
@@ -181,25 +213,15 @@ def describe(
 ) -> Method:
     """A typed function as a method, under its own name unless another is given. `settled`: it joins chain and mempool,
     and is called when both show the same moment."""
-    hints = get_type_hints(function, include_extras=True)
-    _, *parameters = inspect.signature(function).parameters.values()  # the first is the context
-    params = tuple(Parameter(each.name, hints[each.name], each.default) for each in parameters)
-    fields = [(each.name, each.type) if each.required else (each.name, each.type, each.default) for each in params]
-    summary, _, description = (inspect.getdoc(function) or "").partition("\n")
     return Method(
         name=name or function.__name__,
         group=group,
-        summary=summary,
-        description=description.strip(),
-        parameters=params,
-        result=hints["return"],
         errors=errors or {},
         example=example,
         aliases=aliases or {},
         dev_only=dev_only,
         waits=waits,
         function=when_settled(function) if settled else function,
-        arguments=msgspec.defstruct(f"{function.__name__}_arguments", fields, forbid_unknown_fields=True),
     )
 
 

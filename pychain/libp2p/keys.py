@@ -15,8 +15,6 @@ from hashlib import sha256
 from typing import Final, NewType
 
 from msgspec import Struct
-from nacl.exceptions import BadSignatureError
-from nacl.signing import VerifyKey
 
 from pychain.base.errors import DecodeError
 from pychain.libp2p.protobuf import Fields, blob, number
@@ -98,6 +96,9 @@ class PublicKey(Struct, frozen=True):
         if self.kind is KeyType.ED25519:
             if len(signature) != SIGNATURE_BYTES:
                 return False
+            from nacl.exceptions import BadSignatureError  # commands read peer ids, and verify nothing
+            from nacl.signing import VerifyKey
+
             try:
                 VerifyKey(self.data).verify(message, signature)
                 return True

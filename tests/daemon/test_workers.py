@@ -31,6 +31,7 @@ from pychain.node.inputs import (
     Input,
     TransfersVerified,
 )
+from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.conftest import Run
@@ -151,7 +152,7 @@ def test_a_signature_that_was_found_to_hold_is_not_checked_again_in_a_block(
         good = decode_transfer(signer("payer").transfer(NETWORK.genesis_hash, 0, bytes(32), 1))
         bad = decode_transfer(good.raw[:-40] + bytes((good.raw[-40] ^ 1,)) + good.raw[-39:])
         shop.workers.verify_transfers(1, (good, bad))
-        shop.workers.verify_blocks(VerifyBlocks(2, (shop.chain.extend().raw,)))
+        shop.workers.verify_blocks(VerifyBlocks(2, (forge(NETWORK, "b", genesis(NETWORK), [good.raw]).raw,)))
         await shop.results(2)
         (known,) = given
         assert known is not None
