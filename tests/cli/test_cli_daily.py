@@ -83,6 +83,7 @@ def test_the_network_of_a_directory_is_not_taken_for_another(shell: Shell) -> No
 
 
 def test_the_log_and_its_end(shell: Shell, node: Daemon) -> None:
+    node.until(lambda: "explorer and API" in shell.ok("logs", "-n", "1000").out and node.height >= 0)  # it has greeted
     first = shell.ok("logs", "-n", "1000").out.splitlines()
     assert any("explorer and API: http://" in line for line in first)
     assert shell.ok("logs", "-n", "2").out.splitlines() == first[-2:]

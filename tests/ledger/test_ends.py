@@ -75,5 +75,5 @@ def test_the_heap_stays_in_proportion() -> None:
             queues.ends.cheapest(600)
         most = max(most, len(queues.ends))
     # the old heap at its largest, what is pushed while the new one is built, and the new one
-    assert most <= (HEAPED + 1) * 200 + 64 + 2 * (200 // STEP + 1)
+    assert HEAPED * 200 < most <= (HEAPED + 1) * 200 + 64 + 2 * (200 // STEP + 1)
     assert queues.ends.cheapest(10**9) == queues.cheapest(10**9, None)

@@ -10,6 +10,7 @@ from pychain.chain.header import HEADER_BYTES
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.semantic import verify_blocks
 from pychain.ledger import Ledger
+from pychain.ledger.bodies import DECODED_BYTES
 from pychain.ledger.events import BlockRefused, NewTip
 from pychain.ledger.jobs import BlocksRead, BlocksVerified, Commit, CommitDone, Publish, ReadBlocks, VerifyBlocks
 from pychain.ledger.memory_store import MemoryStore
@@ -77,3 +78,12 @@ def test_a_body_that_was_damaged_can_be_read_once_it_has_come_again() -> None:
         assert bodies.is_damaged(entry) == (found is None)
         bodies.forget_damage(entry)
     assert bodies.block(entry) is not None
+
+
+def test_only_the_latest_blocks_stay_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    blocks = grow(NETWORK, genesis(NETWORK), 8)
+    monkeypatch.setattr("pychain.ledger.bodies.RECENT_BYTES", 3 * (len(blocks[-1].raw) + DECODED_BYTES))
+    ledger = Ledger(RULEBOOK, MemoryStore(), SeededEntropy(1, "ledger"))
+    for block in blocks:
+        told(ledger, [block.raw])
+    assert [ledger.bodies.recent(block.hash) is not None for block in blocks] == [False] * 5 + [True] * 3

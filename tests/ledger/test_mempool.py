@@ -64,6 +64,17 @@ def test_the_relay_fee_is_rounded_up(fee: int, memo: int) -> None:
         pool.check(transfer(A, 0, fee, memo=memo))
 
 
+def test_a_pool_that_fills_during_a_signature_check_judges_again() -> None:
+    """Or a cheap transfer would evict a better one."""
+    pool, _ = make_pool(max_bytes=2 * SIZE)
+    cheap = transfer(A, 0, 1)
+    checked = cheap, pool.check(cheap), pool.losses
+    take(pool, transfer(B, 0, 500))
+    assert pool.still_fits(*checked)
+    take(pool, transfer(C, 0, 500))
+    assert not pool.still_fits(*checked)
+
+
 def test_the_window_of_sequences() -> None:
     pool, chain = make_pool()
     chain.accounts[A] = Account(RICH, 5)

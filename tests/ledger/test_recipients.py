@@ -27,6 +27,13 @@ def test_what_left_is_forgotten() -> None:
     assert [index.paying(payee, 5) for payee in PAYEES[-11:]] == [[], *([pending] for pending in entries[-10:])]
 
 
+def test_a_few_that_left_are_not_worth_a_sweep() -> None:
+    index = Recipients({})
+    index.add(Pending(transfer(key(1), 0, 0, to=key(2)), 0))
+    index.sweep()
+    assert (len(index), index.paying(key(2), 1)) == (1, [])
+
+
 def test_one_that_comes_back_is_listed_once_and_as_the_last() -> None:
     pool: dict[bytes, Pending] = {}
     index = Recipients(pool)

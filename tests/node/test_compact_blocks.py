@@ -101,6 +101,15 @@ def test_who_does_not_deliver_delays_a_block_by_two_seconds(stage: Stage) -> Non
     assert honest.wanted(BLOCK) == [FULL.hash]
 
 
+def test_a_peer_that_announces_and_shows_no_headers_can_be_asked_again(stage: Stage) -> None:
+    peer = stage.puppet()
+    peer.take("get_headers")
+    for _ in range(2):
+        peer.say("inv", BLOCK, [FULL.hash])
+        assert len(peer.take("get_headers")) == 1
+        stage.wait(11)
+
+
 def test_who_leaves_is_replaced_at_once(stage: Stage) -> None:
     first, honest = stage.puppet(), stage.chain_puppet([FULL], ready=False)
     honest.greet(work=0)
@@ -112,6 +121,7 @@ def test_who_leaves_is_replaced_at_once(stage: Stage) -> None:
 
 def test_wrong_transactions_lead_to_the_whole_block(stage: Stage) -> None:
     """As a collision of short ids does, so nobody is to blame yet."""
+    stage.puppet().say("txs", TRANSFERS[:1])  # with an empty mempool no compact form would be requested anyway
     liar = stage.chain_puppet([FULL], ready=False)
     liar.greet(work=0)
     push(liar, FULL)

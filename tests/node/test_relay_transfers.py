@@ -502,3 +502,16 @@ def test_who_knew_a_transfer_before_it_was_mined_hears_of_it_again(stage: Stage)
     assert pool(stage) == [raw]
     stage.wait(20)
     assert told(listener) == [txid(raw)] * 2
+
+
+def test_a_peer_that_asks_is_told_of_more_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.p2p.limits.MAX_UNTAKEN", 1)
+    monkeypatch.setattr("pychain.p2p.limits.UNTAKEN_NS", 3600 * 10**9)
+    stage = Stage(NETWORK)
+    source, peer, raws = stage.puppet(), stage.puppet(inbound=False), [pay(ALICE, 0), pay(ALICE, 1)]
+    for raw in raws:
+        source.say("txs", [raw])
+        stage.wait(3)
+    assert told(peer) == [txid(raws[0])]
+    peer.say("want", TRANSACTION, told(peer))
+    assert told(peer) == list(map(txid, raws))

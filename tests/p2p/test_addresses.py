@@ -239,6 +239,15 @@ def test_an_address_that_is_new_is_passed_on_to_two_others_in_a_while() -> None:
     assert manager.deadline() is None
 
 
+def test_nothing_waits_for_a_peer_that_is_gone() -> None:
+    _, manager = setup()
+    peers = crowd(manager, 3)
+    assert manager._relay._waiting
+    for peer in peers:
+        manager.peer_closed(peer, at(1))
+    assert not manager._relay._waiting
+
+
 def test_one_that_is_told_goes_on_once_and_not_back() -> None:
     wire, manager = setup()
     teller, other = crowd(manager, 2)

@@ -10,8 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain import native
-from pychain.p2p.compact import PartialBlock
+from pychain.chain.block import decode_block
+from pychain.p2p.compact import PartialBlock, compact_block
 from pychain.p2p.messages import CompactBlock
+from pychain.testing.chainspec.forge import forge, genesis
+from pychain.testing.chainspec.keys import signer
+from pychain.testing.chainspec.network import Network
 
 POOL = [sha256(number.to_bytes(4, "big")).digest() for number in range(4_000)]
 """Ids; the transactions are their ids reversed, since nobody looks into them here."""
@@ -49,3 +53,14 @@ def test_all_that_are_at_hand_are_taken(places: list[int], absent: list[bytes], 
 @pytest.mark.parametrize("pool", [POOL, []])
 def test_a_repeated_short_id_means_nothing(pool: list[bytes]) -> None:
     assert not partial([POOL[0], POOL[1], POOL[0]], 1).fill(b"".join(pool), lambda txid: txid)
+
+
+@given(st.sets(st.integers(1, 5)))
+def test_a_block_comes_back_whichever_transactions_are_sent_along(unknown: set[int]) -> None:
+    network = Network()
+    pays = [signer("alice").transfer(network.genesis_hash, sequence, bytes(32), 1) for sequence in range(5)]
+    block = decode_block(forge(network, "b", genesis(network), pays).raw)
+    pool = {each.txid: each.raw for at, each in enumerate(block.transactions) if at and at not in unknown}
+    made = PartialBlock(compact_block(block, 7, sorted(unknown)))
+    assert made.fill(b"".join(pool), pool.get)
+    assert made.block() == block

@@ -93,6 +93,15 @@ def test_what_waits_to_be_told_is_bounded(together: int, monkeypatch: pytest.Mon
     assert announced(wire, 1)[10_000:] == announced(wire, 2) == list(map(digest, range(35_000, 45_000)))
 
 
+def test_the_latest_stay_when_the_queue_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_ANNOUNCE_QUEUE", 2_000)
+    wire, relay, _ = setup(peers=1, held=4_100)
+    for number in range(4_100):
+        relay.announce_transactions([(digest(number), 1000)], at(0))
+    run(relay)
+    assert announced(wire, 1) == list(map(digest, range(2_100, 4_100)))
+
+
 def test_a_full_message_goes_at_once() -> None:
     wire, relay, _ = setup(peers=2, held=1000)
     relay.announce_transactions([(digest(number), 1000) for number in range(999)], at(0))
