@@ -7,7 +7,6 @@ to. A searcher uses the smaller one and a checker the larger, so that no honest 
 from __future__ import annotations
 
 import math
-from fractions import Fraction
 from typing import TypeGuard
 
 from pychain.chain.target import DIFFICULTY_1_TARGET, MAX_TARGET
@@ -31,12 +30,13 @@ def accepted_target(difficulty: float) -> int:
 
 
 def _scaled(target_of_1: int, difficulty: float) -> int:
-    return min(int(target_of_1 / Fraction(difficulty)), MAX_TARGET)
+    numerator, denominator = difficulty.as_integer_ratio()
+    return min(target_of_1 * denominator // numerator, MAX_TARGET)
 
 
 def difficulty_of(target: int) -> float:
     """The greatest difficulty whose searched target is at least this one: no solution is missed."""
-    difficulty = float(Fraction(DIFFICULTY_1_TARGET, target))
+    difficulty = DIFFICULTY_1_TARGET / target
     while searched_target(difficulty) < target:
         difficulty = math.nextafter(difficulty, 0.0)
     return difficulty
@@ -44,7 +44,7 @@ def difficulty_of(target: int) -> float:
 
 def difficulty_reached(value: int) -> float:
     """The highest difficulty for which a hash, as a number, is accepted as a share."""
-    return float(Fraction(2**224, max(value, 1)))
+    return 2**224 / max(value, 1)
 
 
 def is_difficulty(value: object) -> TypeGuard[float]:

@@ -7,11 +7,9 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 
 from pychain.api.context import Context
-from pychain.api.describe import method_text, overview_text
 from pychain.api.errors import Code, RpcError, granted
 from pychain.api.method import Group, table
 from pychain.api.methods import accounts, blockchain, dev, fees, mempool, mining, network
-from pychain.api.openrpc import document
 from pychain.api.render import rendered
 from pychain.api.substitutes import substitute
 from pychain.api.types import Height
@@ -48,6 +46,8 @@ class IndexInfo(Struct, kw_only=True):
 @group.method(errors={Code.METHOD_NOT_FOUND: "there is no such method"}, example=("getblock",))
 def help(context: Context, command: str | None = None) -> str:
     """All methods, or one with its parameters, result and errors."""
+    from pychain.api.describe import method_text, overview_text  # most nodes are never asked
+
     methods = table(GROUPS, dev=context.spec.dev)
     if not command:
         return overview_text(GROUPS, methods)
@@ -65,6 +65,8 @@ async def discover(context: Context) -> dict[str, Any]:
 
 def openrpc(dev: bool) -> dict[str, Any]:
     """The OpenRPC document of a node, with or without the methods of dev networks. Takes some 20 ms: use a thread."""
+    from pychain.api.openrpc import document  # most nodes are never asked
+
     return document(table(GROUPS, dev=dev))
 
 
