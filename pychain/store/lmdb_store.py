@@ -50,8 +50,8 @@ CACHE_BYTES = 256 << 20
 CLOSE_S = 15.0
 """Time for the last sweep, since somebody waits for the end of the node; the next start reads the rest."""
 
-_INDEX_SLICE = 4096
-"""Headers read at a time and hashed in one call: under a megabyte."""
+_INDEX_SLICE = 512
+"""Headers read at a time and hashed in one call. The objects of a larger slice leave megabytes resident."""
 
 _JOURNAL_SLICE = 32
 """Rows of the journal read at a time: a few megabytes."""
