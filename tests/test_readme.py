@@ -20,7 +20,7 @@ def test_its_test_with_nodes_passes(tmp_path: Path) -> None:
 
 def test_its_figures_are_those_of_the_pages_that_measure_them() -> None:
     rows = re.findall(r"^\| (\w.*) \| (.*\d.*) \| \[.*\]\((.*)\) \|$", README, re.MULTILINE)
-    assert len(rows) == 4
+    assert len(rows) == 6
     for what, figures, page in rows:
         text = (ROOT / page).read_text("utf-8")
         assert [each for each in re.findall(r"\d[\d.,]*\d", figures) if each not in text] == [], what
