@@ -207,7 +207,8 @@ class Network:
             blocks = [*read_chain(source, self.spec.genesis_hash, self.spec.largest_block_bytes)]
         latest = decode_header(blocks[-1][:HEADER_BYTES]).time
         for node in self.awake:
-            node.clock(max(0, latest - node.call("getblocktemplate")["maxtime"]))
+            now = node.call("getblocktemplate")["maxtime"] - self.spec.max_future_s
+            node.clock(max(0, latest - now))
         for height, raw in enumerate(blocks, 1):
             if (reason := self._speaker.call("submitblock", raw.hex())) not in (None, "duplicate"):
                 raise ValueError(f"{path}: block {height} is refused: {reason}")

@@ -313,9 +313,9 @@ def test_a_saved_chain_to_start_from(pychain_network: MakeNetwork, tmp_path: Pat
     net.start_from(file)
     assert [node.tip for node in net] == [tip, tip]
     assert net[1].wallet("shop").balance() == 700
-    net[1].mine()
+    net[1].mine(20)
     net.wait_converged()
-    assert net[0].tip.height == 4
+    assert net[0].tip.height == 23
     other = pychain_network(1)
     other[0].mine(4)
     with pytest.raises(ValueError, match="block 1 is refused: inconclusive"):
