@@ -68,7 +68,7 @@ def test_every_kernel_under_address_and_undefined_behaviour_sanitizers(tmp_path:
 @needs_compiler
 def test_threads_do_not_race(tmp_path: Path) -> None:
     """Only signatures are checked on threads of the core's own."""
-    sources = {*ED25519, CSRC / "cpu.c"}
+    sources = SHA256 | ED25519
     (program,) = build(tmp_path, COMPILERS[0], ("-O1", "-g1", "-fsanitize=thread"), sources, ED25519_CHECK)
     assert sorted(run(program, "513").splitlines()) == agreement(ED25519_KERNELS)
 
