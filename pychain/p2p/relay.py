@@ -97,8 +97,9 @@ class _News:
 
     def drop(self, before: int) -> None:
         """Drop those before a number, which nobody has still to be told of."""
-        del self._news[: before - self._first]
-        self._first = before
+        if before > self._first:
+            del self._news[: before - self._first]
+            self._first = before
 
     def since(self, place: int, count: int) -> tuple[list[tuple[bytes, int]], int]:
         """Up to `count` from number `place` on, or from the oldest that is left; and the number after them."""

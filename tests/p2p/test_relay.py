@@ -93,6 +93,16 @@ def test_what_waits_to_be_told_is_bounded(together: int, monkeypatch: pytest.Mon
     assert announced(wire, 1)[10_000:] == announced(wire, 2) == list(map(digest, range(35_000, 45_000)))
 
 
+def test_a_peer_that_is_far_behind_makes_no_other_miss_anything(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_ANNOUNCE_QUEUE", 2_000)
+    wire, relay, _ = setup(peers=2, held=12_000)
+    for first in range(0, 12_000, 1_000):  # the first peer asks for nothing, so it soon hears of no more
+        relay.announce_transactions([(digest(number), 1000) for number in range(first, first + 1_000)], at(0))
+        relay.poll(at(0))
+        relay.taken(2, 1_000)
+    assert announced(wire, 2) == list(map(digest, range(12_000)))
+
+
 def test_the_latest_stay_when_the_queue_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_ANNOUNCE_QUEUE", 2_000)
     wire, relay, _ = setup(peers=1, held=4_100)
