@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
@@ -31,14 +32,16 @@ class Deadlines:
 
     A part is polled when its deadline has come. Between polls it calls the function that `add` gave it whenever it
     wants to be polled earlier than it said; later or never needs no call, since a poll that comes too early is
-    harmless. A node has some thirty parts, so the earliest time is found faster by looking at all than by a heap, and a
-    turn in which nothing is due costs one comparison.
+    harmless. Few of a node's thirty parts wait at a time, so a sorted list is faster than a heap, and a turn in
+    which nothing is due costs one comparison.
     """
 
     def __init__(self) -> None:
         self._parts: list[Timed] = []
         self._times: list[int] = []
         """For each part, when it wants to be polled."""
+        self._queue: list[tuple[int, int]] = [(NEVER, -1)]
+        """Those times that come, in order, with the numbers of their parts."""
         self.next = NEVER
         """The earliest of them."""
 
@@ -51,31 +54,25 @@ class Deadlines:
 
     def poll(self, now: Now) -> None:
         """Poll each part that is due, once."""
-        mono_ns, times = now.mono_ns, self._times
-        if self.next > mono_ns:
-            return
-        first = times.index(self.next)
-        times[first] = NEVER
-        self.next = min(times)
-        if self.next > mono_ns:  # as nearly always, it is the only one
-            self._poll(first, now)
-            return
-        due = [number for number, at_ns in enumerate(times) if at_ns <= mono_ns or number == first]
+        queue, due = self._queue, []
+        while queue[0][0] <= now.mono_ns:
+            number = queue.pop(0)[1]
+            self._times[number] = NEVER
+            due.append(number)
+        self.next = queue[0][0]
+        due.sort()
         for number in due:
-            times[number] = NEVER
-        self.next = min(times)
-        for number in due:
-            self._poll(number, now)
-
-    def _poll(self, number: int, now: Now) -> None:
-        part = self._parts[number]
-        part.poll(now)
-        deadline = part.deadline()
-        if deadline is not None:
-            self._wake(number, deadline)
+            part = self._parts[number]
+            part.poll(now)
+            deadline = part.deadline()
+            if deadline is not None:
+                self._wake(number, deadline)
 
     def _wake(self, number: int, at_ns: int) -> None:
-        if at_ns < self._times[number]:
+        before_ns = self._times[number]
+        if at_ns < before_ns:
+            if before_ns != NEVER:
+                self._queue.remove((before_ns, number))
             self._times[number] = at_ns
-            if at_ns < self.next:
-                self.next = at_ns
+            insort(self._queue, (at_ns, number))
+            self.next = self._queue[0][0]

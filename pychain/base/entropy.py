@@ -14,8 +14,10 @@ from pychain import native
 _MASK: Final = 2**64 - 1
 _STEP: Final = 0x9E3779B97F4A7C15
 """How far each number moves the state on."""
-_AT_ONCE: Final = 32
-"""Numbers drawn by one call of the core, which costs as much as drawing one in Python."""
+_FIRST_DRAWN: Final = 8
+_MOST_DRAWN: Final = 128
+"""Numbers drawn by one call of the core, which costs as much as taking fifty of them: twice as many each time, so
+that a generator that is rarely used stays small."""
 
 T = TypeVar("T")
 
@@ -31,20 +33,44 @@ class Entropy(Protocol):
 class Random:
     """SplitMix64 (Steele, Lea, Flood 2014): 64-bit state, integer output, the same on every machine and Python."""
 
-    __slots__ = ("_ahead", "_state")
+    __slots__ = ("_ahead", "_count", "_state")
 
     def __init__(self, seed: int) -> None:
         self._state = seed & _MASK
         self._ahead: list[int] = []
         """Numbers drawn already, the next one last."""
+        self._count = _FIRST_DRAWN
 
     def u64(self) -> int:
         """A uniform integer in [0, 2^64)."""
-        if not self._ahead:
-            self._ahead = native.draws(self._state, _AT_ONCE)
-            self._ahead.reverse()
-            self._state = (self._state + _AT_ONCE * _STEP) & _MASK
-        return self._ahead.pop()
+        return (self._ahead or self._draw()).pop()
+
+    def _draw(self) -> list[int]:
+        """Draw the next numbers, where none is left."""
+        self._ahead += native.draws(self._state, self._count)
+        self._ahead.reverse()
+        self._state = (self._state + self._count * _STEP) & _MASK
+        self._count = min(2 * self._count, _MOST_DRAWN)
+        return self._ahead
+
+    def exponential(self, mean_ns: int) -> int:
+        """Exponentially distributed with the given mean: the gaps of a Poisson process.
+
+        Von Neumann's method ("Various techniques used in connection with random digits", 1951) needs only comparisons,
+        whereas a logarithm could differ in its last bit between math libraries. A falling run of uniform numbers with
+        odd length yields its first number as the fraction; each even run before it adds one whole mean.
+        """
+        ahead, whole_ns = self._ahead, 0
+        while True:
+            first = odd = (ahead or self._draw()).pop()
+            while True:
+                even = (ahead or self._draw()).pop()
+                if even >= odd:
+                    return whole_ns + (mean_ns * first >> 64)
+                odd = (ahead or self._draw()).pop()
+                if odd >= even:
+                    break
+            whole_ns += mean_ns
 
     def below(self, bound: int) -> int:
         """A uniform integer in [0, bound), bound in 1 to 2^64; rejection keeps it unbiased."""
@@ -72,20 +98,4 @@ def spread(random: Random, span_ns: int) -> int:
     return span_ns // 2 + random.below(span_ns + 1)
 
 
-def exponential(random: Random, mean_ns: int) -> int:
-    """Exponentially distributed with the given mean: the gaps of a Poisson process.
-
-    Von Neumann's method ("Various techniques used in connection with random digits", 1951) needs only comparisons,
-    whereas a logarithm could differ in its last bit between math libraries. A falling run of uniform numbers with odd
-    length yields its first number as the fraction; each even run before it adds one whole mean.
-    """
-    whole = 0
-    while True:
-        first = last = random.u64()
-        odd = True
-        while (following := random.u64()) < last:
-            last = following
-            odd = not odd
-        if odd:
-            return mean_ns * ((whole << 64) + first) >> 64
-        whole += 1
+exponential: Final = Random.exponential

@@ -13,33 +13,6 @@ class Rate(NamedTuple):
     burst: int
 
 
-class Pace:
-    """A rate for many buckets, each of which is one number: when it will be full again, 0 for one that is new. (ITU-T
-    I.371 calls this the generic cell rate algorithm.)
-
-    token_ns: the time in which one token comes. full_ns: that in which an empty bucket is full.
-    """
-
-    __slots__ = ("full_ns", "token_ns")
-
-    def __init__(self, rate: Rate) -> None:
-        """A token must come in whole nanoseconds."""
-        assert rate.period_ns % rate.tokens == 0
-        self.token_ns = rate.period_ns // rate.tokens
-        self.full_ns = rate.burst * self.token_ns
-
-    def take(self, buckets: dict[Pace, int], count: int, mono_ns: int) -> bool:
-        """Take tokens from the one of somebody's buckets that has this pace, if all are there."""
-        full_at_ns = buckets.get(self, 0)
-        if full_at_ns < mono_ns:
-            full_at_ns = mono_ns
-        full_at_ns += count * self.token_ns
-        if full_at_ns - mono_ns > self.full_ns:
-            return False
-        buckets[self] = full_at_ns
-        return True
-
-
 class TokenBucket:
     """Holds up to `rate.burst` tokens and gains `rate.tokens` every `rate.period_ns`, without rounding errors.
 

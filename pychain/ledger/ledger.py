@@ -184,7 +184,7 @@ class Ledger:
 
     def is_behind(self) -> bool:
         """Whether the node is syncing: the best header is far ahead of the tip, and the blocks between them come."""
-        return self.lags and not self.is_withheld
+        return self.tree.lead > BEHIND_BLOCKS and not self.is_withheld
 
     def best_header(self) -> bytes:
         return self.tree.best_header.hash

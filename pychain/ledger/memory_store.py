@@ -129,7 +129,8 @@ class MemoryStore:
             yield IndexSlice(raw, hashes, bytes([record.status for record in records]))
 
     def account(self, key: bytes) -> Account:
-        return self._rows.accounts.get(key, ABSENT)
+        self._must_be_open()
+        return self._shown.accounts.get(key, ABSENT)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
         accounts = self._rows.accounts

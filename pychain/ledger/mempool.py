@@ -33,6 +33,9 @@ DEFAULT_RELAY_FEE = 1_000
 """Base units per kilobyte (1,000 bytes): the price of every node's bandwidth."""
 DEFAULT_EXPIRY_S = 72 * 3600
 """A transfer that was not mined in three days is dropped."""
+UNINDEXED = 500
+"""Transfers up to which the tables of ends and recipients are not kept until one is needed: making them then takes a
+millisecond."""
 
 
 class Policy(Enum):
@@ -151,6 +154,8 @@ class Mempool:
         self._by_txid: dict[bytes, Pending] = {}
         self._ends = QueueEnds(self._queues)
         self._recipients = Recipients(self._by_txid)
+        self._is_indexed = False
+        """Whether these two are kept."""
         self._packed = PackedTxids(self._by_txid)
         self.shared: dict[bytes, None] = {}
         """The ids of pending transfers from shared accounts, whose locks may close again."""
@@ -194,6 +199,7 @@ class Mempool:
 
     def paying(self, recipient: bytes, limit: int) -> list[Pending]:
         """Up to `limit` pending transfers to an account, the last that arrived first."""
+        self._index()
         return self._recipients.paying(recipient, limit)
 
     def next_sequence(self, sender: bytes) -> int:
@@ -209,7 +215,7 @@ class Mempool:
         """The lowest rate, in base units per 1,000 bytes, that gets a transfer of the least size into the pool: the
         relay fee or, while the pool is full, just above the transfers that would be evicted for it.
         """
-        victims = self._ends.cheapest(self.bytes + TRANSFER_BYTES - self.limits.max_bytes)
+        victims = self._cheapest(self.bytes + TRANSFER_BYTES - self.limits.max_bytes)
         return max(self.limits.relay_fee, 1 + max((victim.rate for victim in victims), default=-1))
 
     @property
@@ -238,7 +244,7 @@ class Mempool:
         due = relay_cost(self.limits, size)
         if transfer.fee < due:
             raise PolicyError(Policy.RELAY_FEE, f"fee {transfer.fee}, at least {due} for {size} bytes")
-        account, queue = self._accounts.account(transfer.sender), self.queue(transfer.sender)
+        account, queue = self._accounts.account(transfer.sender), self._queues.get(transfer.sender, ())
         place = transfer.sequence - account.sequence
         if place < 0:
             raise PolicyError(
@@ -253,7 +259,8 @@ class Mempool:
         if place < len(queue):
             growth -= len(queue[place].transfer.raw)
             self._check_replacement(queue[place].transfer, transfer)
-        self._check_room(transfer, growth)
+        if self.bytes + growth > self.limits.max_bytes:
+            self._check_room(transfer, self.bytes + growth - self.limits.max_bytes)
         return place
 
     def still_fits(self, transfer: Transfer, place: int, losses: int) -> bool:
@@ -297,12 +304,9 @@ class Mempool:
                 Policy.REPLACEMENT_FEE, f"fee {new.fee} is not above {old.fee}, the fee of the one it replaces"
             )
 
-    def _check_room(self, transfer: Transfer, growth: int) -> None:
+    def _check_room(self, transfer: Transfer, excess: int) -> None:
         """Check that all transfers that would be evicted for it pay less, not only the first."""
-        excess = self.bytes + growth - self.limits.max_bytes
-        if excess <= 0:
-            return
-        victims = self._ends.cheapest(excess, exempt=transfer.sender)
+        victims = self._cheapest(excess, exempt=transfer.sender)
         rate = fee_rate(transfer)
         freed = sum(len(victim.transfer.raw) for victim in victims)
         if freed < excess or any(victim.rate >= rate for victim in victims):
@@ -310,14 +314,18 @@ class Mempool:
 
     def add(self, transfer: Transfer, wall_s: int) -> None:
         """Add a transfer that `check` passed and whose signature is valid, and evict what must leave for it."""
-        queue = self.queue(transfer.sender)
+        queue = self._queues.get(transfer.sender, ())
         place = transfer.sequence - queue[0].transfer.sequence if queue else 0
+        pending = Pending(transfer, wall_s)
         if place < len(queue):
             self._leave(queue[place], Policy.REPLACED)
-        pending = Pending(transfer, wall_s)
+            queue = (*queue[:place], pending, *queue[place + 1 :])
+        else:
+            queue += (pending,)
         self._enter(pending)
-        self._set_queue(transfer.sender, (*queue[:place], pending, *queue[place + 1 :]))
-        self._evict(exempt=transfer.sender)
+        self._set_queue(transfer.sender, queue)
+        if self.bytes > self.limits.max_bytes:
+            self._evict(exempt=transfer.sender)
 
     # --- leaving
 
@@ -437,14 +445,32 @@ class Mempool:
     # --- the queues and their ends
 
     def _enter(self, pending: Pending) -> None:
+        transfer = pending.transfer
         self.revision += 1
-        self.bytes += len(pending.transfer.raw)
-        self.fees += pending.transfer.fee
-        self._by_txid[pending.transfer.txid] = pending
-        if pending.transfer.raw[0] == SHARED_TYPE:
-            self.shared[pending.transfer.txid] = None
-        self._packed.add(pending.transfer.txid)
-        self._recipients.add(pending)
+        self.bytes += len(transfer.raw)
+        self.fees += transfer.fee
+        self._by_txid[transfer.txid] = pending
+        if transfer.raw[0] == SHARED_TYPE:
+            self.shared[transfer.txid] = None
+        self._packed.add(transfer.txid)
+        if self._is_indexed:
+            self._recipients.add(pending)
+        elif len(self._by_txid) > UNINDEXED:
+            self._index()
+
+    def _index(self) -> None:
+        if not self._is_indexed:
+            self._is_indexed = True
+            for queue in self._queues.values():
+                self._ends.push(queue[-1])
+            for pending in self._by_txid.values():
+                self._recipients.add(pending)
+
+    def _cheapest(self, excess: int, exempt: bytes | None = None) -> list[Pending]:
+        """See `QueueEnds.cheapest`."""
+        if excess > 0:
+            self._index()
+        return self._ends.cheapest(excess, exempt)
 
     def _leave(self, pending: Pending, why: Policy) -> None:
         self.revision += 1
@@ -453,17 +479,18 @@ class Mempool:
         self.fees -= pending.transfer.fee
         del self._by_txid[pending.transfer.txid]
         self.shared.pop(pending.transfer.txid, None)
-        self._recipients.sweep()
+        if self._is_indexed:
+            self._recipients.sweep()
         if pending.transfer.txid not in self._mined:
             self._changes.append(Change(pending.transfer, why))
 
     def _set_queue(self, sender: bytes, queue: Queue) -> None:
-        before = self.queue(sender)
         if not queue:
             self._queues.pop(sender, None)
             return
+        before = self._queues.get(sender)
         self._queues[sender] = queue
-        if not before or before[-1] is not queue[-1]:
+        if self._is_indexed and (not before or before[-1] is not queue[-1]):
             self._ends.push(queue[-1])
 
     def _drop_end(self, pending: Pending, why: Policy) -> None:
@@ -473,7 +500,7 @@ class Mempool:
 
     def _evict(self, exempt: bytes | None = None) -> None:
         if self.bytes > self.limits.max_bytes:
-            for victim in self._ends.cheapest(self.bytes - self.limits.max_bytes, exempt):
+            for victim in self._cheapest(self.bytes - self.limits.max_bytes, exempt):
                 self._drop_end(victim, Policy.FULL)
 
 

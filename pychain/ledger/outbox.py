@@ -11,14 +11,14 @@ class Outbox:
     """Collects the effects of one input; `take` returns them for the runtime. Which there are is for `Node` to say."""
 
     def __init__(self) -> None:
-        self._effects: list[Any] = []
+        self.effects: list[Any] = []
         self._jobs = 0
 
     def emit(self, effect: object) -> None:
-        self._effects.append(effect)
+        self.effects.append(effect)
 
     def publish(self, event: object) -> None:
-        self._effects.append(Publish(event))
+        self.effects.append(Publish(event))
 
     def new_job(self) -> int:
         """A unique id for a job."""
@@ -26,5 +26,5 @@ class Outbox:
         return self._jobs
 
     def take(self) -> list[Any]:
-        effects, self._effects = self._effects, []
+        effects, self.effects = self.effects, []
         return effects

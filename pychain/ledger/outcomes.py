@@ -120,7 +120,7 @@ class Arrival(Struct, frozen=True):
     """Transfers of a peer that have arrived and are about to be processed."""
 
     peer: int
-    txids: Sequence[bytes]
+    txids: Collection[bytes]
 
 
 class Outcomes:
@@ -163,6 +163,9 @@ class Outcomes:
             self.lost_bodies.clear()
             self.tips.clear()
             self.forgotten = False
+        self.clear_transfers()
+
+    def clear_transfers(self) -> None:
         self.arrivals.clear()
         self.accepted.clear()
         self.refused.clear()

@@ -195,9 +195,10 @@ class PackedHeaders:
     def times(self, row: int, count: int) -> list[int]:
         """The times of the last `count` headers up to this one, or of all."""
         times: list[int] = []
-        while row >= 0 and len(times) < count:
-            times += _U32.unpack_from(self._own, OWN_BYTES * row + _TIME_AT)
-            row = self.parent(row)
+        own, base, parents = self._own, self._base, self._parents
+        for _ in range(min(count, self.height(row) + 1)):
+            times += _U32.unpack_from(own, OWN_BYTES * row + _TIME_AT)
+            row = row - 1 if row < base else parents[row - base]
         return times[::-1]
 
     def height(self, row: int) -> int:

@@ -35,4 +35,7 @@ def fee_rate(transfer: Transfer) -> int:
 
 def cost_of(queue: Queue) -> int:
     """The cost of all transfers of a queue together."""
-    return sum([pending.transfer.amount + pending.transfer.fee for pending in queue]) if queue else 0
+    cost = 0
+    for pending in queue:
+        cost += pending.transfer.amount + pending.transfer.fee
+    return cost

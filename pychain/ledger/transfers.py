@@ -87,8 +87,11 @@ class TransferIntake:
         self._outcomes = outcomes
         self._wake = deadlines.add(self)
         self._arrived = Arrivals()
+        self.has_new_arrivals = False
+        """Whether some were submitted since the last turn."""
         self._waiting = WaitingTransfers()
-        self._rejected: RollingSet[bytes] = RollingSet(RECENT_REJECTS)
+        self._rejected: RollingSet[bytes] | None = None
+        """None while there is none, as mostly."""
         self._jobs: dict[int, list[Candidate]] = {}
         self._verdicts: dict[int, Sequence[bool]] = {}
         """Results of jobs that ended before an earlier job."""
@@ -103,6 +106,8 @@ class TransferIntake:
         self._batch: deque[Candidate] = deque()
         """Transfers for the next jobs."""
         self._returning = Returning()
+        self._is_following = False
+        """Whether the mempool did not match the tip after the last turn."""
         self._is_busy = False
         """Whether there is new work since the last turn, or work left over from it."""
         self._is_at_best = self._is_durable = True
@@ -114,17 +119,22 @@ class TransferIntake:
         """The txids worth requesting: neither in the mempool, nor on the way there, nor rejected since the last tip."""
         unknown = []
         for txid in txids:
-            if txid in self._pending or txid in self._checking:
+            if txid in self._pending or txid in self._checking or txid in self._waiting.by_txid:
                 continue
-            if txid not in self._rejected and txid not in self._waiting:
+            if self._rejected is None or txid not in self._rejected:
                 unknown.append(txid)
         return unknown
 
+    def _reject(self, txid: bytes) -> None:
+        if self._rejected is None:
+            self._rejected = RollingSet(RECENT_REJECTS)
+        self._rejected.update((txid,))
+
     # --- offering
 
-    def submit(self, raws: Iterable[bytes], peer: int | None) -> None:
+    def submit(self, raws: Sequence[bytes], peer: int | None) -> None:
         """Queue raw transfers from a peer, or all transfers from our own disk (None)."""
-        self._is_busy = True
+        self._is_busy = self.has_new_arrivals = True
         self._arrived.put(raws, peer)
 
     def forget_peer(self, peer: int) -> None:
@@ -157,7 +167,7 @@ class TransferIntake:
         if type(transfer) is not Transfer:
             transfer = known_at(self._tree.rulebook.spec, self._tree.tip.height + 1, transfer)
         if isinstance(transfer, RuleError):
-            self._rejected.update((txid,))
+            self._reject(txid)
             self._outcomes.refused.append(Refusal(txid, transfer, peer, request))
         else:
             self._examine(Candidate(transfer, peer, request), now)
@@ -208,7 +218,7 @@ class TransferIntake:
         if coming is None:
             candidate.losses = self.mempool.losses
             if transfer.txid in self._verified:
-                self._admit(candidate, now)
+                self._add(candidate, now)
                 return
             self._by_sender[transfer.sender] = {transfer.sequence: transfer}
         elif transfer.sequence in coming:  # that one may be forged by anyone, so this one is processed after it
@@ -240,7 +250,7 @@ class TransferIntake:
 
     def _examine_waiting(self, sender: bytes, sequence: int, now: Now) -> None:
         """Process the transfers that waited for the predecessor of this sequence."""
-        if self._waiting:
+        if self._waiting.by_txid:
             for transfer, peer in self._waiting.take(sender, sequence):
                 self._examine(Candidate(transfer, peer), now)
 
@@ -253,7 +263,7 @@ class TransferIntake:
                 self._waiting.add(transfer, candidate.peer)
         elif error.policy is not Policy.KNOWN and transfer.sender not in self._by_sender:
             # Not where other transfers under check may be the cause: they may turn out forged.
-            self._rejected.update((transfer.txid,))
+            self._reject(transfer.txid)
         self._outcomes.refused.append(Refusal(transfer.txid, error, candidate.peer, candidate.request, waits))
 
     def _start_checks(self) -> None:
@@ -302,9 +312,14 @@ class TransferIntake:
             except PolicyError as error:
                 self._refuse(candidate, error, now)
                 return
+        self._add(candidate, now)
+
+    def _add(self, candidate: Candidate, now: Now) -> None:
+        transfer = candidate.transfer
         self.mempool.add(transfer, now.wall_s)
         self._outcomes.mempool_changed = True
-        self._wake(self._next_expiry_ns)
+        if len(self._pending) == 1:
+            self._wake(self._next_expiry_ns)
         self._outbox.publish(TransferAccepted(transfer))
         self._outcomes.accepted.append(candidate)
         self._examine_waiting(transfer.sender, transfer.sequence + 1, now)
@@ -332,7 +347,7 @@ class TransferIntake:
             self._drop_locked()
         self._returning.tip_changed(change.disconnected, connected)
         self.mempool.rebase(touched, (), self._mined_of_interest(connected), now.wall_s)
-        self._rejected = RollingSet(RECENT_REJECTS)
+        self._rejected = None
         for key in self._waiting.senders_among(touched):
             self._waiting.forget_used(key, self._accounts.account(key).sequence)
             self._examine_waiting(key, self.mempool.next_sequence(key), now)
@@ -370,25 +385,31 @@ class TransferIntake:
         The chain goes first: arrivals wait until the tip is the best block, and the transfers of disconnected blocks
         until that is durable as well.
         """
-        for change in self._outcomes.tips:
-            self._follow_tip(change, now)
-        self._is_at_best, self._is_durable = is_at_best, is_durable
-        if is_at_best and is_durable and self._returning:
-            self._take_back(now)
-        self.mempool.settle(SETTLED_WITH_TIP if is_at_best and self._outcomes.tips else SETTLED_A_TURN)
+        self._is_at_best, self._is_durable, self.has_new_arrivals = is_at_best, is_durable, False
+        if self._outcomes.tips or self._is_following:
+            self._follow(now)
         if is_at_best:
             self._look_at_arrived(now)
         self._tell(now)
         if self._batch:
             self._start_checks()
-        self._is_busy = bool(self._arrived or self._returning or self._batch or not self.mempool.is_settled)
+        self._is_busy = bool(self._is_following or self._batch or self._arrived)
+
+    def _follow(self, now: Now) -> None:
+        """Let the mempool follow the tip by one step."""
+        for change in self._outcomes.tips:
+            self._follow_tip(change, now)
+        if self._is_at_best and self._is_durable and self._returning:
+            self._take_back(now)
+        self.mempool.settle(SETTLED_WITH_TIP if self._is_at_best and self._outcomes.tips else SETTLED_A_TURN)
+        self._is_following = not self.matches_tip
 
     @property
     def wants_turn(self) -> bool:
         """Whether there is work that can be done now, without waiting for a result."""
         if not self._is_busy:
             return False
-        may_look = self._arrived and self._has_room
+        may_look = self._arrived and self._unchecked < MAX_UNCHECKED
         may_take_back = self._returning and self._is_durable
         return (self._is_at_best and bool(may_look or may_take_back)) or not self.mempool.is_settled
 
@@ -417,7 +438,7 @@ class TransferIntake:
     def withdraw(self, txid: bytes) -> bool:
         """Drop a pending transfer, which peers are not asked for again before the next tip. False if it is none."""
         self._is_busy = True
-        self._rejected.update((txid,))
+        self._reject(txid)
         return self.mempool.withdraw(txid)
 
     def _take_back(self, now: Now) -> None:
@@ -430,18 +451,13 @@ class TransferIntake:
             if not self._is_open(transfer):
                 self._outbox.publish(TransferDropped(transfer, Policy.LOCKED.value))
 
-    @property
-    def _has_room(self) -> bool:
-        """Whether signatures of more arrivals may be gathered."""
-        return self._unchecked < MAX_UNCHECKED
-
     def _look_at_arrived(self, now: Now) -> None:
-        if not self._has_room:
+        if self._unchecked >= MAX_UNCHECKED:
             return
         for peer, raws in self._arrived.take(ARRIVED_A_TURN):
             transfers = dict(self._read(raws))
             if peer is not None:
-                self._outcomes.arrivals.append(Arrival(peer, list(transfers)))
+                self._outcomes.arrivals.append(Arrival(peer, transfers))
             for txid in self.unknown(transfers):
                 self._take((txid, transfers[txid]), peer, None, now)
 
@@ -464,12 +480,12 @@ class Arrivals:
     def __bool__(self) -> bool:
         return bool(self._queues)
 
-    def put(self, raws: Iterable[bytes], peer: int | None) -> None:
+    def put(self, raws: Sequence[bytes], peer: int | None) -> None:
         """Queue transfers from a peer as far as there is room, or all transfers from our own disk (None)."""
-        queue = self._queues.setdefault(peer, deque())
-        queue.extend(raws if peer is None else islice(raws, max(0, MAX_ARRIVED - len(queue))))
-        if not queue:
-            del self._queues[peer]
+        queue = self._queues.get(peer) or deque()
+        queue += raws if peer is None else raws[: MAX_ARRIVED - len(queue)]
+        if queue:
+            self._queues[peer] = queue
 
     def forget(self, peer: int) -> None:
         """Drop the queue of a peer that is gone; its transfers can be requested from others."""
@@ -483,19 +499,21 @@ class Arrivals:
         """The queued transfers from our own disk."""
         return self._queues.get(None, ())
 
-    def take(self, budget: int) -> Iterator[tuple[int | None, list[bytes]]]:
+    def take(self, budget: int) -> list[tuple[int | None, list[bytes]]]:
         """Take up to `budget` transfers, some from each peer in turn."""
+        batches = []
         while self._queues and budget > 0:
             peer = next(iter(self._queues))
             queue = self._queues.pop(peer)
-            count = min(AT_A_TIME, budget)
+            count = AT_A_TIME if budget > AT_A_TIME else budget
             if len(queue) <= count:
                 taken = list(queue)
             else:
                 taken = [queue.popleft() for _ in range(count)]
                 self._queues[peer] = queue
             budget -= len(taken)
-            yield peer, taken
+            batches.append((peer, taken))
+        return batches
 
 
 # Returning the transfers of disconnected blocks to the mempool, a bounded number per turn.

@@ -39,13 +39,11 @@ class WaitingTransfers:
     def __init__(self) -> None:
         self._by_sender: dict[bytes, dict[int, list[Waiting]]] = {}
         self._by_peer: dict[int | None, dict[bytes, None]] = {}
-        self._order: dict[bytes, Waiting] = {}
+        self.by_txid: dict[bytes, Waiting] = {}
+        """All of them, oldest first. Not to be changed."""
 
     def __len__(self) -> int:
-        return len(self._order)
-
-    def __contains__(self, txid: bytes) -> bool:
-        return txid in self._order
+        return len(self.by_txid)
 
     def senders_among(self, accounts: Iterable[bytes]) -> list[bytes]:
         """The accounts among these that have transfers waiting."""
@@ -59,16 +57,16 @@ class WaitingTransfers:
         competing = mine.get(transfer.sequence, ())
         is_new_place = not competing and len(mine) < MAX_PENDING_PER_ACCOUNT
         may_compete = 0 < len(competing) < MAX_WAITING_PER_SEQUENCE and all(other.peer != peer for other in competing)
-        if transfer.txid in self._order or not (is_new_place or may_compete):
+        if transfer.txid in self.by_txid or not (is_new_place or may_compete):
             return
         waiting = Waiting(transfer, peer)
         self._by_sender.setdefault(transfer.sender, {}).setdefault(transfer.sequence, []).append(waiting)
         self._by_peer.setdefault(peer, {})[transfer.txid] = None
-        self._order[transfer.txid] = waiting
+        self.by_txid[transfer.txid] = waiting
         if peer is not None and len(self._by_peer[peer]) > MAX_WAITING_PER_PEER:
-            self._remove(self._order[next(iter(self._by_peer[peer]))])
-        elif len(self._order) > MAX_WAITING_TRANSFERS:
-            self._remove(next(iter(self._order.values())))
+            self._remove(self.by_txid[next(iter(self._by_peer[peer]))])
+        elif len(self.by_txid) > MAX_WAITING_TRANSFERS:
+            self._remove(next(iter(self.by_txid.values())))
 
     def take(self, sender: bytes, sequence: int) -> list[Waiting]:
         """Remove and return the sender's transfers with this sequence, in the order in which they came."""
@@ -84,7 +82,7 @@ class WaitingTransfers:
 
     def _remove(self, waiting: Waiting) -> None:
         transfer, peer = waiting
-        del self._order[transfer.txid]
+        del self.by_txid[transfer.txid]
         del self._by_peer[peer][transfer.txid]
         if not self._by_peer[peer]:
             del self._by_peer[peer]

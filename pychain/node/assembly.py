@@ -187,7 +187,6 @@ class Parts:
             self.sync,
             self.peers,
             self.guests,
-            self.misbehaviour,
             self._random(),
         )
 
@@ -221,8 +220,7 @@ class Parts:
             self.bridge = self._make_bridge(config.libp2p)
             managers += [self.guests, self.bridge, *self._make_dht(config.libp2p)]
         private = {number: message for manager in others for number, message in manager.messages.items()}
-        if private:
-            peers.codec = Codec(private)
+        peers.codec = Codec(private) if private else config.codec
         for manager in managers:
             deadlines = self.talk_deadlines if manager.polls_to_talk else self.deadlines
             manager.wakes_by(deadlines.add(manager))

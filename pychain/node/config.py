@@ -20,6 +20,7 @@ from pychain.p2p.defences import ALL_DEFENCES, Defences
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_OUTBOUND, PING_INTERVAL_NS
 from pychain.p2p.manager import ManagerFactory
+from pychain.p2p.messages import STANDARD, Codec
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.whereabouts import Whereabouts
 
@@ -62,7 +63,7 @@ class NodeConfig:
     verified: txids of transfers whose signatures are known to be valid, so that a `VerifyTransfers` would be in vain;
     the runtime adds to them. read_transfers: `semantic.read_transfers`, or what gives the same. defences: against
     eclipses; only simulations switch any off. external: where others reach this node, if the operator knows; else it
-    learns that from its peers, unless it is `proxied`.
+    learns that from its peers, unless it is `proxied`. codec: reads and writes messages, unless `managers` add some.
     """
 
     rulebook: Rulebook
@@ -88,3 +89,4 @@ class NodeConfig:
     read_transfers: Callable[[Sequence[bytes]], Sequence[ReadTransfer]] = read_transfers
     defences: Defences = ALL_DEFENCES
     external: tuple[NetAddress, ...] = ()
+    codec: Codec = STANDARD

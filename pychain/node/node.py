@@ -65,11 +65,12 @@ class Node:
         self._ledger = parts.ledger
         self.queries = parts.queries
         # What every message needs is at hand: looking it up among so many parts takes longer.
-        self._protocol, self._outbox = parts.protocol, parts.outbox
+        self._protocol, self._outbox, self._transfers = parts.protocol, parts.outbox, parts.ledger.transfers
         self._deadlines, self._talk_deadlines = parts.deadlines, parts.talk_deadlines
-        self._now = Now(0, 0)
-        self._wants_turn = False
-        """Whether the last turn left work that can be done now, without waiting for a result."""
+        self._turn_ns: int | None = None
+        """The time of the last turn, if it left work that can be done without waiting for a result."""
+        self._chain_rests = False
+        """Whether the stages of blocks are known to have nothing to do."""
         self._stopping = False
         self._stopped = False
         self._handlers = self._table()
@@ -106,13 +107,12 @@ class Node:
                 for asked in (incoming,) if isinstance(incoming, Asked) else incoming.asked:
                     self._parts.requests.refuse(asked.request_id)
             return self._outbox.take()
-        self._now = now
         mono_ns = now.mono_ns
         try:
             if type(incoming) is BytesReceived:
                 needs_turn = self._protocol.received(incoming.peer, incoming.data, now)
             elif type(incoming) is Tick:  # where nothing is due, a clock may have been set
-                needs_turn = self._wants_turn or self._talk_deadlines.next > mono_ns
+                needs_turn = self._turn_ns is not None or self._talk_deadlines.next > mono_ns
             elif type(incoming) is BytesDrained:
                 parts = self._parts
                 parts.peers.drained(incoming.peer, incoming.count, now)
@@ -125,18 +125,20 @@ class Node:
                 needs_turn = True
             if needs_turn or self._stopping or self._deadlines.next <= mono_ns:
                 self._turn(now, type(incoming) in MOVING)
+            elif self._transfers.has_new_arrivals:
+                self._turn_of_transfers(now)
             elif self._talk_deadlines.next <= mono_ns:
                 self._talk_deadlines.poll(now)
         except OSError as error:  # the disk could not read something that the node needs
             self._fail(str(error))
-        return self._outbox.take()
+        return self._outbox.take() if self._outbox.effects else []
 
     def deadline(self) -> int | None:
         """Monotonic ns at which the node needs a `Tick` unless another input comes first, None for never."""
-        if self._stopped or self._stopping:
+        if self._stopping:
             return None
-        if self._wants_turn:
-            return self._now.mono_ns
+        if self._turn_ns is not None:
+            return self._turn_ns
         next_ns, talk_ns = self._deadlines.next, self._talk_deadlines.next
         if talk_ns < next_ns:
             next_ns = talk_ns
@@ -144,7 +146,7 @@ class Node:
 
     def _turn(self, now: Now, moving: bool) -> None:
         parts, ledger = self._parts, self._ledger
-        outcomes = ledger.outcomes
+        outcomes, self._chain_rests = ledger.outcomes, False
         if not self._stopping:
             checked = ledger.check_headers(now)
             if checked:
@@ -174,7 +176,25 @@ class Node:
             parts.blocks.settle()
         elif ledger.commits.idle:
             self._end(None)
-        self._wants_turn = ledger.wants_turn
+        self._turn_ns = now.mono_ns if ledger.wants_turn else None
+
+    def _turn_of_transfers(self, now: Now) -> None:
+        """The turn after a peer has sent transfers, as most turns are: without the stages of blocks while they rest."""
+        parts, ledger = self._parts, self._ledger
+        if self._turn_ns is None and (self._chain_rests or (ledger.activation.idle and ledger.commits.idle)):
+            outcomes, self._chain_rests = ledger.outcomes, True
+            self._transfers.work(now, is_at_best=True, is_durable=True)
+            parts.gossip.react_to_transfers(outcomes, now)
+            if parts.bridge is not None:
+                parts.bridge.react(outcomes, now)
+            parts.mining.follow(outcomes, now)
+            parts.requests.react_to_transfers(outcomes)
+            outcomes.clear_transfers()
+            if self._deadlines.next > now.mono_ns < self._talk_deadlines.next:
+                parts.tables.turned(now)
+                self._turn_ns = now.mono_ns if self._transfers.wants_turn else None
+                return
+        self._turn(now, moving=False)
 
     # --- start and stop
 
@@ -215,7 +235,7 @@ class Node:
             peers.hang_up(peer.peer_id, GoodbyeCode.SHUTTING_DOWN, "this node is stopping")
 
     def _end(self, fault: str | None) -> None:
-        self._stopped = True
+        self._stopping = self._stopped = True
         self._parts.requests.react(self._ledger.outcomes)
         self._ledger.tell()
         self._parts.requests.close()

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable, Sized
+from operator import attrgetter
+from typing import Any, Final
 
-from pychain.base.rate import Pace, Rate
+from pychain.base.rate import Rate
 from pychain.libp2p.limits import OVERHEAD_RATE
 from pychain.p2p import limits
 from pychain.p2p.messages import (
@@ -39,52 +41,69 @@ MESSAGE_RATES: Final[dict[int, Rate]] = {
 """The state table lets hello and goodbye come only once. Blocks in any form are bounded by our requests; unrequested
 ones are charged to the bucket of all kinds."""
 
-_CHARGED_BY_HANDLER: Final = frozenset((Block, CompactBlock, BlockTxs))
+_Bucket = tuple[int, int, int, Callable[[Any], Sized] | None]
+"""Its number among those of a peer, the time in which a token comes, the time in which all come, and what costs a token
+each in a message; None where the message costs one."""
 
-_ALL: Final = Pace(limits.MESSAGE_RATE)
-"""Of all kinds of messages together."""
-_OVERHEAD: Final = Pace(OVERHEAD_RATE)
-"""Of the work that a channel makes beside carrying messages."""
-_PACES: Final[dict[type, Pace]] = {
-    message: Pace(MESSAGE_RATES[number]) for message, number in STANDARD.types.items() if number in MESSAGE_RATES
+
+def _bucket(number: int, rate: Rate, objects: str | None = None) -> _Bucket:
+    assert rate.period_ns % rate.tokens == 0, "a token comes in whole nanoseconds"
+    token_ns = rate.period_ns // rate.tokens
+    return int(number), token_ns, rate.burst * token_ns, None if objects is None else attrgetter(objects)
+
+
+_OBJECTS: Final[dict[type, str]] = {Inv: "hashes", Want: "hashes", Missing: "hashes", Txs: "transactions"}
+"""The fields with objects that each mean work for us."""
+_ALL: Final = _bucket(0, limits.MESSAGE_RATE)
+"""All kinds of messages together. Those of an unknown or private type are charged to this bucket alone."""
+_MESSAGE_NS: Final = _ALL[1]
+_BUCKETS: Final[dict[type, _Bucket]] = {
+    message: _bucket(number, MESSAGE_RATES[number], _OBJECTS.get(message))
+    for message, number in STANDARD.types.items()
+    if number in MESSAGE_RATES
 }
+_CHARGED_BY_HANDLER: Final = frozenset((Block, CompactBlock, BlockTxs))
+_OVERHEAD: Final = _bucket(1 + max(MESSAGE_RATES), OVERHEAD_RATE)
+"""The work that a channel makes beside carrying messages."""
 
 
-def cost(message: Fields) -> int:
-    """The tokens that a message costs: the number of objects it names or carries, where each means work for us."""
-    if type(message) is Inv or type(message) is Want or type(message) is Missing:
-        return len(message.hashes)
-    return len(message.transactions) if type(message) is Txs else 1
+class Buckets:
+    """The token buckets of one peer. A message over its rate is to be ignored and counted as flooding.
 
-
-class MessageLimiter:
-    """The token buckets of all peers. A message over its rate is to be ignored and counted as flooding.
-
-    As each message is charged twice, a bucket is one number (`Pace`).
+    As each message is charged twice, a bucket is one number: when it will be full again. (ITU-T I.371 calls this the
+    generic cell rate algorithm.)
     """
 
-    def __init__(self) -> None:
-        self._full_at: dict[int, dict[Pace, int]] = {}
-        """Each peer's buckets."""
+    __slots__ = ("_full_at",)
 
-    def allows(self, peer_id: int, message: Fields | None, mono_ns: int) -> bool:
+    def __init__(self) -> None:
+        self._full_at = [0] * (_OVERHEAD[0] + 1)
+
+    def allow(self, message: Fields | None, mono_ns: int) -> bool:
         """Charge a message that just came (None: of an unknown type); False when it exceeds the rate of its kind, or of
         all kinds, which no honest peer does.
         """
-        pace = _PACES.get(type(message))
-        if pace is None and type(message) in _CHARGED_BY_HANDLER:
-            return True
-        buckets = self._full_at.get(peer_id)
-        if buckets is None:
-            buckets = self._full_at[peer_id] = {}
-        if not _ALL.take(buckets, 1, mono_ns):
+        bucket = _BUCKETS.get(type(message))
+        if bucket is None:
+            return type(message) in _CHARGED_BY_HANDLER or self._take(_ALL, 1, mono_ns)
+        number, token_ns, _, objects = bucket
+        full_at, count = self._full_at, 1 if objects is None else len(objects(message))
+        if full_at[0] > mono_ns or full_at[number] > mono_ns:
+            return self._take(_ALL, 1, mono_ns) and self._take(bucket, count, mono_ns)
+        # Both are full, as nearly always, and no message costs a whole bucket.
+        full_at[0] = mono_ns + _MESSAGE_NS
+        full_at[number] = mono_ns + count * token_ns
+        return True
+
+    def allow_overhead(self, count: int, mono_ns: int) -> bool:
+        """Charge the overhead of the peer's channel (`Channel.take_overhead`)."""
+        return self._take(_OVERHEAD, count, mono_ns)
+
+    def _take(self, bucket: _Bucket, count: int, mono_ns: int) -> bool:
+        """Take tokens from a bucket, if all are there."""
+        number, token_ns, full_ns, _ = bucket
+        full_at_ns = max(self._full_at[number], mono_ns) + count * token_ns
+        if full_at_ns - mono_ns > full_ns:
             return False
-        # Those of an unknown or private type are charged to the bucket of all kinds alone.
-        return message is None or pace is None or pace.take(buckets, cost(message), mono_ns)
-
-    def allows_overhead(self, peer_id: int, count: int, mono_ns: int) -> bool:
-        """Charge the overhead of a peer's channel (`Channel.take_overhead`)."""
-        return _OVERHEAD.take(self._full_at.setdefault(peer_id, {}), count, mono_ns)
-
-    def peer_closed(self, peer_id: int) -> None:
-        self._full_at.pop(peer_id, None)
+        self._full_at[number] = full_at_ns
+        return True

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from hashlib import sha256
-from itertools import pairwise
 
 from pychain import native
 from pychain.base.codec import compact_size
@@ -63,27 +62,29 @@ def compact_block(block: Block, nonce: int, unknown: Iterable[int] = ()) -> Comp
         others.append(block.txids[start : HASH_BYTES * each.position])
         start = HASH_BYTES * (each.position + 1)
     others.append(block.txids[start:])
-    key = sip_key(block.header.raw, nonce)
-    return CompactBlock(block.header.raw, nonce, native.short_ids(key, b"".join(others)), tuple(prefilled))
+    txids = b"".join(others)
+    short_ids = txids and native.short_ids(sip_key(block.header.raw, nonce), txids)
+    return CompactBlock(block.header.raw, nonce, short_ids, tuple(prefilled))
 
 
 class PartialBlock:
     """A block that is being made from its compact form."""
 
-    def __init__(self, compact: CompactBlock) -> None:
-        """Raises `DecodeError` where this is no compact block."""
-        self.header = decode_header(compact.header)
-        self._key = sip_key(compact.header, compact.nonce)
+    def __init__(self, compact: CompactBlock, likely: Header | None = None) -> None:
+        """Raises `DecodeError` where this is no compact block. `likely`: a header that saves hashing its own."""
+        self.header = likely if likely is not None and likely.raw == compact.header else decode_header(compact.header)
+        self._nonce = compact.nonce
         self._short_ids = compact.short_ids
         count, rest = divmod(len(compact.short_ids), SHORT_ID_BYTES)
         if rest:
             raise DecodeError("the last short id of a compact block is cut off")
-        positions = [prefilled.position for prefilled in compact.prefilled]
-        self._transactions: list[bytes | None] = [None] * (count + len(positions))
-        if any(first >= second for first, second in pairwise((-1, *positions, len(self._transactions)))):
-            raise DecodeError("the transactions of a compact block are out of order or out of place")
+        self._transactions: list[bytes | None] = [None] * (count + len(compact.prefilled))
+        last = -1
         for prefilled in compact.prefilled:
-            self._transactions[prefilled.position] = prefilled.raw
+            if not last < prefilled.position < len(self._transactions):
+                raise DecodeError("the transactions of a compact block are out of order or out of place")
+            last = prefilled.position
+            self._transactions[last] = prefilled.raw
 
     def fill(self, txids: bytes | bytearray, raw_of: Callable[[bytes], bytes | None]) -> bool:
         """Take the transactions that are at hand: `txids` are the ids of some, 32 bytes each, the latest last. False
@@ -95,12 +96,12 @@ class PartialBlock:
         """
         if not self._short_ids:
             return True
-        wanted, short_ids = self.missing, self._short_ids
+        wanted, short_ids, key = self.missing, self._short_ids, sip_key(self.header.raw, self._nonce)
         end, length = len(txids), HASH_BYTES * (len(wanted) + _LATEST)
         while True:
             start = max(0, end - length)
             with memoryview(txids)[start:end] as latest:
-                found = native.match_short_ids(short_ids, self._key, latest)
+                found = native.match_short_ids(short_ids, key, latest)
             if found is None:
                 return False
             for position, index in zip(wanted, found, strict=True):
@@ -216,7 +217,7 @@ class CompactBlocks(Manager):
     # --- from peers
 
     def _on_compact_block(self, peer: Peer, message: CompactBlock, now: Now) -> None:
-        partial = PartialBlock(message)
+        partial = PartialBlock(message, self._tree.best_header.header)  # several peers push each block
         header = partial.header
         asked = peer.peer_id in self._pushing or self._sync.was_asked(header.hash, peer.peer_id)
         if not asked and self._misbehaviour.floods(peer, "compact blocks that were not asked for", now):
@@ -242,13 +243,15 @@ class CompactBlocks(Manager):
 
     def _take(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
         """Make the block, or request what is missing, unless the block is of no use."""
-        asked = self._sync.was_asked(entry.hash, peer.peer_id)
-        leads_on = self._tree.outweighs_tip(entry) and entry.parent is not None and entry.parent.linked
-        if entry.invalid or self._ledger.bodies.is_settled(entry) or not (asked or leads_on):
+        if self._ledger.bodies.is_settled(entry) or entry.invalid:
             return
-        if not partial.fill(self._mempool.packed_txids, self._raw) or len(partial.missing) > limits.MAX_BLOCK_TXS:
+        leads_on = self._tree.outweighs_tip(entry) and (parent := entry.parent) is not None and parent.linked
+        if not (leads_on or self._sync.was_asked(entry.hash, peer.peer_id)):
+            return
+        missing = partial.missing if partial.fill(self._mempool.packed_txids, self._raw) else None
+        if missing is None or len(missing) > limits.MAX_BLOCK_TXS:
             self._sync.fetch_whole(entry.hash)
-        elif not partial.missing:
+        elif not missing:
             self._complete(entry, peer, partial, now)
         elif self._has_place(entry.hash, peer):
             self._incomplete.setdefault(entry.hash, {})[peer.peer_id] = partial
@@ -256,7 +259,7 @@ class CompactBlocks(Manager):
             if entry.hash not in self._timers:
                 self._timers.set(entry.hash, now.mono_ns + limits.COMPACT_TIMEOUT_NS)
                 self.wake(now.mono_ns + limits.COMPACT_TIMEOUT_NS)
-            self._peers.send(peer.peer_id, GetBlockTxs(entry.hash, tuple(partial.missing)))
+            self._peers.send(peer.peer_id, GetBlockTxs(entry.hash, tuple(missing)))
 
     def _raw(self, txid: bytes) -> bytes | None:
         pending = self._mempool.get(txid)

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Iterator
-from typing import Final
 
 from pychain.base.errors import DecodeError
 from pychain.p2p.limits import LENGTH_BYTES
-
-_LENGTH: Final = struct.Struct(">I")
 
 
 class FrameError(DecodeError):
@@ -29,7 +25,7 @@ class FrameReader:
     with the claimed length, and each byte is copied at most twice.
     """
 
-    __slots__ = ("_body", "_failure", "_head", "_is_between", "_length", "limit")
+    __slots__ = ("_body", "_failure", "_head", "_length", "is_between", "limit")
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
@@ -38,20 +34,13 @@ class FrameReader:
         self._length: int | None = None
         self._body = bytearray()
         self._failure: str | None = None
-        self._is_between = True
+        self.is_between = True
         """Whether the next byte begins a frame."""
 
     @property
     def pending(self) -> int:
         """Bytes held of an incomplete frame."""
         return len(self._head) + len(self._body)
-
-    def whole(self, data: bytes) -> bytes | None:
-        """The payload of `data` if that is exactly one frame, as small messages mostly come; None to `feed` it."""
-        size = len(data) - LENGTH_BYTES
-        if self._is_between and 0 < size <= self.limit and _LENGTH.unpack_from(data)[0] == size:
-            return data[LENGTH_BYTES:]
-        return None
 
     def feed(self, data: bytes | bytearray | memoryview) -> Iterator[bytes]:
         """Yield the payloads that `data` completes, in order.
@@ -62,7 +51,7 @@ class FrameReader:
         """
         if self._failure is not None:
             raise FrameError(self._failure)
-        self._is_between = False
+        self.is_between = False
         position = 0
         with memoryview(data) as view:
             while position < len(view):
@@ -88,7 +77,7 @@ class FrameReader:
                 self._body = bytearray()
                 self._length = None
                 yield payload
-        self._is_between = self._length is None and not self._head
+        self.is_between = self._length is None and not self._head
 
     def _checked_length(self) -> int:
         length = int.from_bytes(self._head, "big")

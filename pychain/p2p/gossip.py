@@ -44,7 +44,8 @@ _BLOCK: Final = Kind.BLOCK
 class Gossip(Manager):
     """Connects the managers of relay, requests and sync with the intakes of the node."""
 
-    talks = frozenset((Inv, Missing, Headers))
+    talks = frozenset((Inv, Missing, Headers, Txs))
+    """The intakes of headers and transfers say themselves when they need a turn."""
 
     def __init__(
         self,
@@ -59,6 +60,7 @@ class Gossip(Manager):
     ) -> None:
         self._ledger = ledger
         self._tree = ledger.tree
+        self._pending = ledger.mempool.by_txid
         self._peers = peers
         self._misbehaviour = misbehaviour
         self._relay = relay
@@ -100,7 +102,8 @@ class Gossip(Manager):
                 self._sync.ask_headers(peer_id, now)
             return
         self._relay.learned(peer_id, hashes)
-        self._own.heard(peer_id, hashes, now)
+        if self._own.held:
+            self._own.heard(peer_id, hashes, now)
         unknown = self._ledger.transfers.unknown(hashes)
         if unknown and peer.role.relays and not self._ledger.is_behind():
             self._requests.announced(peer_id, unknown, now)
@@ -176,6 +179,9 @@ class Gossip(Manager):
         """Act on the outcomes of a turn that concern peers."""
         if outcomes.concern_blocks:
             self._react_to_blocks(outcomes, now)
+        self.react_to_transfers(outcomes, now)
+
+    def react_to_transfers(self, outcomes: Outcomes, now: Now) -> None:
         for arrival in outcomes.arrivals:
             self._relay.learned(arrival.peer, arrival.txids)
             self._requests.received(arrival.txids, now)
@@ -292,14 +298,13 @@ class Gossip(Manager):
             self._offend(sender, Offence.INVALID_BLOCK, str(invalid.error), now)
 
     def _transfers_accepted(self, accepted: list[Candidate], now: Now) -> None:
-        mempool = self._ledger.mempool.by_txid
         news: list[tuple[bytes, int]] = []
         own: list[tuple[bytes, int]] = []
         for each in accepted:
             sender = None if each.peer is None else self._peers.get(each.peer)
             if sender is not None:
                 sender.last_transaction_ns = now.mono_ns
-            if each.transfer.txid in mempool:
+            if each.transfer.txid in self._pending:
                 (news if each.request is None else own).append((each.transfer.txid, fee_rate(each.transfer)))
         if news:
             self._relay.announce_transactions(news, now)

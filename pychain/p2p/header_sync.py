@@ -153,7 +153,10 @@ class HeaderSync:
         if known > self._known:
             self._begin_round(known, 1, now)
             is_late = False
-        if all(source.claimed_weight <= known and source.best is not None for source in self._sources.values()):
+        for source in self._sources.values():
+            if source.claimed_weight > known or source.best is None:
+                break
+        else:
             self._more_ns = None  # as nearly always, once all have been asked
             return
         peers = [source for source in self._sources.values() if source.peer.is_open]

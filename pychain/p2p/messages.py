@@ -10,8 +10,9 @@ Rules for editing this file
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum, StrEnum
+from functools import lru_cache
 from types import MappingProxyType
 from typing import Annotated, Final, TypeAlias
 
@@ -19,6 +20,7 @@ from msgspec import Meta, MsgspecError, Raw, Struct, msgpack
 
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.p2p import limits
+from pychain.p2p.limits import LENGTH_BYTES
 
 U16: TypeAlias = Annotated[int, Meta(ge=0, le=2**16 - 1)]
 U32: TypeAlias = Annotated[int, Meta(ge=0, le=2**32 - 1)]
@@ -75,7 +77,6 @@ class Kind(IntEnum):
 
 
 _COMPACT_BLOCK: Final = Kind.COMPACT_BLOCK  # enums are slow to read, and each announcement is compared
-_NO_OBJECT: Final = "a compact block is a form and no object"
 
 
 class GoodbyeCode(StrEnum):
@@ -153,10 +154,6 @@ class Inv(Fields, frozen=True):
     kind: Kind
     hashes: Hashes
 
-    def __post_init__(self) -> None:
-        if self.kind is _COMPACT_BLOCK:
-            raise ValueError(_NO_OBJECT)
-
 
 class Want(Fields, frozen=True):
     """Requests objects (Bitcoin's getdata)."""
@@ -170,10 +167,6 @@ class Missing(Fields, frozen=True):
 
     kind: Kind
     hashes: Hashes
-
-    def __post_init__(self) -> None:
-        if self.kind is _COMPACT_BLOCK:
-            raise ValueError(_NO_OBJECT)
 
 
 class Txs(Fields, frozen=True):
@@ -304,6 +297,8 @@ _CLASSES: Final[dict[int, type[Fields]]] = {
     MessageType.PUSH_BLOCKS: PushBlocks,
     MessageType.OBSERVED: Observed,
 }
+_RELAYED: Final = (Inv, Want, Txs, Headers)
+"""Messages that many nodes send alike, and that are never as large as a block."""
 _ENCODER: Final = msgpack.Encoder()
 _HEAD: Final = struct.Struct(">IB")
 """The length of a frame's payload, and its type byte."""
@@ -317,8 +312,9 @@ _SHORT: Final = 1024
 class Codec:
     """The messages that a node understands: the protocol's own, and those that managers from outside add."""
 
-    def __init__(self, private: Mapping[int, type[Fields]] = MappingProxyType({})) -> None:
-        """`private`: further messages by type byte. Raises `ConfigError` where a number is not free."""
+    def __init__(self, private: Mapping[int, type[Fields]] = MappingProxyType({}), *, remembered: int = 0) -> None:
+        """`private`: further messages by type byte. Raises `ConfigError` where a number is not free. `remembered`: how
+        many frames are kept with their messages in each direction, for a codec that many nodes share."""
         for number, message in private.items():
             if not FIRST_PRIVATE_TYPE <= number <= _LAST_TYPE:
                 text = f"message type {number} of {message.__name__} is not in {FIRST_PRIVATE_TYPE} to {_LAST_TYPE}"
@@ -326,10 +322,17 @@ class Codec:
             if message in _CLASSES.values():
                 raise ConfigError(f"{message.__name__} is a message of the protocol, it has no private number")
         classes = {**_CLASSES, **private}
-        self.types: Mapping[type[Fields], int] = {message: number for number, message in classes.items()}
+        self.types: Mapping[type[Fields], int] = {message: int(number) for number, message in classes.items()}
         """The type byte of each message."""
         self._heads = {message: bytes((number,)) for message, number in self.types.items()}
         self._decoders = {int(number): msgpack.Decoder(message) for number, message in classes.items()}
+        self.framers: dict[type[Fields], Callable[[Fields], bytes]] = dict.fromkeys(self.types, self.frame)
+        """What does the same as `frame`, by type of message."""
+        self.unframe: Callable[[bytes], Fields | None] = self._unframe
+        """As `decode` for bytes that are exactly one frame, as small messages mostly come; None for other bytes."""
+        if remembered:
+            self.framers.update(dict.fromkeys(_RELAYED, lru_cache(remembered)(self.frame)))
+            self.unframe = lru_cache(remembered)(self._unframe)
 
     def type_of(self, message: Fields) -> int:
         """The type byte of a message."""
@@ -344,6 +347,10 @@ class Codec:
         body = _ENCODER.encode(message)
         return _HEAD.pack(len(body) + 1, self.types[type(message)]) + body
 
+    def _unframe(self, data: bytes) -> Fields | None:
+        size = len(data) - LENGTH_BYTES
+        return self.decode(data[LENGTH_BYTES:]) if size > 0 and _HEAD.unpack_from(data)[0] == size else None
+
     def decode(self, payload: bytes) -> Fields | None:
         """The message in a frame's payload, None when its type is unknown.
 
@@ -355,9 +362,12 @@ class Codec:
         if decoder is None:
             return None
         try:
-            return decoder.decode(payload[1:] if len(payload) < _SHORT else memoryview(payload)[1:])
+            message: Fields = decoder.decode(payload[1:] if len(payload) < _SHORT else memoryview(payload)[1:])
         except (MsgspecError, UnicodeError, RecursionError) as error:
             raise MessageError(f"malformed {type_name(payload[0])}: {printable(str(error))}") from None
+        if (type(message) is Inv or type(message) is Missing) and message.kind is _COMPACT_BLOCK:
+            raise MessageError(f"malformed {type_name(payload[0])}: a compact block is a form and no object")
+        return message
 
 
 STANDARD: Final = Codec()
@@ -372,18 +382,20 @@ def type_name(number: int) -> str:
     return MessageType(number).name.lower() if number in _CLASSES else f"type_{number}"
 
 
-def batched_transactions(raw: Iterable[bytes]) -> Iterator[Txs]:
+def batched_transactions(raw: Iterable[bytes]) -> list[Txs]:
     """Raw transactions in messages of at most `TXS_BATCH_BYTES` and `MAX_TXS`."""
+    messages: list[Txs] = []
     batch: list[bytes] = []
     size = 0
     for transaction in raw:
         if batch and (size + len(transaction) > limits.TXS_BATCH_BYTES or len(batch) == limits.MAX_TXS):
-            yield Txs(tuple(batch))
+            messages.append(Txs(tuple(batch)))
             batch, size = [], 0
         batch.append(transaction)
         size += len(transaction)
     if batch:
-        yield Txs(tuple(batch))
+        messages.append(Txs(tuple(batch)))
+    return messages
 
 
 def printable(text: str, limit: int = 256) -> str:

@@ -14,7 +14,6 @@ from msgspec import Meta, Struct, msgpack
 
 from pychain.base.time import Now
 from pychain.p2p import limits, saved
-from pychain.p2p.buckets import MessageLimiter
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import U64, GoodbyeCode
 from pychain.p2p.netaddress import AddressError, IPNetwork, NetAddress
@@ -104,7 +103,6 @@ class Misbehaviour(Manager):
 
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
-        self.limiter = MessageLimiter()
         self._scores: dict[int, _Score] = {}
         self._discouraged: dict[str, int] = {}
         """Host -> monotonic time when this ends, oldest first."""
@@ -131,7 +129,7 @@ class Misbehaviour(Manager):
 
     def floods(self, peer: Peer, what: str, now: Now) -> bool:
         """Whether a peer sends things that nobody asked for faster than it may, which is an offence."""
-        if self.limiter.allows(peer.peer_id, None, now.mono_ns):
+        if peer.buckets.allow(None, now.mono_ns):
             return False
         self.offend(peer, Offence.FLOODING, what, now)
         return True
@@ -143,7 +141,6 @@ class Misbehaviour(Manager):
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         self._scores.pop(peer.peer_id, None)
-        self.limiter.peer_closed(peer.peer_id)
 
     # --- discouragement
 

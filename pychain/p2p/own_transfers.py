@@ -56,7 +56,7 @@ class OwnTransfers(Manager):
         self._first: int | None = None
         """The peer that hears of them first."""
         self._first_until_ns = 0
-        self._held: dict[bytes, int] = {}
+        self.held: dict[bytes, int] = {}
         """Those that only this peer knows of, with their fees per kilobyte."""
         self._release_ns: int | None = None
         self._repeat_ns: int | None = None
@@ -75,22 +75,22 @@ class OwnTransfers(Manager):
         if self._repeat_ns is None:
             self._repeat_at(now.mono_ns + spread(self._random, REPEAT_NS))
         if not (self._hides_origins and self._tell_first([txid for txid, _ in news], now)):
-            if self._held:  # those of one account go in order
+            if self.held:  # those of one account go in order
                 self._release(now)
             self._relay.announce_transactions(news, now)
             return
-        self._held.update(news)
+        self.held.update(news)
         if self._release_ns is None:
             self._release_ns = now.mono_ns + exponential(self._random, HEAD_START_NS)
             self.wake(self._release_ns)
 
     def heard(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
         """A peer announced these. What comes from another one than the first is on its way."""
-        if self._held and peer_id != self._first and any(txid in self._held for txid in txids):
+        if peer_id != self._first and any(txid in self.held for txid in txids):
             self._release(now)
 
     def _release(self, now: Now) -> None:
-        held, self._held, self._release_ns = self._held, {}, None
+        held, self.held, self._release_ns = self.held, {}, None
         self._relay.announce_transactions(held.items(), now)
 
     def _tell_first(self, txids: Sequence[bytes], now: Now) -> bool:

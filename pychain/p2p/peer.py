@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import Final
 
 from msgspec import Struct
 
@@ -11,6 +13,7 @@ from pychain.base.time import Now
 from pychain.chain.header import HEADER_BYTES
 from pychain.libp2p.keys import PeerId
 from pychain.p2p import limits
+from pychain.p2p.buckets import Buckets
 from pychain.p2p.channel import Channel, ChannelError, PlainChannel
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.framing import FrameReader
@@ -41,11 +44,12 @@ FAULTS = (GoodbyeCode.PROTOCOL_ERROR, GoodbyeCode.MISBEHAVIOUR)
 """Reasons for which the peer is to blame."""
 
 
-class Traffic(Struct):
+@dataclass(slots=True)
+class Traffic:
     """Bytes of the stream, and messages by type byte, of one direction."""
 
     bytes: int = 0
-    messages: dict[int, int] = {}  # each gets its own
+    messages: dict[int, int] = field(default_factory=dict)
 
     def count(self, kind: int) -> None:
         self.messages[kind] = self.messages.get(kind, 0) + 1
@@ -80,13 +84,14 @@ class Peer:
 
     __slots__ = (
         "_codec",
+        "_drained",
         "_frame_limit",
         "_handshake_bytes",
-        "_in_runtime",
         "_large_answers",
         "_may_come",
         "_reader",
         "address",
+        "buckets",
         "can_be_sent_to",
         "channel",
         "endpoint",
@@ -162,6 +167,7 @@ class Peer:
         """When bytes last came from the network, or left for it."""
         self.received = Traffic()
         self.sent = Traffic()
+        self.buckets = Buckets()
         self.unknown_messages = 0
         """Well-framed messages of unknown types."""
         self.round_trip = RoundTrip()
@@ -169,8 +175,8 @@ class Peer:
         self._frame_limit = frame_limit
         self._handshake_bytes = 0
         self._large_answers = LargeAnswers()
-        self._in_runtime = 0
-        """Bytes given to the runtime and not yet drained to the network."""
+        self._drained = 0
+        """Those of the bytes sent that the runtime has passed on to the network."""
         self._reader = FrameReader(FRAME_LIMIT_BEFORE_HELLO)
 
     @property
@@ -190,15 +196,14 @@ class Peer:
 
     def unsent(self) -> int:
         """Bytes that wait for the network, or for the peer to have room for them."""
-        return self._in_runtime if self.is_bare else self._in_runtime + self.channel.held
+        in_runtime = self.sent.bytes - self._drained
+        return in_runtime if self.is_bare else in_runtime + self.channel.held
 
     # --- the channel
 
     def unseal(self, data: bytes) -> bytes:
         """The plaintext that bytes of the stream complete. Raises `ChannelError`."""
         self.received.bytes += len(data)
-        if self.is_bare:
-            return data
         plaintext = self.channel.receive(data)
         if self.state is PeerState.SECURING:
             self.channel = self.channel.settled()
@@ -215,7 +220,6 @@ class Peer:
 
     def _counted(self, data: bytes) -> bytes:
         self.sent.bytes += len(data)
-        self._in_runtime += len(data)
         return data
 
     def secured(self) -> None:
@@ -239,25 +243,28 @@ class Peer:
         the same read. Raises `DecodeError` (`FrameError` or `MessageError`) at a protocol error, after all messages
         before it.
         """
-        payload = self._reader.whole(plaintext)
-        if payload is not None and self.is_open:
-            return (self._message(payload),)
+        reader = self._reader
+        if reader.is_between and self.is_open and len(plaintext) <= reader.limit:
+            message = self._codec.unframe(plaintext)
+            if message is not None:
+                self._came(message, plaintext[LENGTH_BYTES])
+                return (message,)
         return self._messages(plaintext)
 
     def _messages(self, plaintext: bytes) -> Iterator[Fields | None]:
         for payload in self._reader.feed(plaintext):
             if not self.is_open:
                 return
-            yield self._message(payload)
+            message = self._codec.decode(payload)
+            if message is not None:
+                self._came(message, payload[0])
+            elif self.state is PeerState.READY:
+                self.unknown_messages += 1
+            else:
+                raise MessageError(f"message type {payload[0]} came before hello")
+            yield message
 
-    def _message(self, payload: bytes) -> Fields | None:
-        message = self._codec.decode(payload)
-        kind = payload[0]
-        if message is None:
-            if self.state is not PeerState.READY:
-                raise MessageError(f"message type {kind} came before hello")
-            self.unknown_messages += 1
-            return None
+    def _came(self, message: Fields, kind: int) -> None:
         if kind not in self._may_come and not (kind >= FIRST_PRIVATE_TYPE and self.state is PeerState.READY):
             raise MessageError(f"{type_name(kind)} may not come while {self.state.value}")
         counts = self.received.messages
@@ -267,7 +274,6 @@ class Peer:
             self._limit_frames()
         if type(message) is Goodbye:
             self.goodbye_received = message
-        return message
 
     def accept_hello(self, hello: Hello) -> None:
         """The handshake is complete: larger frames are accepted from now on."""
@@ -284,20 +290,18 @@ class Peer:
         """`message` as bytes for the stream, counted as sent and unsent."""
         if type(message) in REQUESTS and self._large_answers.asked(message):
             self._limit_frames()
-        data = self._codec.frame(message)
+        data = self._codec.framers[type(message)](message)
         sent, kind = self.sent, data[LENGTH_BYTES]
         sent.messages[kind] = sent.messages.get(kind, 0) + 1
         if not self.is_bare:
             data = self.channel.seal(data)
-        size = len(data)
-        sent.bytes += size
-        self._in_runtime += size
+        sent.bytes += len(data)
         return data
 
     def drained(self, count: int) -> None:
         """The runtime reports that `count` bytes have gone to the network."""
-        assert 0 <= count <= self._in_runtime, "more bytes drained than were sent"
-        self._in_runtime -= count
+        assert 0 <= count <= self.sent.bytes - self._drained, "more bytes drained than were sent"
+        self._drained += count
 
     def hang_up(self, code: GoodbyeCode, text: str) -> bytes:
         """Begin to close a peer that `is_open`. Returns what to send last: the packed goodbye once the channel is
@@ -338,6 +342,7 @@ class Peer:
 
 REQUESTS = frozenset((Want, GetBlockTxs))
 """The messages that large answers may follow."""
+_TRANSACTION: Final = Kind.TRANSACTION
 
 
 class LargeAnswers:
@@ -350,7 +355,7 @@ class LargeAnswers:
     def asked(self, message: Fields) -> bool:
         """One of `REQUESTS` goes to the peer. Returns whether its answer may be large."""
         if isinstance(message, Want):
-            if message.kind is Kind.TRANSACTION:
+            if message.kind is _TRANSACTION:
                 return False
             self.due.update(dict.fromkeys(message.hashes, message.kind))
         elif isinstance(message, GetBlockTxs):

@@ -27,30 +27,31 @@ class Peers:
         """The codec of new connections."""
         self._frame_limit = limits.frame_limit(max_block_bytes)
         self._unsent_limit = limits.unsent_limit(max_block_bytes)
-        self._peers: dict[int, Peer] = {}
-        self.get: Callable[[int], Peer | None] = self._peers.get
+        self.by_id: dict[int, Peer] = {}
+        """Not to be changed."""
+        self.get: Callable[[int], Peer | None] = self.by_id.get
         """The peer with a number, None if it is gone."""
         self._received = Traffic()
         self._sent = Traffic()
         """Traffic of connections that have ended."""
 
     def __len__(self) -> int:
-        return len(self._peers)
+        return len(self.by_id)
 
     def all(self) -> Iterable[Peer]:
-        return self._peers.values()
+        return self.by_id.values()
 
     @property
     def unsent(self) -> int:
         """Bytes that all peers together have not taken yet."""
-        return sum([peer.unsent() for peer in self._peers.values()])
+        return sum([peer.unsent() for peer in self.by_id.values()])
 
     # --- life
 
     def opened(self, peer_id: int, endpoint: Endpoint, inbound: bool, channel: Channel, now: Now) -> Peer:
         limit = self._frame_limit
         peer = Peer(peer_id, endpoint, now, inbound=inbound, frame_limit=limit, channel=channel, codec=self.codec)
-        self._peers[peer_id] = peer
+        self.by_id[peer_id] = peer
         return peer
 
     def send_channel_output(self, peer: Peer) -> None:
@@ -67,7 +68,7 @@ class Peers:
         self.outbox.emit(HangUp(peer.peer_id, peer.farewell or "peer said goodbye"))
 
     def closed(self, peer_id: int) -> Peer | None:
-        peer = self._peers.pop(peer_id, None)
+        peer = self.by_id.pop(peer_id, None)
         if peer is not None:
             peer.closed()
             self._received.add(peer.received)
@@ -80,7 +81,7 @@ class Peers:
 
     def drained(self, peer_id: int, count: int, now: Now) -> None:
         """Bytes have left for the network."""
-        peer = self._peers.get(peer_id)
+        peer = self.by_id.get(peer_id)
         if peer is not None:
             peer.drained(count)
             peer.last_sent_ns = now.mono_ns
@@ -88,20 +89,20 @@ class Peers:
     # --- traffic since the start, over all connections
 
     def received(self) -> Traffic:
-        return _sum(self._received, (peer.received for peer in self._peers.values()))
+        return _sum(self._received, (peer.received for peer in self.by_id.values()))
 
     def sent(self) -> Traffic:
-        return _sum(self._sent, (peer.sent for peer in self._peers.values()))
+        return _sum(self._sent, (peer.sent for peer in self.by_id.values()))
 
     # --- the wire
 
     def send(self, peer_id: int, message: Fields) -> None:
-        peer = self._peers.get(peer_id)
+        peer = self.by_id.get(peer_id)
         if peer is None or not peer.can_be_sent_to:
             return
         data = peer.pack(message)
         if data:  # else the channel holds it
-            self.outbox.emit(Send(peer_id, data))
+            self.outbox.effects.append(Send(peer_id, data))
         if peer.unsent() > self._unsent_limit:
             self._give_up(peer)
 
@@ -109,7 +110,7 @@ class Peers:
         self.hang_up(peer.peer_id, GoodbyeCode.TOO_SLOW, f"{peer.unsent()} bytes wait to be read")
 
     def hang_up(self, peer_id: int, code: GoodbyeCode, text: str) -> None:
-        peer = self._peers.get(peer_id)
+        peer = self.by_id.get(peer_id)
         if peer is None or not peer.is_open:
             return
         is_behind = peer.unsent() > GOODBYE_BEHIND
@@ -119,7 +120,7 @@ class Peers:
         self.outbox.emit(HangUp(peer_id, f"{code.value}: {text}", at_once=is_behind or not goodbye))
 
     def drop(self, peer_id: int, reason: str) -> None:
-        peer = self._peers.get(peer_id)
+        peer = self.by_id.get(peer_id)
         if peer is not None and peer.is_open:
             peer.goodbye_came()
             self.outbox.emit(HangUp(peer_id, reason, at_once=True))

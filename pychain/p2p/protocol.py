@@ -7,6 +7,7 @@ whether a connection becomes a peer, and only then the managers are told.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from types import NoneType
 from typing import Final
 
 from pychain.base.entropy import Entropy
@@ -47,7 +48,7 @@ class PeerProtocol:
         one message."""
         self._dialects = dialects
         self._peers = peers
-        self._limiter = misbehaviour.limiter
+        self._by_id = peers.by_id
         self._misbehaviour = misbehaviour
         self._guests = guests
         self._handshake = handshake
@@ -56,12 +57,13 @@ class PeerProtocol:
         self._managers = managers
         self._listening = [each for each in managers if type(each).channel_spoke is not Manager.channel_spoke]
         """They hear of all bytes of libp2p programs, and may want a turn after any."""
-        self._handlers: dict[type[Fields], Handler] = {
+        self._handlers: dict[type, Handler] = {
+            **dict.fromkeys((NoneType, *peers.codec.types), _ignore),
             Hello: self._on_hello,
             Goodbye: lambda peer, message, now: self._peers.goodbye_came(peer),
             **_joined(manager.handlers() for manager in managers),
         }
-        self._talk = frozenset[type[Fields]]().union(*[manager.talks for manager in managers])
+        self._talk = frozenset[type]((NoneType,)).union(*[manager.talks for manager in managers])
 
     # --- connections
 
@@ -88,29 +90,30 @@ class PeerProtocol:
 
     def received(self, peer_id: int, data: bytes, now: Now) -> bool:
         """Bytes of the stream, cut anywhere. Returns whether the node's stages may have something to do now."""
-        peer = self._peers.get(peer_id)
+        peer = self._by_id.get(peer_id)
         if peer is None or not peer.is_open:
             return False
-        is_talk = True
-        peer.last_received_ns = now.mono_ns
+        needs_turn = False
+        peer.last_received_ns = mono_ns = now.mono_ns
         try:
-            plaintext = peer.unseal(data)
-            if not peer.can_be_sent_to:
-                self._advance_channel(peer, now)
-            for message in peer.receive(plaintext):
-                if not self._limiter.allows(peer_id, message, now.mono_ns):
+            if peer.is_bare:
+                peer.received.bytes += len(data)
+            else:
+                data = peer.unseal(data)
+                if not peer.can_be_sent_to:
+                    self._advance_channel(peer, now)
+            for message in peer.receive(data):
+                if peer.buckets.allow(message, mono_ns):
+                    self._handlers[type(message)](peer, message, now)
+                    if type(message) not in self._talk:
+                        needs_turn = True
+                else:
                     name = "messages of unknown types" if message is None else type(message).__name__.lower()
                     self._misbehaviour.offend(peer, Offence.FLOODING, name, now)
-                elif message is not None:
-                    kind = type(message)
-                    is_talk = is_talk and kind in self._talk
-                    handler = self._handlers.get(kind)
-                    if handler is not None:
-                        handler(peer, message, now)
-            if not peer.is_bare:
-                self._settle_channel(peer, now)
-                is_talk = is_talk and not self._listening
-            return not is_talk
+            if peer.is_bare:
+                return needs_turn
+            self._settle_channel(peer, now)
+            return needs_turn or bool(self._listening)
         except ChannelError as error:  # whoever is to blame, it need not be the peer that was to be reached
             self._peers.hang_up(peer_id, GoodbyeCode.PROTOCOL_ERROR, str(error))
         except DecodeError as error:
@@ -144,7 +147,7 @@ class PeerProtocol:
     def _settle_channel(self, peer: Peer, now: Now) -> None:
         """Charge and answer what came for the channel itself."""
         overhead = peer.channel.take_overhead()
-        if overhead and not self._limiter.allows_overhead(peer.peer_id, overhead, now.mono_ns):
+        if overhead and not peer.buckets.allow_overhead(overhead, now.mono_ns):
             self._misbehaviour.offend(peer, Offence.FLOODING, "streams, pings or other small frames", now)
         channel = peer.channel
         if peer.is_open and isinstance(channel, Libp2pChannel):
@@ -164,6 +167,10 @@ class PeerProtocol:
         for manager in self._managers:
             manager.peer_ready(peer, now)
         self._peers.outbox.publish(PeerUp(peer.peer_id, str(peer.multiaddr), peer.inbound, printable(hello.agent)))
+
+
+def _ignore(peer: Peer, message: Fields | None, now: Now) -> None:
+    """Handles messages of unknown types, and those that no manager wants."""
 
 
 def _joined(tables: Iterable[Mapping[type[Fields], Handler]]) -> dict[type[Fields], Handler]:

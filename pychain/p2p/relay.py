@@ -9,12 +9,14 @@ is told of no more than it can remember, until it has asked for the earlier ones
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from operator import itemgetter
 from typing import Final, NamedTuple
 
-from pychain.base.entropy import Random, exponential
+from pychain.base.deadlines import NEVER
+from pychain.base.entropy import Random
 from pychain.base.rolling import RollingSet
-from pychain.base.time import Now, earliest
+from pychain.base.time import Now
 from pychain.p2p import limits
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import FeeFilter, Fields, Headers, Inv, Kind
@@ -27,9 +29,10 @@ _TOLD_KEPT: Final = 256
 """Transactions that may be in the list until it is cleared of those that all peers have been told of."""
 _INBOUND: Final = -1
 """Key of the timer that all inbound peers share; those of outbound peers have the numbers of the peers."""
-
-
+_WAITS_AT_ONCE: Final = 32
+"""Delays that are drawn together, which takes half as long as one by one between other work."""
 _TRANSACTION: Final = Kind.TRANSACTION
+_TXID: Final = itemgetter(0)
 
 
 class NewBlock(NamedTuple):
@@ -40,10 +43,18 @@ class NewBlock(NamedTuple):
     """80 bytes."""
 
 
+def _announcement(blocks: Sequence[NewBlock]) -> tuple[Fields, list[bytes]]:
+    """The message that tells of some blocks, and their hashes."""
+    hashes = [block.block_hash for block in blocks]
+    if len(blocks) > limits.MAX_ANNOUNCED_HEADERS:
+        return Inv(Kind.BLOCK, (hashes[-1],)), hashes
+    return Headers(tuple([block.header for block in blocks])), hashes
+
+
 class _Listener:
     """One peer as a receiver of announcements."""
 
-    __slots__ = ("bit", "blocks", "delay_ns", "fee_filter", "place", "resume_ns", "timer", "untaken")
+    __slots__ = ("bit", "blocks", "delay_ns", "fee_filter", "full_until_ns", "place", "resume_ns", "timer", "untaken")
 
     def __init__(self, timer: int, delay_ns: int, bit: int, place: int) -> None:
         self.timer = timer
@@ -61,14 +72,14 @@ class _Listener:
         """Transactions that it was told of and has not asked for."""
         self.resume_ns = 0
         """When it is told of more, whether it asks or not."""
+        self.full_until_ns = 0
+        """Until when it would forget more that it is told of."""
 
-    def told(self, count: int, now: Now) -> None:
-        self.untaken = count + (self.untaken if now.mono_ns < self.resume_ns else 0)
-        self.resume_ns = now.mono_ns + limits.UNTAKEN_NS
-
-    def is_full(self, now: Now) -> bool:
-        """Whether it would forget more that it is told of."""
-        return self.untaken >= limits.MAX_UNTAKEN and now.mono_ns < self.resume_ns
+    def told(self, count: int, mono_ns: int) -> None:
+        self.untaken = untaken = count + self.untaken if mono_ns < self.resume_ns else count
+        self.resume_ns = mono_ns + limits.UNTAKEN_NS
+        if untaken >= limits.MAX_UNTAKEN:
+            self.full_until_ns = self.resume_ns
 
 
 class _News:
@@ -76,37 +87,34 @@ class _News:
     order of their sequences (the account's nonces)."""
 
     def __init__(self) -> None:
-        self._first = 0
+        self.first = 0
+        """The number of the oldest one."""
         self._news: list[tuple[bytes, int]] = []
         self.end = 0
         """The number of the next transaction."""
+        self.last = b""
+        """The latest one."""
 
-    def __len__(self) -> int:
-        return len(self._news)
-
-    def last(self) -> bytes:
-        """The latest transaction."""
-        return self._news[-1][0]
-
-    def add(self, news: Iterable[tuple[bytes, int]]) -> None:
-        """Append some, and drop the oldest in excess."""
+    def add(self, news: Sequence[tuple[bytes, int]]) -> None:
+        """Append at least one, and drop the oldest in excess."""
         self._news += news
-        self.end = self._first + len(self._news)
+        self.end += len(news)
+        self.last = news[-1][0]
         if len(self._news) >= 2 * limits.MAX_ANNOUNCE_QUEUE:
             self.drop(self.end - limits.MAX_ANNOUNCE_QUEUE)
 
     def drop(self, before: int) -> None:
         """Drop those before a number, which nobody has still to be told of."""
-        if before > self._first:
-            del self._news[: before - self._first]
-            self._first = before
+        if before > self.first:
+            del self._news[: before - self.first]
+            self.first = before
 
     def since(self, place: int, count: int) -> tuple[list[tuple[bytes, int]], int]:
         """Up to `count` from number `place` on, or from the oldest that is left; and the number after them."""
-        if place >= self._first and self.end - place <= count:  # it keeps up
-            return self._news[place - self._first :], self.end
-        start = max(place, self._first, self.end - limits.MAX_ANNOUNCE_QUEUE)
-        return self._news[start - self._first : start - self._first + count], min(start + count, self.end)
+        if place >= self.first and self.end - place <= count:  # it keeps up
+            return self._news[place - self.first :], self.end
+        start = max(place, self.first, self.end - limits.MAX_ANNOUNCE_QUEUE)
+        return self._news[start - self.first : start - self.first + count], min(start + count, self.end)
 
 
 class RelayManager(Manager):
@@ -122,6 +130,8 @@ class RelayManager(Manager):
         that nobody can tell where they came from. trickle: a factor on these delays."""
         self._wire = wire
         self._random = random
+        self._waits: list[int] = []
+        """The next delays, last first, in 2^-64 of their mean."""
         self._pending = pending
         self._hides_origins = hides_origins
         self._trickle = trickle
@@ -155,15 +165,14 @@ class RelayManager(Manager):
         if listener is not None:
             listener.blocks.update(hashes)
 
-    def learned(self, peer_id: int, txids: Iterable[bytes]) -> None:
+    def learned(self, peer_id: int, txids: Collection[bytes]) -> None:
         """The same of transactions."""
         listener = self._listeners.get(peer_id)
         if listener is None:
             return
         self._holders.add(txids, listener.bit)
-        end = self._news.end
-        if listener.place == end - 1 and self._holders.of(self._news.last()) & listener.bit:
-            listener.place = end  # it has the one that waits for it; where more wait, it is not worth looking
+        if self._news.last in txids and listener.place == self._news.end - 1:
+            listener.place += 1  # it has the one that waits for it; where more wait, it is not worth looking
             if listener.timer != _INBOUND:
                 self._timers.pop(listener.timer, None)
 
@@ -182,31 +191,33 @@ class RelayManager(Manager):
         """Announce transactions, given with their fees per kilobyte, to the peers that do not know them: after a random
         delay, or at once where they fill a message, which hides their origin as well.
         """
-        if not self._listeners:
-            return
         news = list(news)
+        if not (self._listeners and news):
+            return
         before = self._news.end
         self._news.add(news)
         end = self._news.end
-        if len(self._news) >= _TOLD_KEPT:
+        if end - self._news.first >= _TOLD_KEPT:
             self._news.drop(min(before, *[listener.place for listener in self._listeners.values()]))
-        know_all = self._holders.of_all([txid for txid, _ in news])
-        running = self._timers
+        know_all = self._holders.of_all(map(_TXID, news))
+        timers, mono_ns, fills_a_message = self._timers, now.mono_ns, end - limits.MAX_INV
         for listener in self._listeners.values():
-            if listener.place == before and listener.bit & know_all:
+            if listener.bit & know_all and listener.place == before:
                 listener.place = end
-            elif listener.timer not in running or end - listener.place >= limits.MAX_INV:
-                self._plan(listener, end, now)
+            elif listener.timer not in timers or listener.place <= fills_a_message:
+                self._plan(listener, mono_ns)
+        if timers:
+            self.wake(min(timers.values()))
 
     def tell(self, peer_id: int, txids: Sequence[bytes], now: Now) -> bool:
         """Announce transactions to one peer at once; False if it is too busy with earlier ones."""
         listener = self._listeners.get(peer_id)
-        if listener is None or listener.is_full(now):
+        if listener is None or now.mono_ns < listener.full_until_ns:
             return False
         for start in range(0, len(txids), limits.MAX_INV):
             self._wire.send(peer_id, Inv(_TRANSACTION, tuple(txids[start : start + limits.MAX_INV])))
         self._holders.add(txids, listener.bit)
-        listener.told(len(txids), now)
+        listener.told(len(txids), now.mono_ns)
         return True
 
     def taken(self, peer_id: int, count: int) -> None:
@@ -215,9 +226,13 @@ class RelayManager(Manager):
         if listener is None:
             return
         was_full = listener.untaken >= limits.MAX_UNTAKEN
-        listener.untaken = max(0, listener.untaken - count)
-        if was_full and listener.place < self._news.end:
-            self._start_timer(listener.timer, 0)
+        listener.untaken = listener.untaken - count if listener.untaken > count else 0
+        if was_full:
+            if listener.untaken < limits.MAX_UNTAKEN:
+                listener.full_until_ns = 0
+            if listener.place < self._news.end:
+                self._timers[listener.timer] = 0
+                self.wake(0)
 
     def mined(self, txids: Iterable[bytes]) -> None:
         """These are in a block, so nobody is told of them any more, unless that is disconnected."""
@@ -227,89 +242,82 @@ class RelayManager(Manager):
         """Announce the blocks that just joined our active chain to all peers at once, oldest first, the new tip last.
         Of more than `MAX_ANNOUNCED_HEADERS`, only the tip is announced.
         """
+        announcements: dict[int, tuple[Fields, list[bytes]]] = {}  # by the first block that a peer lacks
         for peer_id, listener in self._listeners.items():
             known = listener.blocks
             # A peer that has a block has its ancestors.
             first = len(blocks)
             while first and blocks[first - 1].block_hash not in known:
                 first -= 1
-            unknown = blocks[first:]
-            if not unknown:
-                continue
-            if len(unknown) <= limits.MAX_ANNOUNCED_HEADERS:
-                self._wire.send(peer_id, Headers(tuple([block.header for block in unknown])))
-            else:
-                self._wire.send(peer_id, Inv(Kind.BLOCK, (unknown[-1].block_hash,)))
-            known.update([block.block_hash for block in unknown])
+            if first < len(blocks):
+                if first not in announcements:
+                    announcements[first] = _announcement(blocks[first:])
+                message, hashes = announcements[first]
+                self._wire.send(peer_id, message)
+                known.update(hashes)
 
     def poll(self, now: Now) -> None:
         """Send the transaction announcements that are due."""
-        end, left, mono_ns = self._news.end, _BATCHES_A_TURN, now.mono_ns
-        for key in [key for key, at_ns in self._timers.items() if at_ns <= mono_ns]:
-            if left <= 0:
-                break
-            del self._timers[key]
-            if key != _INBOUND:
-                self._announce(key, self._listeners[key], end, now)
-                left -= 1
-                continue
-            behind = self._inbound_behind(end, now)
-            for peer_id in behind[:left]:
-                self._announce(peer_id, self._listeners[peer_id], end, now)
-            if len(behind) > left:
-                self._start_timer(key, mono_ns)
-            left -= len(behind)
-
-    def _inbound_behind(self, end: int, now: Now) -> list[int]:
-        """The inbound peers to tell of transactions. Those that are full are looked at again later."""
-        behind: list[int] = []
-        resume_ns: int | None = None
-        for peer_id, each in self._listeners.items():
-            if each.place < end and each.timer == _INBOUND:
-                if each.is_full(now):
-                    resume_ns = earliest(resume_ns, each.resume_ns)
+        timers, left, mono_ns = self._timers, _BATCHES_A_TURN, now.mono_ns
+        for key in tuple(timers):
+            if timers[key] <= mono_ns and left > 0:
+                del timers[key]
+                if key == _INBOUND:
+                    left -= self._announce_inbound(left, mono_ns)
                 else:
-                    behind.append(peer_id)
-        if resume_ns is not None:
-            self._start_timer(_INBOUND, resume_ns)
-        return behind
+                    self._announce(key, self._listeners[key], mono_ns)
+                    left -= 1
 
-    def _announce(self, peer_id: int, listener: _Listener, end: int, now: Now) -> None:
-        if not listener.is_full(now):
-            batch = self._take_batch(listener)
-            if batch:
+    def _announce_inbound(self, most: int, mono_ns: int) -> int:
+        """Tell up to `most` inbound peers of transactions; returns how many are behind. Those that are full are looked
+        at again later."""
+        behind: list[tuple[int, _Listener]] = []
+        end, timers = self._news.end, self._timers
+        for peer_id, each in self._listeners.items():
+            if each.timer == _INBOUND and each.place < end:
+                if mono_ns < each.full_until_ns:
+                    timers[_INBOUND] = min(timers.get(_INBOUND, NEVER), each.full_until_ns)
+                else:
+                    behind.append((peer_id, each))
+        for peer_id, each in behind[:most]:
+            self._announce(peer_id, each, mono_ns)
+        if len(behind) > most:
+            timers[_INBOUND] = mono_ns
+        return len(behind)
+
+    def _announce(self, peer_id: int, listener: _Listener, mono_ns: int) -> None:
+        """Tell a peer of the next transactions, without those that it knows or that have left the mempool."""
+        if mono_ns >= listener.full_until_ns:
+            news, listener.place = self._news.since(listener.place, limits.MAX_INV)
+            wanted = []
+            for txid, fee_per_kb in news:
+                if fee_per_kb >= listener.fee_filter and txid in self._pending:
+                    wanted.append(txid)
+            if batch := self._holders.add(wanted, listener.bit):
                 self._wire.send(peer_id, Inv(_TRANSACTION, tuple(batch)))
-                listener.told(len(batch), now)
-        if listener.place < end:
-            self._plan(listener, end, now)
+                listener.told(len(batch), mono_ns)
+        if listener.place < self._news.end:
+            self._plan(listener, mono_ns)
 
     def deadline(self) -> int | None:
         return min(self._timers.values()) if self._timers else None
 
-    def _plan(self, listener: _Listener, end: int, now: Now) -> None:
+    def _plan(self, listener: _Listener, mono_ns: int) -> None:
         """Plan the next announcement to a peer: at once if it fills a message, and later if the peer is full.
 
         Exponential delays are memoryless, so a timer that runs only while something is queued looks from outside like
         one that always runs.
         """
-        if listener.is_full(now):
-            if listener.timer not in self._timers:
-                self._start_timer(listener.timer, listener.resume_ns)
-        elif end - listener.place >= limits.MAX_INV:
-            self._start_timer(listener.timer, now.mono_ns)
+        if mono_ns < listener.full_until_ns:
+            self._timers.setdefault(listener.timer, listener.full_until_ns)
+        elif self._news.end - listener.place >= limits.MAX_INV:
+            self._timers[listener.timer] = mono_ns
         elif listener.timer not in self._timers:
-            self._start_timer(listener.timer, now.mono_ns + exponential(self._random, listener.delay_ns))
+            self._timers[listener.timer] = mono_ns + (listener.delay_ns * (self._waits or self._draw()).pop() >> 64)
 
-    def _start_timer(self, key: int, at_ns: int) -> None:
-        self._timers[key] = at_ns
-        self.wake(at_ns)
-
-    def _take_batch(self, listener: _Listener) -> list[bytes]:
-        """The next transactions to announce to a peer, without those that it knows or that have left the mempool."""
-        news, listener.place = self._news.since(listener.place, limits.MAX_INV)
-        pending, least = self._pending, listener.fee_filter
-        wanted = [txid for txid, fee_per_kb in news if fee_per_kb >= least and txid in pending]
-        return self._holders.add(wanted, listener.bit)
+    def _draw(self) -> list[int]:
+        self._waits += [self._random.exponential(1 << 64) for _ in range(_WAITS_AT_ONCE)][::-1]
+        return self._waits
 
 
 # Holders: which peers have which of the latest transactions.
@@ -377,7 +385,7 @@ class Holders:
         """The bits of the peers that have all of these."""
         holders = self._used
         for txid in txids:
-            holders &= self.of(txid)
+            holders &= self._young.get(txid) or self.of(txid)
             if not holders:
                 break
         return holders

@@ -16,6 +16,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from itertools import islice
+from typing import Final
+
+from msgspec import Struct
 
 from pychain.base.entropy import Random
 from pychain.base.time import Now
@@ -28,32 +31,26 @@ from pychain.p2p.wire import Wire
 _MAX_OVERDUE_A_TURN = 250
 """Timed-out transactions handled in one turn, plus the rest of the last request: some milliseconds if each has a
 hundred more announcers."""
+_TRANSACTION: Final = Kind.TRANSACTION
 
 
-class _Request:
-    """The transactions that one peer was asked for at one time."""
+class _Request(Struct, eq=False):
+    """The transactions that one peer was asked for at one time. left: those neither delivered nor given up."""
 
-    __slots__ = ("left", "peer", "txids", "until_ns")
-
-    def __init__(self, peer: int, until_ns: int) -> None:
-        self.peer = peer
-        self.until_ns = until_ns
-        self.txids: list[bytes] = []
-        self.left = 0
-        """Number of those neither delivered nor given up."""
+    peer: int
+    until_ns: int
+    txids: list[bytes]
+    left: int = 0
 
 
-class _Wanted:
+class _Wanted(Struct, eq=False):
     """A transaction that we do not have: its current request, the announcers left to ask, and those tried."""
 
-    __slots__ = ("request", "tried", "waiting")
-
-    def __init__(self) -> None:
-        self.request: _Request | None = None
-        self.waiting: dict[int, None] | None = None
-        """Announcers not asked yet, in the order of announcement."""
-        self.tried: dict[int, None] | None = None
-        """Announcers that did not deliver; announcing again does not help them."""
+    request: _Request | None = None
+    waiting: dict[int, None] | None = None
+    """Announcers not asked yet, in the order of announcement."""
+    tried: dict[int, None] | None = None
+    """Announcers that did not deliver; announcing again does not help them."""
 
 
 class _Announcer:
@@ -131,11 +128,15 @@ class RequestTracker(Manager):
         announcer = self._announcers.get(peer_id)
         if announcer is None:
             return
-        request = _Request(peer_id, now.mono_ns + self._timeout_ns)
+        request = _Request(peer_id, now.mono_ns + self._timeout_ns, [])
         unasked: list[bytes] = []
-        room = 0 if announcer.idle else announcer.room  # earlier ones go first: transfers of one account come in order
+        # Earlier ones go first: transfers of one account come in order.
+        room = 0 if announcer.idle else limits.MAX_REQUESTS_IN_FLIGHT - announcer.in_flight
         for txid in txids:
-            if self._has_announced_enough(announcer):
+            most = limits.MAX_ANNOUNCED_BY_PEER
+            if len(self._wanted) >= limits.MAX_OBJECTS_TRACKED:
+                most = min(most, limits.MAX_OBJECTS_TRACKED // len(self._announcers))
+            if len(announcer.announced) >= most:
                 break
             wanted = self._wanted.get(txid)
             if wanted is None:
@@ -156,8 +157,9 @@ class RequestTracker(Manager):
                 unasked.append(txid)
             elif wanted.request is None:  # its other announcers are busy too
                 announcer.idle[txid] = None
-        announcer.in_flight += len(request.txids)
-        self._send(request)
+        if request.txids:
+            announcer.in_flight += len(request.txids)
+            self._send(request)
         if unasked:
             self._assign(unasked, now)
 
@@ -226,12 +228,6 @@ class RequestTracker(Manager):
         while self._requests and self._requests[0].left == 0:
             self._requests.popleft()
 
-    def _has_announced_enough(self, announcer: _Announcer) -> bool:
-        count = len(announcer.announced)
-        if len(self._wanted) < limits.MAX_OBJECTS_TRACKED:
-            return count >= limits.MAX_ANNOUNCED_BY_PEER
-        return count >= min(limits.MAX_ANNOUNCED_BY_PEER, limits.MAX_OBJECTS_TRACKED // len(self._announcers))
-
     def _give_up(self, txid: bytes, wanted: _Wanted, peer_id: int) -> None:
         """Drop this peer's request for a transaction, and never ask it for that again."""
         announcer = self._announcers[peer_id]
@@ -269,7 +265,7 @@ class RequestTracker(Manager):
                 continue
             request = requests.get(chosen)
             if request is None:
-                request = requests[chosen] = _Request(chosen, now.mono_ns + self._timeout_ns)
+                request = requests[chosen] = _Request(chosen, now.mono_ns + self._timeout_ns, [])
             for peer_id in wanted.waiting:
                 self._announcers[peer_id].idle.pop(txid, None)
             del wanted.waiting[chosen]
@@ -281,13 +277,14 @@ class RequestTracker(Manager):
 
     def _send(self, request: _Request) -> None:
         """Send a request and start its timeout."""
-        request.left = len(request.txids)
-        if request.left == 0:
-            return
+        txids = tuple(request.txids)
+        request.left = len(txids)
+        if not self._requests:
+            self.wake(request.until_ns)
         self._requests.append(request)
-        self.wake(request.until_ns)
-        for start in range(0, request.left, limits.MAX_INV):
-            self._wire.send(request.peer, Want(Kind.TRANSACTION, tuple(request.txids[start : start + limits.MAX_INV])))
+        while txids:
+            self._wire.send(request.peer, Want(_TRANSACTION, txids[: limits.MAX_INV]))
+            txids = txids[limits.MAX_INV :]
 
     def _refill(self, peer_ids: Iterable[int], now: Now) -> None:
         """Ask peers whose requests were answered or given up for what waited for them.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice, takewhile
+from typing import Final
 
 from pychain.base.time import Now
 from pychain.chain.block import Block
@@ -42,6 +43,7 @@ sent when it has drained some."""
 
 STALLED_BYTES = 64 * 1024
 """A peer that takes nothing is left alone while it holds less memory than this."""
+_TRANSACTION: Final = Kind.TRANSACTION
 
 
 class Serving(Manager):
@@ -62,7 +64,7 @@ class Serving(Manager):
         ask for it before it is verified here. taken: is told how many transactions a peer has asked for."""
         self._tree = ledger.tree
         self._bodies = ledger.bodies
-        self._mempool = ledger.mempool
+        self._pending = ledger.mempool.by_txid
         self._outbox = ledger.outbox
         self._compact = compact
         self._pushed = pushed
@@ -96,13 +98,12 @@ class Serving(Manager):
         self._resume_held()
 
     def _on_want(self, peer: Peer, want: Want, now: Now) -> None:
-        peer_id = peer.peer_id
-        if want.kind is Kind.COMPACT_BLOCK:
-            self._serve_compact(peer, want.hashes)
+        if want.kind is _TRANSACTION:
+            self._serve_transactions(peer, want.hashes)
         elif want.kind is Kind.BLOCK:
-            self._serve_blocks(peer_id, tuple(dict.fromkeys(want.hashes)))
+            self._serve_blocks(peer.peer_id, tuple(dict.fromkeys(want.hashes)))
         else:
-            self._serve_transactions(peer_id, want.hashes)
+            self._serve_compact(peer, want.hashes)
 
     def _serve_compact(self, peer: Peer, hashes: Sequence[bytes]) -> None:
         """Send recent blocks in their compact form, and others whole."""
@@ -265,21 +266,21 @@ class Serving(Manager):
 
     # --- transactions
 
-    def _serve_transactions(self, peer_id: int, txids: Iterable[bytes]) -> None:
-        peer = self._peers.get(peer_id)
+    def _serve_transactions(self, peer: Peer, txids: Iterable[bytes]) -> None:
+        peer_id, is_paused = peer.peer_id, self._peers.is_paused(peer)
         missing, found = [], []
         wanted = dict.fromkeys(txids)
         self._taken_by(peer_id, len(wanted))
         for txid in wanted:
-            pending = self._mempool.get(txid)
-            if pending is None or (peer is not None and self._peers.is_paused(peer)):
+            pending = self._pending.get(txid)
+            if pending is None or is_paused:
                 missing.append(txid)
             else:
                 found.append(pending.transfer.raw)
         for message in batched_transactions(found):
             self._peers.send(peer_id, message)
         if missing:
-            self._peers.send(peer_id, Missing(Kind.TRANSACTION, tuple(missing)))
+            self._peers.send(peer_id, Missing(_TRANSACTION, tuple(missing)))
 
 
 def _taken(peer: Peer) -> int:

@@ -50,10 +50,9 @@ class Role(Enum):
     GUEST = "guest"
     """It was dialled for something else than the peer protocol: as a libp2p program, or only for a goodbye."""
 
-    @property
-    def relays(self) -> bool:
+    def __init__(self, value: str) -> None:
+        self.relays = value in ("inbound", "outbound")
         """Whether transactions and addresses are exchanged."""
-        return self in (Role.INBOUND, Role.OUTBOUND)
 
 
 class PeerEvent(Enum):
@@ -87,10 +86,10 @@ TRANSITIONS: Final[dict[PeerState, dict[PeerEvent, PeerState]]] = {
     PeerState.CLOSED: {},
 }
 
-MAY_COME: Final[dict[PeerState, frozenset[MessageType]]] = {
+MAY_COME: Final[dict[PeerState, frozenset[int]]] = {
     PeerState.SECURING: frozenset(),
-    PeerState.AWAITING_HELLO: frozenset({MessageType.HELLO, MessageType.GOODBYE}),
-    PeerState.READY: frozenset(MessageType) - {MessageType.HELLO},
+    PeerState.AWAITING_HELLO: frozenset(map(int, (MessageType.HELLO, MessageType.GOODBYE))),
+    PeerState.READY: frozenset(map(int, MessageType)) - {MessageType.HELLO},
     PeerState.CLOSING: frozenset(),
     PeerState.CLOSED: frozenset(),
 }

@@ -161,7 +161,8 @@ class SyncManager(Manager):
             return False
         if not self._view.is_complete() and (source.lacks or not self._is_last_coming()):
             return False
-        self._headers.shown(source, self._view.best_header())
+        source.best = self._view.best_header()
+        source.claimed_weight = max(source.claimed_weight, self._view.best_header_weight())
         return True
 
     def _is_last_coming(self) -> bool:
@@ -255,13 +256,16 @@ class SyncManager(Manager):
                 self._busy.pop(peer_id, None)
         for peer_id, source in list(self._lacking.items()) if self._lacking else ():
             self._check_lacks(peer_id, source, now)
-        self._ask_others(now)
+        if self._patience.live:
+            self._ask_others(now)
         self._headers.ask_best(now)
         self._ask_for_blocks(now)
 
     def deadline(self) -> int | None:
         """When the first answer is overdue, or a peer may be asked again for blocks that it did not have."""
-        due_ns = earliest(self._headers.deadline(), self._patience.deadline())
+        due_ns = self._headers.deadline()
+        if self._patience.live:
+            due_ns = earliest(due_ns, self._patience.deadline())
         for source in self._busy.values():
             due_ns = earliest(due_ns, source.headers_due_ns, source.due_ns(self._timeout_ns))
         for source in self._lacking.values():

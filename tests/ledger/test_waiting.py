@@ -32,13 +32,13 @@ def test_a_transfer_waits_for_its_turn() -> None:
     room = WaitingTransfers()
     early = transfer(key(1), 3, 10)
     room.add(early, 7)
-    assert early.txid in room
+    assert early.txid in room.by_txid
     assert len(room) == 1
     assert room.senders_among([key(2), key(1)]) == [key(1)]
     assert taken(room, key(1), 2) == taken(room, key(2), 3) == []
     assert taken(room, key(1), 3) == [(early, 7)]
     assert taken(room, key(1), 3) == []
-    assert early.txid not in room
+    assert early.txid not in room.by_txid
     assert (len(room), room.senders_among([key(1)])) == (0, [])
 
 
@@ -82,8 +82,8 @@ def test_a_peer_evicts_its_own_oldest() -> None:
     for each in flood:
         room.add(each, 1)
     assert len(room) == MAX_PER_PEER + 1
-    assert others.txid in room
-    assert [each.txid in room for each in flood[:4]] == [False, False, False, True]
+    assert others.txid in room.by_txid
+    assert [each.txid in room.by_txid for each in flood[:4]] == [False, False, False, True]
 
 
 def test_the_oldest_of_all_makes_room() -> None:
@@ -94,7 +94,7 @@ def test_the_oldest_of_all_makes_room() -> None:
     for number in range(MAX_TRANSFERS - 2):
         room.add(transfer(key(number + 10), 1, 1), 2 + number // MAX_PER_PEER)
         assert len(room) <= MAX_TRANSFERS
-    assert [each.txid in room for each in old] == [False, False, True, True]
+    assert [each.txid in room.by_txid for each in old] == [False, False, True, True]
     assert room.senders_among([key(1), key(2)]) == [key(2)]
 
 
@@ -138,7 +138,7 @@ def test_waiting_agrees_with_a_list(seed: int) -> None:
                 room.forget_used(sender, sequence)
                 kept = [(other, of) for other, of in kept if other.sender != sender or other.sequence >= sequence]
         assert len(room) == len(kept)
-        assert all(other.txid in room for other, _ in kept)
+        assert all(other.txid in room.by_txid for other, _ in kept)
         senders = [key(number) for number in range(5)]
         assert room.senders_among(senders) == [s for s in senders if any(other.sender == s for other, _ in kept)]
 

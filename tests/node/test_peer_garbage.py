@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pychain.base.entropy import Random
 from pychain.chain.spec import ChainSpec
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.memory_store import MemoryStore
@@ -191,7 +192,7 @@ def reachable(stage: Stage) -> int:
     """Number of objects that the node keeps."""
     seen: set[int] = set()
     waiting: list[object] = [stage.node]
-    shared = (type, ModuleType, FunctionType, ChainSpec, Rulebook, MemoryStore)
+    shared = (type, ModuleType, FunctionType, ChainSpec, Rulebook, MemoryStore, Random)  # which draws some ahead
     while waiting:
         found = waiting.pop()
         if id(found) not in seen and not isinstance(found, shared):

@@ -15,9 +15,10 @@ from pychain.base.entropy import Random, exponential, spread
 from pychain.base.errors import DecodeError
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.time import NS
+from pychain.libp2p.limits import OVERHEAD_RATE
 from pychain.p2p import limits, saved
-from pychain.p2p.buckets import MessageLimiter, cost
-from pychain.p2p.messages import Block, Inv, Kind, Ping, Txs
+from pychain.p2p.buckets import Buckets
+from pychain.p2p.messages import Block, Fields, Inv, Kind, Missing, Ping, Txs, Want
 from pychain.p2p.timers import Timers
 from tests.p2p.recording import digest
 from tests.p2p.strategies import damaged
@@ -107,35 +108,48 @@ def test_a_bucket_fills_to_its_burst_and_is_topped_up_to_two() -> None:
     assert bucket.available(2000 * NS) == 0
 
 
-def test_messages_cost_what_they_name() -> None:
-    assert cost(Ping(1)) == 1
-    assert cost(Inv(Kind.BLOCK, (digest(1), digest(2)))) == 2
-    assert cost(Txs((b"a", b"b", b"c"))) == 3
+@pytest.mark.parametrize(
+    ("message", "rate"),
+    [
+        (Inv(Kind.BLOCK, (digest(1),) * 500), limits.INV_RATE),
+        (Want(Kind.BLOCK, (digest(1),) * 500), limits.WANT_RATE),
+        (Missing(Kind.BLOCK, (digest(1),) * 500), limits.WANT_RATE),
+        (Txs((b"a",) * 500), limits.TXS_RATE),
+    ],
+)
+def test_messages_cost_what_they_name(message: Fields, rate: Rate) -> None:
+    buckets = Buckets()
+    assert sum(buckets.allow(message, 0) for _ in range(1000)) == rate.burst // 500
 
 
 @given(st.lists(st.tuples(st.integers(0, NS // 2), st.integers(0, 1000)), max_size=300))
 def test_a_peer_may_send_what_two_token_buckets_allow(steps: list[tuple[int, int]]) -> None:
-    limiter, now_ns = MessageLimiter(), 5 * NS
+    buckets, now_ns = Buckets(), 5 * NS
     every, invs = TokenBucket(limits.MESSAGE_RATE, now_ns), TokenBucket(limits.INV_RATE, now_ns)
     for span_ns, count in steps:
         now_ns += span_ns
         inv = Inv(Kind.TRANSACTION, (bytes(32),) * count)
         for _ in range(100):
-            assert limiter.allows(1, inv, now_ns) == (every.take(1, now_ns) and invs.take(count, now_ns))
+            assert buckets.allow(inv, now_ns) == (every.take(1, now_ns) and invs.take(count, now_ns))
 
 
-def test_each_peer_and_kind_has_its_own_bucket() -> None:
-    limiter = MessageLimiter()
+def test_each_kind_has_its_own_bucket() -> None:
+    buckets = Buckets()
     allowed = 0
-    while limiter.allows(1, Ping(1), 0):
+    while buckets.allow(Ping(1), 0):
         allowed += 1
     assert allowed == 60
-    assert limiter.allows(2, Ping(1), 0)
-    assert limiter.allows(1, Inv(Kind.BLOCK, (digest(1),)), 0)
-    assert all(limiter.allows(1, Block(b""), 0) for _ in range(10_000))
-    assert limiter.allows(1, Ping(1), NS)
-    limiter.peer_closed(1)
-    assert limiter.allows(1, Ping(1), 0)
+    assert buckets.allow(Inv(Kind.BLOCK, (digest(1),)), 0)
+    assert all(buckets.allow(Block(b""), 0) for _ in range(10_000))
+    assert buckets.allow_overhead(OVERHEAD_RATE.burst, 0)
+    assert not buckets.allow_overhead(1, 0)
+    assert buckets.allow(Ping(1), NS)
+
+
+def test_no_message_costs_more_than_a_full_bucket_has() -> None:
+    assert max(limits.MAX_INV, limits.MAX_TXS) <= min(
+        limits.INV_RATE.burst, limits.WANT_RATE.burst, limits.TXS_RATE.burst
+    )
 
 
 @given(st.integers(0, 2**64 - 1))

@@ -32,7 +32,6 @@ from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.limits import MAX_TX_BYTES
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import STANDARD, CompactBlock, GoodbyeCode
-from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
 from pychain.p2p.sync import SyncManager
@@ -81,7 +80,6 @@ class GossipBridge(Manager):
         sync: SyncManager,
         peers: Peers,
         guests: Guests,
-        misbehaviour: Misbehaviour,
         random: Random,
     ) -> None:
         self._router = router
@@ -91,7 +89,6 @@ class GossipBridge(Manager):
         self._sync = sync
         self._peers = peers
         self._guests = guests
-        self._limiter = misbehaviour.limiter
         self._random = random
         self._blocks, self._txs = topics(ledger.tree.rulebook.spec.genesis_hash)
         self._links: dict[int, _Linked] = {}
@@ -142,7 +139,7 @@ class GossipBridge(Manager):
 
     def _judge(self, peer: Peer, arrived: Arrived, now: Now) -> None:
         verdict: Verdict | None = Verdict.IGNORE
-        if self._limiter.allows(peer.peer_id, None, now.mono_ns) and not self._ledger.is_behind():
+        if peer.buckets.allow(None, now.mono_ns) and not self._ledger.is_behind():
             try:
                 is_block = arrived.topic == self._blocks
                 verdict = self._take_block(peer, arrived, now) if is_block else self._take_transaction(arrived)
