@@ -9,17 +9,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from functools import partial
 from math import sqrt
+from typing import Any
 
 from pychain.base.entropy import Random
 from pychain.base.links import MIN_RESEND_NS, PACKET_BYTES
 from pychain.base.time import NS
 from pychain.sim.events import EventHeap
-from pychain.sim.network import MAX_PIECE_BYTES, Network, Stream
+from pychain.sim.network import MAX_PIECE_BYTES, Network, Piece, Stream
 
-Item = tuple[Callable[[], None], int]
-"""What happens when a piece has arrived, and its bytes."""
 Bandwidth = Callable[[str], tuple[int, int]]
 """The bytes a second that a host can send and receive."""
 DUPLICATE_ACKS = 3
@@ -71,15 +69,15 @@ class Downlink:
         self._bytes_per_s = bytes_per_s
         self._free_ns = -1
 
-    def receive(self, item: Item) -> None:
+    def receive(self, piece: Piece) -> None:
         """The last byte of a piece has come to the link; those before it were taken in while they came."""
-        action, size = item
+        arrived, argument, size = piece
         now_ns, was_free = self._heap.now_ns, self._free_ns < self._heap.now_ns
         self._free_ns = max(now_ns, self._free_ns + size * NS // self._bytes_per_s)
         if was_free and self._free_ns == now_ns:
-            action()
+            arrived(argument)
         else:
-            self._heap.at(self._free_ns, action)
+            self._heap.call_at(self._free_ns, arrived, argument)
 
 
 class AccessLinks:
@@ -93,7 +91,7 @@ class AccessLinks:
         self._links: dict[str, tuple[Uplink, Downlink]] = {}
 
     def install(self) -> None:
-        self.network.new_stream = lambda source, target, deliver: SharedStream(self, source, target, deliver)
+        self.network.new_stream = lambda source, target: SharedStream(self, source, target)
 
     def of(self, host: str) -> tuple[Uplink, Downlink]:
         """The uplink and the downlink of a host."""
@@ -108,31 +106,20 @@ class AccessLinks:
 class SharedStream(Stream):
     """One direction of a connection that shares the access links of its hosts with their other connections."""
 
-    def __init__(self, links: AccessLinks, source: str, target: str, deliver: Callable[[bytes], None]) -> None:
-        super().__init__(links.network, source, target, deliver)
+    def __init__(self, links: AccessLinks, source: str, target: str) -> None:
+        super().__init__(links.network, source, target)
         self._loss = links.loss
-        self._between = (source, target)
-        self._target_deliver = deliver
         self._uplink, self._downlink = links.of(source)[0], links.of(target)[1]
-        self._shared = links.network
-        self._unsent: deque[Item] = deque()
+        self._unsent: deque[Piece] = deque()
         self._last_ns = 0
         """When the last byte so far comes to the downlink."""
 
-    def send(self, data: bytes, drained: Callable[[int], None]) -> None:
+    def send(self, data: bytes, arrived: Callable[[bytes], None]) -> None:
         position = 0
         while position < len(data):
-            piece = data[position : position + 1 + self._shared.random.below(MAX_PIECE_BYTES)]
+            piece = data[position : position + 1 + self._network.random.below(MAX_PIECE_BYTES)]
             position += len(piece)
-            self._queue((lambda piece=piece: self._deliver_piece(piece, drained), len(piece)))  # type: ignore[misc]
-
-    def fill(self, size: int, arrived: Callable[[int], None]) -> None:
-        for start in range(0, size, MAX_PIECE_BYTES):  # others have their turns in between
-            piece = min(MAX_PIECE_BYTES, size - start)
-            self._queue((partial(arrived, piece), piece))
-
-    def close(self, action: Callable[[], None]) -> None:
-        self._queue((action, 0))
+            self._pass(arrived, piece, len(piece))
 
     def release(self) -> None:
         if self._unsent:
@@ -140,15 +127,15 @@ class SharedStream(Stream):
 
     def next_size(self) -> int | None:
         """The bytes of the next piece; None while the hosts are cut off from each other, and then the piece waits."""
-        if self._shared.is_cut(*self._between):
-            self._shared.hold(self)
+        if self._network.is_cut(*self._ends):
+            self._network.hold(self)
             return None
-        return self._unsent[0][1]
+        return self._unsent[0][2]
 
     def depart(self, departure_ns: int) -> bool:
         """The next piece has left the host at this moment. Returns whether there are more."""
-        item = self._unsent.popleft()
-        link, random, size = self._shared.link_between(*self._between), self._shared.random, item[1]
+        piece = self._unsent.popleft()
+        link, random, size = self._network.link_between(*self._ends), self._network.random, piece[2]
         arrival_ns = departure_ns + link.delay_ns(random, size)
         bytes_per_s = link.bytes_per_s
         if self._loss:
@@ -156,17 +143,13 @@ class SharedStream(Stream):
             arrival_ns += stall_ns(random, self._loss, size, round_trip_ns)
             bytes_per_s = min(bytes_per_s, lossy_bytes_per_s(self._loss, round_trip_ns))
         self._last_ns = max(self._last_ns, arrival_ns) + size * NS // bytes_per_s
-        self._shared.events.at(self._last_ns, lambda: self._downlink.receive(item))
+        self._network.events.call_at(self._last_ns, self._downlink.receive, piece)
         return bool(self._unsent)
 
-    def _queue(self, item: Item) -> None:
-        self._unsent.append(item)
+    def _pass(self, arrived: Callable[[Any], None], piece: object, size: int) -> None:
+        self._unsent.append((arrived, piece, size))
         if len(self._unsent) == 1:
             self._uplink.ready(self)
-
-    def _deliver_piece(self, piece: bytes, drained: Callable[[int], None]) -> None:
-        drained(len(piece))
-        self._target_deliver(piece)
 
 
 def stall_ns(random: Random, loss: float, size: int, round_trip_ns: int) -> int:

@@ -27,14 +27,15 @@ class Drains:
 
     def left(self, peer: int, count: int) -> None:
         """Bytes that the node sent to a peer have left."""
-        if not self._left:
+        if peer in self._left:
+            count += self._left[peer]
+        elif not self._left:
             self._later(REPORTED_NS, self._report_all)
-        left = self._left.get(peer, 0) + count
-        if left < REPORTED_BYTES:
-            self._left[peer] = left
+        if count < REPORTED_BYTES:
+            self._left[peer] = count
         else:
             self._left.pop(peer, None)
-            self._report(peer, left)
+            self._report(peer, count)
 
     def clear(self) -> None:
         """The node is gone."""

@@ -15,7 +15,7 @@ from pychain.chain.transaction import Coinbase, Transfer
 from pychain.ledger.template import BlockTemplate, template_on
 from pychain.ledger.tree import Entry
 from pychain.node.config import NodeConfig
-from pychain.node.effects import Publish, Send, StartMining, StopMining
+from pychain.node.effects import Publish, StartMining, StopMining
 from pychain.node.inputs import BlockMined, BytesDrained, BytesReceived, CommitDone, Input, PeerClosed, PeerOpened
 from pychain.node.requests import Answer, Request
 from pychain.p2p.framing import FrameReader, frame
@@ -67,7 +67,7 @@ class DrivenHost(Host):
         self._lines: dict[int, _Line] = {}
         self._offered: StartMining | None = None
         self._work: Work | None = None
-        self._carriers[Send] = self._send
+        self._send = self._intercept
         participant.host = self
         self._questions = Questions()
         self.is_answering = False
@@ -169,23 +169,23 @@ class DrivenHost(Host):
 
         self.after(0, tell)
 
-    def _send(self, effect: Send) -> None:
+    def _intercept(self, peer: int, data: bytes) -> None:
         """Unchanged bytes are sent as they are. If something is changed, the node is told at once that its bytes were
         sent."""
-        line = self._lines.get(effect.peer)
-        payloads = [] if line is None else _payloads(line.sent, effect.data)
+        line = self._lines.get(peer)
+        payloads = [] if line is None else _payloads(line.sent, data)
         decisions = [(payload, *self._decide(line.name, payload)) for payload in payloads if line is not None]
         if all(decision is message for _, message, decision in decisions):
-            self._world.send(effect.peer, effect.data)
+            self._world.send(peer, data)
             return
         for payload, message, decision in decisions:
             if decision is message:
-                self._world.send(effect.peer, frame(payload), counted=False)
+                self._world.send(peer, frame(payload), counted=False)
             elif isinstance(decision, Delayed):
-                self._send_later(effect.peer, decision)
+                self._send_later(peer, decision)
             elif decision is not None:
-                self._world.send(effect.peer, frame(encode(decision)), counted=False)
-        self.later(0, lambda: self.feed(BytesDrained(effect.peer, len(effect.data))))
+                self._world.send(peer, frame(encode(decision)), counted=False)
+        self.later(0, lambda: self.feed(BytesDrained(peer, len(data))))
 
     def _decide(self, peer: str, payload: bytes) -> tuple[Fields | None, Fields | Delayed | None]:
         """The message, and what the participant makes of it; None twice for an unknown type, which passes."""

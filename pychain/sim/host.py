@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from pychain import native
 from pychain.base.deadlines import NEVER
 from pychain.base.entropy import exponential
-from pychain.base.time import MAX_WALL_S, NS, Now, wall_time
+from pychain.base.time import NS, Now
 from pychain.chain.block import Block, decode_block
 from pychain.chain.target import work_from_target
 from pychain.chain.transaction import Coinbase
@@ -56,9 +56,11 @@ from pychain.node.inputs import (
 from pychain.node.node import Node
 from pychain.node.requests import Answer, GetTemplate, Request
 from pychain.p2p.netaddress import NetAddress
+from pychain.sim.clock import WallClock
 from pychain.sim.disk import Disk
 from pychain.sim.drains import Drains
 from pychain.sim.entropy import SeededEntropy
+from pychain.sim.events import FULL_LOG
 from pychain.sim.processor import Processor
 from pychain.sim.traced import TRACED
 
@@ -72,6 +74,9 @@ VERIFY_TRANSFER_NS = 40_000
 EXTRA_BYTES = 32
 MAX_EVENTS = 256
 """Events of a node that are kept, and at most as many again; so are answers."""
+_TICK: Final = Tick()
+Odds = tuple[int, float]
+"""A target and a hash rate."""
 
 
 class Host:
@@ -91,10 +96,7 @@ class Host:
         """The last answers to requests for which nobody waited (see `ask`)."""
         self.fault: str | None = None
         self.mined = 0
-        self.clock_offset_s = 0
-        """How far this machine's wall clock is ahead of the world's."""
-        self.mocked_s: int | None = None
-        """Where the node's wall clock stands still, until its next life."""
+        self._clock = WallClock(lambda: world.start_wall_s)
         self.started_ns = 0
         """When the present life began."""
         self.processor: Processor | None = None
@@ -111,20 +113,20 @@ class Host:
         self._node: Node | None = None
         self._life = 0
         """Counts starts: what was planned for an earlier life does not reach the next."""
-        self._search = 0
-        """Counts searches, so that the time drawn for an earlier one does not count."""
         self._searched: StartMining | None = None
-        self._odds: tuple[int, float] | None = None
-        """Target and hash rate for which the next block's time is drawn."""
+        self._odds: Odds | None = None
+        """Those for which the next block's time is drawn. A time that was drawn for another object does not count."""
         self._requests = 0
         self._tick_ns = NEVER
         """When the next tick is planned."""
+        self._deadline: int | None = None
+        """The node's, after its last input."""
         self.drains = Drains(self.later, lambda peer, count: self.feed(BytesDrained(peer, count)))
         """The bytes that have left, of which the node has yet to hear."""
         self._held: list[Callable[[], None]] | None = None
         """What has happened to this machine since it was paused; None while it is not."""
+        self._send: Callable[[int, bytes], None] = world.send
         self._carriers: dict[type[Effect], Callable[[Any], None]] = {
-            Send: lambda effect: world.send(effect.peer, effect.data),
             Dial: self._dial,
             Resolve: lambda effect: world.resolve(self, effect.name, effect.port),
             HangUp: lambda effect: world.hang_up(self, effect.peer, effect.reason),
@@ -170,19 +172,31 @@ class Host:
     @property
     def now(self) -> Now:
         """The node's clock."""
-        return self._now()
-
-    def _now(self) -> Now:
-        world, wall_s = self._world, self.mocked_s
-        now_ns = world.heap.now_ns
-        if wall_s is None:
-            wall_s = world.start_wall_s + now_ns // NS + self.clock_offset_s
-        return Now(now_ns, wall_s if 0 <= wall_s <= MAX_WALL_S else wall_time(wall_s))
+        now_ns = self._world.heap.now_ns
+        return Now(now_ns, self._clock.read(now_ns))
 
     @property
     def machine_s(self) -> int:
         """The machine's wall clock, whatever the node's is."""
-        return self._world.start_wall_s + self._world.heap.now_ns // NS + self.clock_offset_s
+        return self._clock.machine_s(self._world.heap.now_ns)
+
+    @property
+    def clock_offset_s(self) -> int:
+        """How far this machine's wall clock is ahead of the world's."""
+        return self._clock.offset_s
+
+    @clock_offset_s.setter
+    def clock_offset_s(self, offset_s: int) -> None:
+        self._clock.set(offset_s, self._clock.mocked_s)
+
+    @property
+    def mocked_s(self) -> int | None:
+        """Where the node's wall clock stands still, until its next life."""
+        return self._clock.mocked_s
+
+    @mocked_s.setter
+    def mocked_s(self, wall_s: int | None) -> None:
+        self._clock.set(self._clock.offset_s, wall_s)
 
     @property
     def mining_ns(self) -> int:
@@ -228,8 +242,13 @@ class Host:
         # Where verification takes a processor's time, every host does its own.
         verified = self._world.shared.verified if self.processor is None else ()
         # The time of the next block is known here, so the one template that counts is asked for shortly before.
+        shared = self._world.shared
         config = replace(
-            self._config, verified=verified, read_transfers=self._world.shared.read_transfers, refreshes_template=False
+            self._config,
+            verified=verified,
+            read_transfers=shared.read_transfers,
+            codec=shared.codec,
+            refreshes_template=False,
         )
         self._node = Node(config, self.store, entropy)
         self.feed(Start())
@@ -301,60 +320,56 @@ class Host:
 
     def feed(self, incoming: Input) -> None:
         """Hand the node one input, carry out its effects, and plan its next deadline."""
-        node, world, name = self._node, self._world, self.name
+        node = self._node
         if node is None:
             return
         if self._held is not None:
             self._held.append(partial(self.feed, incoming))
             return
-        trace, now_ns = world.trace, world.heap.now_ns
+        world, name, clock = self._world, self.name, self._clock
+        log, now_ns = world.trace.log, world.heap.now_ns
         what, detail = TRACED[type(incoming)]
-        trace.note(now_ns, name, what, incoming if detail is None else detail(incoming))
-        for effect in node.handle(incoming, self._now()):
-            kind = type(effect)
-            what, detail = TRACED[kind]
-            trace.note(now_ns, name, what, effect if detail is None else detail(effect))
-            self._carriers[kind](effect)
-        deadline = node.deadline()
-        if deadline is not None and deadline < self._tick_ns and self._node is node:
-            self._plan_tick(deadline)
-
-    def _plan_tick(self, deadline: int) -> None:
-        """Plan the next tick. One that is planned already is left over if it comes later."""
-        now_ns = self._world.heap.now_ns
-        self._tick_ns = deadline if deadline > now_ns else now_ns
-        self._world.heap.at(self._tick_ns, self._tick)
+        log += (now_ns, name, what, incoming if detail is None else detail(incoming))
+        now = Now(now_ns, clock.wall_s if now_ns < clock.until_ns else clock.read(now_ns))
+        for effect in node.handle(incoming, now):
+            if type(effect) is Send:  # as most are
+                log += (now_ns, name, "Send", effect)
+                self._send(effect.peer, effect.data)
+            else:
+                what, detail = TRACED[type(effect)]
+                log += (now_ns, name, what, effect if detail is None else detail(effect))
+                self._carriers[type(effect)](effect)
+        if self._node is node:
+            self._deadline = deadline = node.deadline()
+            if deadline is not None and deadline < self._tick_ns:
+                self._tick_ns = tick_ns = deadline if deadline > now_ns else now_ns
+                world.heap.call_at(tick_ns, Host._tick, self)  # one that is planned for later is left over
+        if len(log) > FULL_LOG:
+            world.trace.take_in()
 
     def _tick(self) -> None:
-        now_ns = self._world.heap.now_ns
-        if self._tick_ns != now_ns or self._node is None:
+        heap, deadline = self._world.heap, self._deadline
+        if self._tick_ns != heap.now_ns or self._node is None:
             return  # another one was planned for an earlier time, or the machine went down
         self._tick_ns = NEVER
-        if self._held is not None:
-            self._held.append(partial(self.feed, Tick()))
-            return
-        deadline = self._node.deadline()
-        if deadline is not None:
-            if deadline <= now_ns:
-                self.feed(Tick())
-            else:
-                self._plan_tick(deadline)
+        if self._held is not None or (deadline is not None and deadline <= heap.now_ns):
+            self.feed(_TICK)
+        elif deadline is not None:
+            self._tick_ns = deadline
+            heap.call_at(deadline, Host._tick, self)
 
     def later(self, delay_ns: int, action: Callable[[], None]) -> None:
         """Run an action after a delay, unless the host goes down before."""
-        self._later_at(self._world.heap.now_ns + delay_ns, action)
+        heap = self._world.heap
+        heap.call_at(heap.now_ns + delay_ns, self._happen, (self._life, action))
 
-    def _later_at(self, when_ns: int, action: Callable[[], None]) -> None:
-        life = self._life
-
-        def happen() -> None:
-            if life == self._life and self._node is not None:
-                if self._held is None:
-                    action()
-                else:
-                    self._held.append(action)
-
-        self._world.heap.at(when_ns, happen)
+    def _happen(self, planned: tuple[int, Callable[[], None]]) -> None:
+        life, action = planned
+        if life == self._life and self._node is not None:
+            if self._held is None:
+                action()
+            else:
+                self._held.append(action)
 
     # --- effects
 
@@ -412,9 +427,8 @@ class Host:
         """Let the miner find its block now, whatever its hash rate; None while it does not mine."""
         if self._searched is None or self.template is None:
             return None
-        self._search += 1
         self._odds = None
-        self._refresh(self._search)
+        self.ask(GetTemplate(), self._take_template)
         return self._solve(self._searched)
 
     def _start_mining(self, effect: StartMining) -> None:
@@ -425,27 +439,26 @@ class Host:
         target, rate = effect.template.target, self.hash_rate
         if self._odds == (target, rate):
             return
-        self._search += 1
-        self._odds = (target, rate)
+        self._odds = odds = (target, rate)
         if rate:
-            random, search = self._world.random, self._search
+            random = self._world.random
             wait_ns = exponential(random, int(work_from_target(target) * NS / rate))
-            self.later(max(0, wait_ns - random.below(REFRESH_NS)), partial(self._refresh, search))
-            self.later(wait_ns, partial(self._found, search))
+            self.later(max(0, wait_ns - random.below(REFRESH_NS)), partial(self._refresh, odds))
+            self.later(wait_ns, partial(self._found, odds))
 
-    def _refresh(self, search: int) -> None:
+    def _refresh(self, odds: Odds) -> None:
         """Ask for the template on which the block of this search will be found: up to `REFRESH_NS` earlier, as if
         the node had refreshed it all the time."""
-        if search == self._search and self._searched is not None:
+        if odds is self._odds:
             self.ask(GetTemplate(), self._take_template)
 
     def _take_template(self, answer: Answer) -> None:
         if self._searched is not None and isinstance(answer, BlockTemplate):
             self._start_mining(StartMining(answer, self._searched.recipient))
 
-    def _found(self, search: int) -> None:
+    def _found(self, odds: Odds) -> None:
         """The time drawn for a search is over."""
-        if search == self._search and self._searched is not None:
+        if odds is self._odds and self._searched is not None:
             self._odds = None
             self._solve(self._searched)
 
@@ -475,7 +488,6 @@ class Host:
         self._mine(None)
 
     def _end_search(self) -> None:
-        self._search += 1
         self._searched = self._odds = None
 
     def _mine(self, template: BlockTemplate | None) -> None:

@@ -38,8 +38,8 @@ def tuned_memory() -> Iterator[None]:
 
 
 def _collected(phase: str, info: dict[str, Any]) -> None:
-    """Join pages after each collection but the smallest ones: there are a million new objects."""
-    if phase == "stop" and info["generation"] > 0:
+    """Join pages after each collection: the new objects fill several large ones."""
+    if phase == "stop":
         join_pages()
 
 

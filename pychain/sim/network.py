@@ -11,6 +11,8 @@ from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
 from functools import partial
 from itertools import combinations
+from operator import call
+from typing import Any
 
 from pychain.base.entropy import Random
 from pychain.base.links import slowed_ns
@@ -55,69 +57,70 @@ class LinkModel:
         return delay_ns
 
 
+Piece = tuple[Callable[[Any], None], object, int]
+"""What is called when something has arrived, its argument, and how many bytes it is."""
+
+
 class Stream:
     """One direction of a connection."""
 
-    def __init__(self, network: Network, source: str, target: str, deliver: Callable[[bytes], None]) -> None:
+    __slots__ = ("_cuts", "_ends", "_free_ns", "_held", "_network")
+
+    def __init__(self, network: Network, source: str, target: str) -> None:
         self._network = network
         self._ends = (source, target)
-        self._deliver = deliver
         self._free_ns = 0
-        self._held: list[tuple[Callable[[], None], int]] = []
+        self._held: list[Piece] = []
         self._cuts = network.random.below(_CUT_MASK)
         """State of the generator of the pieces' lengths. They vary so that decoders are tested, which needs no better
         one than the cheapest, that of "Numerical Recipes"."""
 
-    def send(self, data: bytes, drained: Callable[[int], None]) -> None:
-        """Send bytes; `drained` is called when they have left the sender."""
-        start, end = 0, len(data)
-        while start < end:
+    def send(self, data: bytes, arrived: Callable[[bytes], None]) -> None:
+        """Send bytes; `arrived` is called with each piece of them at the far end."""
+        start, left = 0, len(data)
+        while left:
             self._cuts = cuts = (1_664_525 * self._cuts + 1_013_904_223) & _CUT_MASK
-            cut = start + 1 + (cuts >> _CUT_SHIFT)
-            piece = data[start:cut]  # the data themselves where they are one piece
-            self._pass(partial(self._arrive, piece, drained), len(piece))
-            start = cut
+            size = 1 + (cuts >> _CUT_SHIFT)
+            if left <= size:
+                self._pass(arrived, data[start:] if start else data, left)
+                return
+            self._pass(arrived, data[start : start + size], size)
+            start, left = start + size, left - size
 
     def fill(self, size: int, arrived: Callable[[int], None]) -> None:
         """Keep the connection busy with bytes that nobody reads; `arrived` is called with how many have come."""
         for start in range(0, size, MAX_PIECE_BYTES):
             piece = min(MAX_PIECE_BYTES, size - start)
-            self._pass(partial(arrived, piece), piece)
+            self._pass(arrived, piece, piece)
 
     def close(self, action: Callable[[], None]) -> None:
         """Run `action` at the far end once everything sent before has arrived."""
-        self._pass(action, 0)
+        self._pass(call, action, 0)
 
-    def _arrive(self, piece: bytes, drained: Callable[[int], None]) -> None:
-        drained(len(piece))
-        self._deliver(piece)
-
-    def _pass(self, action: Callable[[], None], size: int) -> None:
+    def _pass(self, arrived: Callable[[Any], None], piece: object, size: int) -> None:
         network = self._network
         if network.has_cuts and network.is_cut(*self._ends):
-            self._held.append((action, size))
+            self._held.append((arrived, piece, size))
             network.hold(self)
             return
-        events = network.events
-        is_usual = not network.links and network.usual_link is None
-        link = network.link if is_usual else network.link_between(*self._ends)
-        arrival = events.now_ns + link.delay_ns(network.random, size)
-        if arrival < self._free_ns:
-            arrival = self._free_ns
-        self._free_ns = arrival + size * NS // link.bytes_per_s
-        events.at(self._free_ns, action)
+        link = network.link_between(*self._ends) if network.links or network.usual_link else network.link
+        arrival_ns = network.events.now_ns + link.delay_ns(network.random, size)
+        if arrival_ns < self._free_ns:
+            arrival_ns = self._free_ns
+        self._free_ns = arrival_ns = arrival_ns + size * NS // link.bytes_per_s
+        network.events.call_at(arrival_ns, arrived, piece)
 
     def release(self) -> None:
         """The partition has healed: send the bytes that waited."""
         held, self._held = self._held, []
-        for action, size in held:
-            self._pass(action, size)
+        for piece in held:
+            self._pass(*piece)
 
 
 class Nowhere(Stream):
     """A direction in which nothing arrives any more. What is sent waits at the sender for ever."""
 
-    def _pass(self, action: Callable[[], None], size: int) -> None:
+    def _pass(self, arrived: Callable[[Any], None], piece: object, size: int) -> None:
         pass
 
 
@@ -140,7 +143,7 @@ class Network:
         """The link of two hosts for which none was set, where that depends on the hosts."""
         self.hidden: Container[str] = ()
         """Hosts that nobody can dial, such as those behind a NAT; they dial others."""
-        self.new_stream: Callable[[str, str, Callable[[bytes], None]], Stream] = partial(Stream, self)
+        self.new_stream: Callable[[str, str], Stream] = partial(Stream, self)
 
     def link_between(self, source: str, target: str) -> LinkModel:
         if self.links and (source, target) in self.links:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import cast
 
 from pychain.base.rolling import RollingSet
 from pychain.chain.block import Block
@@ -12,14 +11,17 @@ from pychain.chain.transaction import Transfer
 from pychain.chain.upgrades import Adopted
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import ReadTransfer, check_strictly, read_transfers, verify_blocks
+from pychain.p2p.messages import Codec
 
+MAX_SHARED_FRAMES = 1024
+"""Frames whose messages are kept: what spreads at one time. They come in pieces of at most 16 KiB."""
 MAX_SHARED_RESULTS = 4096
 """The latest results of each kind that are kept."""
 TransferReader = Callable[[Sequence[bytes]], Sequence[ReadTransfer]]
 
 
 class SharedResults:
-    """Checks of blocks and transfers, each made once for all hosts."""
+    """Checks of blocks and transfers, and the reading of messages, each done once for all hosts."""
 
     def __init__(self, spec: ChainSpec) -> None:
         self._spec = spec
@@ -27,6 +29,7 @@ class SharedResults:
         """Hosts may have followed different upgrades."""
         self.read_transfers = _shared_reader()
         """As `semantic.read_transfers`."""
+        self.codec = Codec(remembered=MAX_SHARED_FRAMES)
         self.verified: RollingSet[bytes] = RollingSet(MAX_SHARED_RESULTS)
         """Transfers whose signatures are valid."""
 
@@ -56,10 +59,10 @@ def _shared_reader() -> TransferReader:
     known: dict[bytes, ReadTransfer] = {}
 
     def read(raws: Sequence[bytes]) -> Sequence[ReadTransfer]:
-        found = [known.get(raw) for raw in raws]
-        if None not in found:
-            return cast(list[ReadTransfer], found)
-        results = read_transfers(raws)
+        try:
+            return list(map(known.__getitem__, raws))
+        except KeyError:
+            results = read_transfers(raws)
         known.update(zip(raws, results, strict=True))
         while len(known) > MAX_SHARED_RESULTS:
             del known[next(iter(known))]

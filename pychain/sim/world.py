@@ -30,7 +30,7 @@ from pychain.sim.events import EventHeap, Trace
 from pychain.sim.guest import Guest
 from pychain.sim.host import Host
 from pychain.sim.memory import tuned_memory
-from pychain.sim.network import DIAL_TIMEOUT_NS, RESOLVE_NS, RESOLVE_TIMEOUT_NS, LinkModel, Network, Nowhere, Stream
+from pychain.sim.network import DIAL_TIMEOUT_NS, RESOLVE_NS, RESOLVE_TIMEOUT_NS, LinkModel, Network, Nowhere
 from pychain.sim.participants.participant import Participant
 from pychain.sim.shared import SharedResults
 
@@ -80,18 +80,27 @@ class Tap(Protocol):
 class _Connection:
     """One end of a connection, with the stream to the other end."""
 
-    __slots__ = ("drained", "host", "open", "other", "other_peer", "peer", "stream")
+    __slots__ = ("_drains", "_world", "host", "open", "other", "other_peer", "peer", "stream")
 
-    def __init__(self, host: Host, peer: int, other: Host, other_peer: int, stream: Stream) -> None:
+    def __init__(self, world: World, host: Host, peer: int, other: Host, other_peer: int) -> None:
+        self._world = world
+        self._drains = host.drains
         self.host = host
         self.peer = peer
         self.other = other
         self.other_peer = other_peer
-        self.stream = stream
+        self.stream = world.network.new_stream(host.name, other.name)
         self.open = True
         """The host may send."""
-        self.drained: Callable[[int], None] = partial(host.drains.left, peer)
-        """Called with the bytes of its node that have left."""
+
+    def arrived(self, data: bytes, counted: bool = True) -> None:
+        """Bytes have come to the other end; `counted` if the node itself wrote them."""
+        if counted:
+            self._drains.left(self.peer, len(data))
+        if self.other_peer in self._world._connections:
+            if self._world.tap is not None:
+                self._world.tap.delivered(self.host, self.other, self.other_peer, data)
+            self.other.feed(BytesReceived(self.other_peer, data))
 
 
 class World:
@@ -124,7 +133,7 @@ class World:
         self._by_address: dict[NetAddress, Host] = {}
         self._connections: dict[int, _Connection] = {}
         """The ends of all connections by their numbers, which no two hosts share."""
-        self._nowhere = Nowhere(self.network, "", "", lambda data: None)
+        self._nowhere = Nowhere(self.network, "", "")
         self._next_peer = 1
         self.shared = SharedResults(rulebook.spec)
 
@@ -282,7 +291,7 @@ class World:
                 data = self._load(self.bulk, connection, data, counted=counted)
             if self.tap is not None:
                 self.tap.sent(connection.other, connection.other_peer, len(data))
-            connection.stream.send(data, connection.drained if counted else _uncounted)
+            connection.stream.send(data, connection.arrived if counted else partial(connection.arrived, counted=False))
 
     def _load(self, bulk: Bulk, connection: _Connection, data: bytes, *, counted: bool) -> bytes:
         """Send what goes before these bytes, and return what goes in their place."""
@@ -292,7 +301,7 @@ class World:
             if self.tap is not None:
                 self.tap.sent(connection.other, NO_END, besides)
         if counted and len(loaded) < len(data):
-            connection.drained(len(data) - len(loaded))
+            connection.host.drains.left(connection.peer, len(data) - len(loaded))
         return loaded
 
     def other_end(self, host: Host, peer: int) -> str:
@@ -341,22 +350,13 @@ class World:
     def _connect(self, dialler: Host, listener: Host, endpoint: Endpoint) -> None:
         near, far = self._next_peer, self._next_peer + 1
         self._next_peer += 2
-        new_stream = self.network.new_stream
-        out = new_stream(dialler.name, listener.name, partial(self._deliver, dialler, listener, far))
-        back = new_stream(listener.name, dialler.name, partial(self._deliver, listener, dialler, near))
-        self._connections[near] = _Connection(dialler, near, listener, far, out)
-        self._connections[far] = _Connection(listener, far, dialler, near, back)
+        self._connections[near] = _Connection(self, dialler, near, listener, far)
+        self._connections[far] = _Connection(self, listener, far, dialler, near)
         origin = Endpoint(NetAddress(dialler.address.host, _ephemeral_port(near)))
         if self.tap is not None:
             self.tap.opened(dialler, listener)
         listener.feed(PeerOpened(far, origin, inbound=True))
         dialler.feed(PeerOpened(near, endpoint, inbound=False))
-
-    def _deliver(self, source: Host, host: Host, peer: int, data: bytes) -> None:
-        if peer in self._connections:
-            if self.tap is not None:
-                self.tap.delivered(source, host, peer, data)
-            host.feed(BytesReceived(peer, data))
 
     def _close_end(self, host: Host, peer: int, reason: str) -> None:
         connection = self._connections.pop(peer, None)
@@ -364,10 +364,6 @@ class World:
             if self.tap is not None:
                 self.tap.closed(host, connection.other)
             host.feed(PeerClosed(peer, reason))
-
-
-def _uncounted(count: int) -> None:
-    """Bytes that a participant sent have left: the node knows nothing of them."""
 
 
 def _ephemeral_port(connection: int) -> int:

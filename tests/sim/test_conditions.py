@@ -194,13 +194,19 @@ class Wire:
         self.arrived: dict[str, int] = {}
         """When the last byte of a stream came."""
         self.received: dict[str, bytes] = {}
+        self._streams: dict[str, Stream] = {}
 
-    def stream(self, source: str, target: str) -> Stream:
-        def deliver(data: bytes) -> None:
-            self.received[source + target] = self.received.get(source + target, b"") + data
-            self.arrived[source + target] = self.heap.now_ns
+    def stream(self, ends: str) -> Stream:
+        if ends not in self._streams:
+            self._streams[ends] = self.network.new_stream(*ends)
+        return self._streams[ends]
 
-        return self.network.new_stream(source, target, deliver)
+    def send(self, ends: str, data: bytes) -> None:
+        def deliver(piece: bytes) -> None:
+            self.received[ends] = self.received.get(ends, b"") + piece
+            self.arrived[ends] = self.heap.now_ns
+
+        self.stream(ends).send(data, deliver)
 
     def run(self) -> None:
         while not self.heap.is_empty:
@@ -211,8 +217,8 @@ def test_connections_share_what_a_host_can_send_and_receive() -> None:
     """A megabyte to each of two peers takes as long as two megabytes; one peer that hears from two is as slow."""
     for ends in (("ab", "ac"), ("ac", "bc")):
         wire = Wire(1_000_000)
-        for source, target in ends:
-            wire.stream(source, target).send(bytes(1_000_000), lambda count: None)
+        for each in ends:
+            wire.send(each, bytes(1_000_000))
         wire.run()
         first, last = sorted(wire.arrived.values())
         assert last / NS == pytest.approx(2, rel=0.01)
@@ -221,8 +227,8 @@ def test_connections_share_what_a_host_can_send_and_receive() -> None:
 
 def test_a_small_message_does_not_wait_for_a_large_one_to_another_peer() -> None:
     wire = Wire(1_000_000)
-    wire.stream("a", "b").send(bytes(1_000_000), lambda count: None)
-    wire.stream("a", "c").send(b"tip", lambda count: None)
+    wire.send("ab", bytes(1_000_000))
+    wire.send("ac", b"tip")
     wire.run()
     assert wire.arrived["ac"] < NS / 20
 
@@ -230,13 +236,12 @@ def test_a_small_message_does_not_wait_for_a_large_one_to_another_peer() -> None
 @pytest.mark.parametrize("loss", [0.0, 0.2])
 def test_bytes_keep_their_order_across_loss_and_a_partition(loss: float) -> None:
     wire = Wire(1_000_000, loss)
-    stream = wire.stream("a", "b")
     sent, closed = bytes(range(256)) * 1000, []
-    stream.send(sent[:100_000], lambda count: None)
+    wire.send("ab", sent[:100_000])
     wire.heap.step(2**62)
     wire.network.cut(["a"], ["b"])
-    stream.send(sent[100_000:], lambda count: None)
-    stream.close(lambda: closed.append(len(wire.received["ab"])))
+    wire.send("ab", sent[100_000:])
+    wire.stream("ab").close(lambda: closed.append(len(wire.received["ab"])))
     wire.run()
     assert len(wire.received["ab"]) < len(sent)
     wire.network.heal()

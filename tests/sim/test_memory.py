@@ -33,16 +33,16 @@ def test_collections_are_rare_only_meanwhile(before: tuple[int, int, int], withi
     assert gc.get_threshold() == before
 
 
-def test_pages_are_joined_after_larger_collections_and_only_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pages_are_joined_after_collections_and_only_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     joined: list[None] = []
     monkeypatch.setattr(memory, "join_pages", lambda: joined.append(None))
     with tuned_memory():
         gc.collect(0)
-        assert len(joined) == 0
-        gc.collect(1)
         assert len(joined) == 1
+        gc.collect(1)
+        assert len(joined) == 2
     gc.collect(1)
-    assert len(joined) == 1
+    assert len(joined) == 2
 
 
 def large_pages() -> int:

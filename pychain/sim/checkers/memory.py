@@ -45,7 +45,7 @@ class MemoryChecker:
 
     def _weigh(self, host: Host) -> int:
         rulebook = self._case.scene.rulebook
-        return weigh(host.node, without=(host.store, rulebook, rulebook.spec))
+        return weigh(host.node, without=(host.store, rulebook, rulebook.spec, host.node.config.codec))
 
     def _own(self, host: Host) -> int:
         """The bytes besides those of pending transfers: owners repeat theirs now and then, and some peer lacks them."""
