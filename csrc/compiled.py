@@ -20,7 +20,7 @@ MODULES = MappingProxyType(
         "node": "assembly block_requests node request_handlers tables",
         "p2p": "address_table addresses buckets compact fees framing gossip header_sync isolation own_transfers peer "
         "peers ping protocol relay requests serving slots sources sync timers",
-        "sim": "access driven drains entropy events guest host network shared world",
+        "sim": "access clock driven drains entropy events guest host network shared world",
     }
 )
 """By package. None of them has classes from which others derive, or records that msgspec decodes."""

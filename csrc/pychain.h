@@ -258,6 +258,10 @@ void pychain_scatter(uint8_t *rows, const uint32_t *places, const uint8_t *found
 /* The next `count` numbers of SplitMix64 after `state`, which each of them moves on by 0x9e3779b97f4a7c15. */
 void pychain_draws(uint64_t *out, uint64_t state, size_t count);
 
+/* `count` exponentially distributed numbers with the mean 2^56, made from the draws after `state` by von Neumann's
+ * comparisons. Returns the state after them. */
+uint64_t pychain_waits(uint64_t *out, uint64_t state, size_t count);
+
 /* The CPU's own name, and the instruction sets that the kernels use and both it and the operating system support,
  * separated by spaces. Both end in a zero byte and are cut to `size`. */
 void pychain_cpu_name(char *out, size_t size);

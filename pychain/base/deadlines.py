@@ -54,13 +54,12 @@ class Deadlines:
 
     def poll(self, now: Now) -> None:
         """Poll each part that is due, once."""
-        queue, due = self._queue, []
-        while queue[0][0] <= now.mono_ns:
-            number = queue.pop(0)[1]
-            self._times[number] = NEVER
-            due.append(number)
-        self.next = queue[0][0]
-        due.sort()
+        queue = self._queue
+        due: list[int] = []
+        while self.next <= now.mono_ns:
+            _, number = queue.pop(0)
+            self._times[number], self.next = NEVER, queue[0][0]
+            insort(due, number)
         for number in due:
             part = self._parts[number]
             part.poll(now)
@@ -74,5 +73,8 @@ class Deadlines:
             if before_ns != NEVER:
                 self._queue.remove((before_ns, number))
             self._times[number] = at_ns
-            insort(self._queue, (at_ns, number))
-            self.next = self._queue[0][0]
+            if at_ns < self.next:
+                self._queue.insert(0, (at_ns, number))
+                self.next = at_ns
+            else:
+                insort(self._queue, (at_ns, number))

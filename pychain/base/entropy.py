@@ -18,6 +18,8 @@ _FIRST_DRAWN: Final = 8
 _MOST_DRAWN: Final = 128
 """Numbers drawn by one call of the core, which costs as much as taking fifty of them: twice as many each time, so
 that a generator that is rarely used stays small."""
+WAIT_BITS: Final = 56
+"""Of the 64 bits of a wait, those below its mean."""
 
 T = TypeVar("T")
 
@@ -53,24 +55,11 @@ class Random:
         self._count = min(2 * self._count, _MOST_DRAWN)
         return self._ahead
 
-    def exponential(self, mean_ns: int) -> int:
-        """Exponentially distributed with the given mean: the gaps of a Poisson process.
-
-        Von Neumann's method ("Various techniques used in connection with random digits", 1951) needs only comparisons,
-        whereas a logarithm could differ in its last bit between math libraries. A falling run of uniform numbers with
-        odd length yields its first number as the fraction; each even run before it adds one whole mean.
-        """
-        ahead, whole_ns = self._ahead, 0
-        while True:
-            first = odd = (ahead or self._draw()).pop()
-            while True:
-                even = (ahead or self._draw()).pop()
-                if even >= odd:
-                    return whole_ns + (mean_ns * first >> 64)
-                odd = (ahead or self._draw()).pop()
-                if odd >= even:
-                    break
-            whole_ns += mean_ns
+    def waits(self, count: int) -> list[int]:
+        """The results of so many calls of `exponential` with the mean 2^`WAIT_BITS`, at a fraction of the cost."""
+        waits, self._state = native.waits((self._state - len(self._ahead) * _STEP) & _MASK, count)
+        self._ahead.clear()
+        return waits
 
     def below(self, bound: int) -> int:
         """A uniform integer in [0, bound), bound in 1 to 2^64; rejection keeps it unbiased."""
@@ -98,4 +87,20 @@ def spread(random: Random, span_ns: int) -> int:
     return span_ns // 2 + random.below(span_ns + 1)
 
 
-exponential: Final = Random.exponential
+def exponential(random: Random, mean_ns: int) -> int:
+    """Exponentially distributed with the given mean: the gaps of a Poisson process.
+
+    Von Neumann's method ("Various techniques used in connection with random digits", 1951) needs only comparisons,
+    whereas a logarithm could differ in its last bit between math libraries. A falling run of uniform numbers with odd
+    length yields its first number as the fraction; each even run before it adds one whole mean.
+    """
+    whole = 0
+    while True:
+        first = last = random.u64()
+        odd = True
+        while (following := random.u64()) < last:
+            last = following
+            odd = not odd
+        if odd:
+            return mean_ns * ((whole << 64) + first) >> 64
+        whole += 1

@@ -47,6 +47,7 @@ try:
         sha256d_many,
         sha256d_records,
         use,
+        waits,
     )
     from pychain.native._compiled_records import (
         filled_slots,
@@ -102,6 +103,7 @@ except ImportError as error:
         transfer_rows,
         transfers_in_bounds,
         use,
+        waits,
     )
 
     if not TYPE_CHECKING:  # to which the twin of a class is another type
@@ -161,6 +163,7 @@ __all__ = [
     "verify_strict",
     "verify_strict_batch",
     "verify_transfers",
+    "waits",
 ]
 
 if not TYPE_CHECKING:  # hidden from type checkers, which would otherwise accept any attribute

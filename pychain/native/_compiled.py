@@ -112,6 +112,13 @@ def draws(state: int, count: int) -> list[int]:
     return cast("list[int]", ffi.unpack(out, count))
 
 
+def waits(state: int, count: int) -> tuple[list[int], int]:
+    """`count` exponentially distributed numbers of mean 2^56 from the `draws` after a state, and the next state."""
+    out = _uncleared(_NUMBERS, count)
+    state = lib.pychain_waits(out, state, count)
+    return cast("list[int]", ffi.unpack(out, count)), state
+
+
 def search_bound(name: str | None = None) -> SearchBound | None:
     """How fast this CPU allows a SHA-256 kernel to search, measured in some milliseconds; None where it is not known.
 

@@ -131,7 +131,8 @@ class Node:
                 self._talk_deadlines.poll(now)
         except OSError as error:  # the disk could not read something that the node needs
             self._fail(str(error))
-        return self._outbox.take() if self._outbox.effects else []
+        effects, self._outbox.effects = self._outbox.effects, []  # `take`, without a call for each message
+        return effects
 
     def deadline(self) -> int | None:
         """Monotonic ns at which the node needs a `Tick` unless another input comes first, None for never."""

@@ -104,6 +104,8 @@ class Gossip(Manager):
         self._relay.learned(peer_id, hashes)
         if self._own.held:
             self._own.heard(peer_id, hashes, now)
+        if len(hashes) == 1 and hashes[0] in self._pending:  # as mostly, where transfers come one by one
+            return
         unknown = self._ledger.transfers.unknown(hashes)
         if unknown and peer.role.relays and not self._ledger.is_behind():
             self._requests.announced(peer_id, unknown, now)

@@ -84,7 +84,6 @@ class Peer:
 
     __slots__ = (
         "_codec",
-        "_drained",
         "_frame_limit",
         "_handshake_bytes",
         "_large_answers",
@@ -94,6 +93,7 @@ class Peer:
         "buckets",
         "can_be_sent_to",
         "channel",
+        "drained_bytes",
         "endpoint",
         "goodbye_received",
         "goodbye_sent",
@@ -175,7 +175,7 @@ class Peer:
         self._frame_limit = frame_limit
         self._handshake_bytes = 0
         self._large_answers = LargeAnswers()
-        self._drained = 0
+        self.drained_bytes = 0
         """Those of the bytes sent that the runtime has passed on to the network."""
         self._reader = FrameReader(FRAME_LIMIT_BEFORE_HELLO)
 
@@ -196,7 +196,7 @@ class Peer:
 
     def unsent(self) -> int:
         """Bytes that wait for the network, or for the peer to have room for them."""
-        in_runtime = self.sent.bytes - self._drained
+        in_runtime = self.sent.bytes - self.drained_bytes
         return in_runtime if self.is_bare else in_runtime + self.channel.held
 
     # --- the channel
@@ -247,7 +247,11 @@ class Peer:
         if reader.is_between and self.is_open and len(plaintext) <= reader.limit:
             message = self._codec.unframe(plaintext)
             if message is not None:
-                self._came(message, plaintext[LENGTH_BYTES])
+                kind, counts = plaintext[LENGTH_BYTES], self.received.messages
+                if kind in counts and kind in self._may_come and not self._large_answers.due:
+                    counts[kind] += 1  # as nearly always, there is no more to it than the last time
+                else:
+                    self._came(message, kind)
                 return (message,)
         return self._messages(plaintext)
 
@@ -267,8 +271,7 @@ class Peer:
     def _came(self, message: Fields, kind: int) -> None:
         if kind not in self._may_come and not (kind >= FIRST_PRIVATE_TYPE and self.state is PeerState.READY):
             raise MessageError(f"{type_name(kind)} may not come while {self.state.value}")
-        counts = self.received.messages
-        counts[kind] = counts.get(kind, 0) + 1
+        self.received.count(kind)
         if self._large_answers.due:
             self._large_answers.came(message)
             self._limit_frames()
@@ -291,17 +294,19 @@ class Peer:
         if type(message) in REQUESTS and self._large_answers.asked(message):
             self._limit_frames()
         data = self._codec.framers[type(message)](message)
-        sent, kind = self.sent, data[LENGTH_BYTES]
-        sent.messages[kind] = sent.messages.get(kind, 0) + 1
+        try:
+            self.sent.messages[data[LENGTH_BYTES]] += 1
+        except KeyError:
+            self.sent.count(data[LENGTH_BYTES])
         if not self.is_bare:
             data = self.channel.seal(data)
-        sent.bytes += len(data)
+        self.sent.bytes += len(data)
         return data
 
     def drained(self, count: int) -> None:
         """The runtime reports that `count` bytes have gone to the network."""
-        assert 0 <= count <= self.sent.bytes - self._drained, "more bytes drained than were sent"
-        self._drained += count
+        assert 0 <= count <= self.sent.bytes - self.drained_bytes, "more bytes drained than were sent"
+        self.drained_bytes += count
 
     def hang_up(self, code: GoodbyeCode, text: str) -> bytes:
         """Begin to close a peer that `is_open`. Returns what to send last: the packed goodbye once the channel is

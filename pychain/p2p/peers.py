@@ -59,8 +59,7 @@ class Peers:
         output = peer.channel_output()
         if output:
             self.outbox.emit(Send(peer.peer_id, output))
-            if peer.unsent() > self._unsent_limit:
-                self._give_up(peer)
+            self._check_unsent(peer)
 
     def goodbye_came(self, peer: Peer) -> None:
         """The peer sent goodbye: nothing more is sent, and the stream is closed."""
@@ -103,11 +102,12 @@ class Peers:
         data = peer.pack(message)
         if data:  # else the channel holds it
             self.outbox.effects.append(Send(peer_id, data))
-        if peer.unsent() > self._unsent_limit:
-            self._give_up(peer)
+        if not peer.is_bare or peer.sent.bytes - peer.drained_bytes > self._unsent_limit:
+            self._check_unsent(peer)
 
-    def _give_up(self, peer: Peer) -> None:
-        self.hang_up(peer.peer_id, GoodbyeCode.TOO_SLOW, f"{peer.unsent()} bytes wait to be read")
+    def _check_unsent(self, peer: Peer) -> None:
+        if peer.unsent() > self._unsent_limit:
+            self.hang_up(peer.peer_id, GoodbyeCode.TOO_SLOW, f"{peer.unsent()} bytes wait to be read")
 
     def hang_up(self, peer_id: int, code: GoodbyeCode, text: str) -> None:
         peer = self.by_id.get(peer_id)

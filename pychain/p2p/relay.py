@@ -14,7 +14,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from pychain.base.deadlines import NEVER
-from pychain.base.entropy import Random
+from pychain.base.entropy import WAIT_BITS, Random
 from pychain.base.rolling import RollingSet
 from pychain.base.time import Now
 from pychain.p2p import limits
@@ -29,8 +29,8 @@ _TOLD_KEPT: Final = 256
 """Transactions that may be in the list until it is cleared of those that all peers have been told of."""
 _INBOUND: Final = -1
 """Key of the timer that all inbound peers share; those of outbound peers have the numbers of the peers."""
-_WAITS_AT_ONCE: Final = 32
-"""Delays that are drawn together, which takes half as long as one by one between other work."""
+_WAITS_AT_ONCE: Final = 64
+"""Delays that are drawn together: a few kilobytes, for a dozen transactions."""
 _TRANSACTION: Final = Kind.TRANSACTION
 _TXID: Final = itemgetter(0)
 
@@ -131,7 +131,7 @@ class RelayManager(Manager):
         self._wire = wire
         self._random = random
         self._waits: list[int] = []
-        """The next delays, last first, in 2^-64 of their mean."""
+        """The next delays, last first, as `Random.waits` gives them."""
         self._pending = pending
         self._hides_origins = hides_origins
         self._trickle = trickle
@@ -313,11 +313,9 @@ class RelayManager(Manager):
         elif self._news.end - listener.place >= limits.MAX_INV:
             self._timers[listener.timer] = mono_ns
         elif listener.timer not in self._timers:
-            self._timers[listener.timer] = mono_ns + (listener.delay_ns * (self._waits or self._draw()).pop() >> 64)
-
-    def _draw(self) -> list[int]:
-        self._waits += [self._random.exponential(1 << 64) for _ in range(_WAITS_AT_ONCE)][::-1]
-        return self._waits
+            if not self._waits:
+                self._waits = self._random.waits(_WAITS_AT_ONCE)[::-1]
+            self._timers[listener.timer] = mono_ns + (listener.delay_ns * self._waits.pop() >> WAIT_BITS)
 
 
 # Holders: which peers have which of the latest transactions.
@@ -357,14 +355,15 @@ class Holders:
 
     def add(self, txids: Iterable[bytes], bit: int) -> list[bytes]:
         """A peer has these. Returns those that it was not known to have, each once."""
-        young, old, new = self._young, self._old, []
+        young, new = self._young, []
         for txid in txids:
-            holders = young.get(txid)
-            if holders is None:
+            if txid in young:
+                holders = young[txid]
+            else:
                 if len(young) >= self._capacity:
-                    self._old = old = young
+                    self._old = young
                     self._young = young = {}
-                holders = young[txid] = old.pop(txid, 0)
+                holders = young[txid] = self._old.pop(txid, 0)
             if not holders & bit:
                 young[txid] = holders | bit
                 new.append(txid)

@@ -72,7 +72,7 @@ class BytesReceived(Struct, frozen=True, gc=False):
     data: bytes
 
 
-class Send(Struct, frozen=True, gc=False):
+class Send(Struct, frozen=True, gc=False, array_like=True):
     """Write bytes to a peer's stream, in the order of the `Send`s; report them by `BytesDrained` as they leave."""
 
     peer: int

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from pychain.sim.host import Host
 
 KNOWN_TRANSFER_NS = 12_000
-"""For a transfer whose signature a node remembers: docs/performance.md has 24 ms for a block of 2,000."""
+"""For a transfer whose signature a node remembers: 24 ms for a block of 2,000, as on a fast core."""
 MISSING_PERCENT = 1
 """What a node lacks of a block of which it lacks anything: the median that SimBlock draws from, in percent."""
 MAX_ASKED = 100_000

@@ -16,32 +16,48 @@ REPORTED_NS = 300 * NS
 """Time after which fewer are reported."""
 
 
+class Drain:
+    """The bytes that have left for one peer, and of which the node has yet to hear. Whoever adds to `count` calls
+    `Drains.look` from `limit` on."""
+
+    __slots__ = ("count", "limit", "peer")
+
+    def __init__(self, peer: int) -> None:
+        self.peer = peer
+        self.count = self.limit = 0
+
+
 class Drains:
-    """The bytes that have left for each peer, and of which the node has yet to hear."""
+    """The drains of a node that have bytes."""
 
     def __init__(self, later: Callable[[int, Callable[[], None]], None], report: Callable[[int, int], None]) -> None:
         """later: runs something after a delay. report: tells the node of bytes to a peer."""
         self._later = later
         self._report = report
-        self._left: dict[int, int] = {}
+        self._waiting: dict[Drain, None] = {}
 
-    def left(self, peer: int, count: int) -> None:
-        """Bytes that the node sent to a peer have left."""
-        if peer in self._left:
-            count += self._left[peer]
-        elif not self._left:
+    def look(self, drain: Drain) -> None:
+        """A drain has got its first bytes, or many."""
+        if not self._waiting:
             self._later(REPORTED_NS, self._report_all)
-        if count < REPORTED_BYTES:
-            self._left[peer] = count
+        if drain.count < REPORTED_BYTES:
+            self._waiting[drain] = None
+            drain.limit = REPORTED_BYTES
         else:
-            self._left.pop(peer, None)
-            self._report(peer, count)
+            self._waiting.pop(drain, None)
+            self._empty(drain)
 
     def clear(self) -> None:
         """The node is gone."""
-        self._left.clear()
+        for drain in self._waiting:
+            drain.count = drain.limit = 0
+        self._waiting.clear()
 
     def _report_all(self) -> None:
-        left, self._left = self._left, {}
-        for peer, count in left.items():
-            self._report(peer, count)
+        waiting, self._waiting = self._waiting, {}
+        for drain in waiting:
+            self._empty(drain)
+
+    def _empty(self, drain: Drain) -> None:
+        count, drain.count, drain.limit = drain.count, 0, 0
+        self._report(drain.peer, count)

@@ -239,10 +239,10 @@ class Host:
         self.drains.clear()
         self.disk.mount()
         entropy = SeededEntropy(self._world.seed, f"{self.name}/{self._life}")
-        # Where verification takes a processor's time, every host does its own.
-        verified = self._world.shared.verified if self.processor is None else ()
-        # The time of the next block is known here, so the one template that counts is asked for shortly before.
         shared = self._world.shared
+        # Where verification takes a processor's time, every host does its own.
+        verified = shared.verified if self.processor is None else ()
+        # The time of the next block is known here, so the one template that counts is asked for shortly before.
         config = replace(
             self._config,
             verified=verified,

@@ -3,23 +3,33 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, Final, get_args
 
-from pychain.node.effects import Commit, Dial, Effect, Reply, StartMining, VerifyBlocks
+from pychain.node.effects import Commit, Dial, Effect, Publish, Reply, StartMining, VerifyBlocks
+from pychain.node.events import Event, TransferAccepted
 from pychain.node.inputs import (
     Asked,
     AskedTogether,
     BlocksRead,
     BlocksVerified,
+    BytesReceived,
     DialFailed,
     Input,
     NameResolved,
     PeerOpened,
 )
 
+
+def _of_event(event: Event) -> object:
+    return event.transfer.txid if type(event) is TransferAccepted else event
+
+
 _DETAILS: Mapping[type[Input] | type[Effect], Callable[[Any], object]] = MappingProxyType(
     {
+        BytesReceived: attrgetter("peer"),  # the bytes count where they are sent
+        Publish: lambda published: _of_event(published.event),
         PeerOpened: lambda opened: (opened.peer, str(opened.endpoint)),
         DialFailed: lambda failed: str(failed.endpoint),
         NameResolved: lambda resolved: resolved.name,

@@ -18,12 +18,14 @@ from pychain.base.time import seconds
 from pychain.chain.block import Block
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.config import AGENT, NodeConfig
+from pychain.node.effects import Send
 from pychain.node.events import Event
 from pychain.node.inputs import BytesReceived, DialFailed, Input, NameResolved, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.bulk import Bulk
 from pychain.sim.directory import Directory
+from pychain.sim.drains import Drain
 from pychain.sim.driven import DrivenHost
 from pychain.sim.errors import NotReachedError
 from pychain.sim.events import EventHeap, Trace
@@ -77,16 +79,15 @@ class Tap(Protocol):
         ...
 
 
-class _Connection:
+class _Connection(Drain):
     """One end of a connection, with the stream to the other end."""
 
-    __slots__ = ("_drains", "_world", "host", "open", "other", "other_peer", "peer", "stream")
+    __slots__ = ("_world", "host", "open", "other", "other_peer", "stream")
 
     def __init__(self, world: World, host: Host, peer: int, other: Host, other_peer: int) -> None:
+        super().__init__(peer)
         self._world = world
-        self._drains = host.drains
         self.host = host
-        self.peer = peer
         self.other = other
         self.other_peer = other_peer
         self.stream = world.network.new_stream(host.name, other.name)
@@ -96,11 +97,14 @@ class _Connection:
     def arrived(self, data: bytes, counted: bool = True) -> None:
         """Bytes have come to the other end; `counted` if the node itself wrote them."""
         if counted:
-            self._drains.left(self.peer, len(data))
-        if self.other_peer in self._world._connections:
-            if self._world.tap is not None:
-                self._world.tap.delivered(self.host, self.other, self.other_peer, data)
-            self.other.feed(BytesReceived(self.other_peer, data))
+            self.count += len(data)
+            if self.count >= self.limit:
+                self.host.drains.look(self)
+        world, peer = self._world, self.other_peer
+        if peer in world._connections:
+            if world.tap is not None:
+                world.tap.delivered(self.host, self.other, peer, data)
+            self.other.feed(BytesReceived(peer, data))
 
 
 class World:
@@ -291,7 +295,11 @@ class World:
                 data = self._load(self.bulk, connection, data, counted=counted)
             if self.tap is not None:
                 self.tap.sent(connection.other, connection.other_peer, len(data))
-            connection.stream.send(data, connection.arrived if counted else partial(connection.arrived, counted=False))
+            if counted:
+                connection.stream.send(data, connection.arrived)
+            else:  # no effect of a node has brought them into the trace
+                self.trace.note(self.heap.now_ns, connection.host.name, "Send", Send(peer, data))
+                connection.stream.send(data, partial(connection.arrived, counted=False))
 
     def _load(self, bulk: Bulk, connection: _Connection, data: bytes, *, counted: bool) -> bytes:
         """Send what goes before these bytes, and return what goes in their place."""
@@ -301,7 +309,8 @@ class World:
             if self.tap is not None:
                 self.tap.sent(connection.other, NO_END, besides)
         if counted and len(loaded) < len(data):
-            connection.host.drains.left(connection.peer, len(data) - len(loaded))
+            connection.count += len(data) - len(loaded)
+            connection.host.drains.look(connection)
         return loaded
 
     def other_end(self, host: Host, peer: int) -> str:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain import native
-from pychain.base.entropy import Random
+from pychain.base.entropy import WAIT_BITS, Random, exponential
 from pychain.native import reference
 
 PUBLISHED = {
@@ -37,6 +37,16 @@ def test_the_core_draws_what_the_reference_does(seed: int) -> None:
     """Some at once, and the next ones after them."""
     random, count = Random(seed), 100
     assert [random.u64() for _ in range(count)] == reference.draws(seed, count) == native.draws(seed, count)
+
+
+@given(st.integers(0, 2**64 - 1), st.lists(st.integers(0, 40), max_size=4))
+def test_waits_at_once_are_those_drawn_one_by_one(seed: int, counts: list[int]) -> None:
+    """Other draws between them keep their places in the sequence."""
+    many, single = Random(seed), Random(seed)
+    for count in counts:
+        assert many.waits(count) == [exponential(single, 1 << WAIT_BITS) for _ in range(count)]
+        assert many.u64() == single.u64()
+    assert reference.waits(seed, 50) == native.waits(seed, 50)
 
 
 def test_seeds_count_modulo_two_to_the_64() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from pychain.chain.transaction import Transfer
 from pychain.consensus.state import Account
-from pychain.ledger.mempool import Change, Mempool, MempoolLimits, Policy
+from pychain.ledger.mempool import UNINDEXED, Change, Mempool, MempoolLimits, Policy
 from tests.ledger.pool_model import MAX_PENDING, Chain, cost, key, rate, transfer
 from tests.ledger.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take
 
@@ -427,3 +427,16 @@ def test_all_transfers_of_some_accounts_are_dropped() -> None:
     take(pool, transfer(A, 0, 10))
     pool.drop(accounts=2)
     assert len(pool) == 0
+
+
+@pytest.mark.parametrize("count", [UNINDEXED - 1, UNINDEXED, UNINDEXED + 1, UNINDEXED + 2])
+def test_a_pool_finds_payees_and_cheap_ends_whenever_it_began_to_index_them(count: int) -> None:
+    senders = [key(100 + number) for number in range(count)]
+    pool = Mempool(MempoolLimits(count * SIZE, 0), Chain(dict.fromkeys([A, *senders], RICH)))
+    transfers = [transfer(sender, 0, 10_000 - number, to=B) for number, sender in enumerate(senders)]
+    for each in transfers:
+        take(pool, each)
+    dear = transfer(A, 0, 20_000, to=B)
+    take(pool, dear)
+    assert dropped(pool) == [(transfers[-1], Policy.FULL)]
+    assert [each.transfer for each in pool.paying(B, count + 1)] == [dear, *reversed(transfers[:-1])]

@@ -135,3 +135,21 @@ def test_nor_may_one_of_unknown_type() -> None:
 def test_a_message_of_the_protocol_gets_no_private_number() -> None:
     with pytest.raises(ConfigError, match="Ping is a message of the protocol"):
         Codec({FIRST_PRIVATE_TYPE: Ping})
+
+
+@given(st.lists(every_message, max_size=6), st.integers(0, 12))
+def test_a_codec_that_remembers_gives_what_another_does(messages: list[Fields], cut: int) -> None:
+    shared = Codec(remembered=2)
+    for message in messages * 2:
+        data = shared.framers[type(message)](message)
+        assert data == frame(STANDARD.encode(message))
+        assert shared.unframe(data) == message
+        assert shared.unframe(data + data) is None
+        assert shared.unframe(data[: min(cut, len(data) - 1)]) is None
+
+
+def test_a_malformed_frame_is_refused_each_time() -> None:
+    shared = Codec(remembered=2)
+    for _ in range(2):
+        with pytest.raises(MessageError, match="malformed ping"):
+            shared.unframe(frame(bytes((MessageType.PING, 0xC1))))

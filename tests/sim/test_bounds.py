@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.effects import Publish, StartMining
 from pychain.node.events import Notice
+from pychain.node.inputs import Tick
 from pychain.node.requests import PingPeers
 from pychain.sim.host import MAX_EVENTS
 from pychain.sim.stage import GENESIS_WORK, reward_key, spec_of
@@ -49,3 +52,24 @@ def test_new_templates_do_not_make_a_miner_slower_or_faster() -> None:
         assert host._searched is not None
         host._carriers[StartMining](host._searched)
     assert abs(host.mined - 400) < 5 * 20  # five standard deviations of a Poisson number
+
+
+def test_a_clock_that_is_set_shows_it_to_the_very_next_input(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, (host, _) = line_world(1, 2)
+    world.start()
+    world.run_for(1.5)
+    seen: list[int] = []
+    handle = host.node.handle
+    monkeypatch.setattr(host.node, "handle", lambda incoming, now: seen.append(now.wall_s) or handle(incoming, now))
+    right_s = host.machine_s
+    for offset_s, mocked_s, wait_s, shown_s in (
+        (0, None, 0, right_s),
+        (7, None, 0, right_s + 7),
+        (7, None, 0.5, right_s + 8),
+        (7, right_s + 99, 3, right_s + 99),
+        (-(2**40), None, 0, 0),
+    ):
+        host.clock_offset_s, host.mocked_s = offset_s, mocked_s
+        world.run_for(wait_s)
+        host.feed(Tick())
+        assert seen[-1] == shown_s

@@ -12,7 +12,7 @@ from pychain.native._arguments import MAX_VERSIONS
 from pychain.native._errors import KernelError, unavailable
 from pychain.native._libsodium import verify_strict, verify_strict_batch
 from pychain.native.cpu import CpuInfo, SearchBound
-from pychain.native.reference.draws import draws
+from pychain.native.reference.draws import draws, waits
 from pychain.native.reference.ed25519 import is_canonical_large_order, verify, verify_batch
 from pychain.native.reference.hashing import (
     header_hash,
@@ -83,6 +83,7 @@ __all__ = [
     "verify_strict",
     "verify_strict_batch",
     "verify_transfers",
+    "waits",
 ]
 
 kernel = "sha256:reference"

@@ -3,14 +3,30 @@
 from __future__ import annotations
 
 _MASK = 2**64 - 1
+_STEP = 0x9E3779B97F4A7C15
 
 
 def draws(state: int, count: int) -> list[int]:
     """The next `count` numbers of 64 bits after a state of 64 bits, which each of them moves on by the same step."""
-    numbers = []
-    for _ in range(count):
-        state = z = (state + 0x9E3779B97F4A7C15) & _MASK
-        z = ((z ^ (z >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
-        z = ((z ^ (z >> 27)) * 0x94D049BB133111EB) & _MASK
-        numbers.append(z ^ (z >> 31))
-    return numbers
+    return [_mixed(state + number * _STEP) for number in range(1, count + 1)]
+
+
+def waits(state: int, count: int) -> tuple[list[int], int]:
+    """`count` exponentially distributed numbers of mean 2^56 from the `draws` after a state, and the next state."""
+    numbers: list[int] = []
+    whole = 0
+    while len(numbers) < count:
+        run = [_mixed(state := state + _STEP)]
+        while (following := _mixed(state := state + _STEP)) < run[-1]:
+            run.append(following)
+        if len(run) % 2:
+            numbers.append((whole << 56 | run[0] >> 8) & _MASK)
+        whole = 0 if len(run) % 2 else whole + 1
+    return numbers, state & _MASK
+
+
+def _mixed(state: int) -> int:
+    z = state & _MASK
+    z = ((z ^ (z >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
+    z = ((z ^ (z >> 27)) * 0x94D049BB133111EB) & _MASK
+    return z ^ (z >> 31)
