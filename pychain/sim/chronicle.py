@@ -98,8 +98,8 @@ class Chronicle:
         return Figures(
             height=height,
             found=found,
-            stale=found - height,
-            stale_rate=ratio(found - height, found),
+            stale=found - len(found_ns),
+            stale_rate=ratio(found - len(found_ns), found),
             interval_s=ratio(found_ns[-1], height * NS) if found_ns else 0.0,
             reorganisations=self.reorganisations,
             deepest=self.deepest,

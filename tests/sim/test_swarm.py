@@ -56,6 +56,14 @@ def test_new_seeds_long() -> None:
         check(Configuration(secrets.randbelow(MAX_SEED)))
 
 
+def test_forged_blocks_in_the_chain_do_not_lower_the_stale_rate() -> None:
+    figures = play(SWARM, 1, {}).report.figures
+    assert figures is not None
+    assert figures.height > figures.found, "miners have not found all blocks of this run"
+    assert 0 <= figures.stale <= figures.found
+    assert figures.stale_rate == pytest.approx(figures.stale / figures.found, abs=1e-6)
+
+
 def test_one_gene_can_be_exchanged() -> None:
     plan = plan_of(1, {}, len(FAULTS))
     other = plan_of(1, parse_genes("links:2"), len(FAULTS))
