@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from pathlib import Path
+from statistics import fmean
 
 import pytest
 from msgspec.structs import fields
@@ -19,6 +20,7 @@ from pychain.base.time import NS
 from pychain.base.topology import mesh
 from pychain.plugins import load_plugins
 from pychain.sim.access import AccessLinks, lossy_bytes_per_s, stall_ns
+from pychain.sim.chronicle import Chronicle
 from pychain.sim.conditions import Conditions, links, set_conditions, set_hash_rates
 from pychain.sim.events import EventHeap
 from pychain.sim.network import LinkModel, Network, Stream
@@ -31,6 +33,7 @@ from pychain.sim.scenarios.internet import InternetFigures
 from pychain.sim.stage import GENESIS_WORK, Stage, spec_of
 from pychain.sim.topologies import TOPOLOGIES, Listed
 from pychain.sim.traces import HashTrace
+from pychain.sim.world import World
 
 MS = 1_000_000
 
@@ -115,10 +118,14 @@ def test_a_wrong_table_is_told(tmp_path: Path, table: str, complaint: str) -> No
 def test_blocks_spread_as_fast_as_in_bitcoin() -> None:
     """Half of the nodes had a block after 454 ms, as Fechner et al. measured in 2021."""
     given: dict[str, Value] = {"regions": "bitcoin-2021", "nodes": 100, "miners": 100, "minutes": 6, "interval": 30}
-    report = play(SCENARIOS.named("internet"), 1, given).report
+    worlds: list[World] = []
+    report = play(SCENARIOS.named("internet"), 1, given, watch=worlds.append).report
     assert report.failures == []
     assert report.figures is not None
     assert report.figures.spread_ms_median == pytest.approx(454, rel=0.25)
+    # By Decker and Wattenhofer stale blocks are in proportion to the mean spread; of 2021 only the median is known.
+    (chronicle,) = [watcher for watcher in worlds[0].watchers if isinstance(watcher, Chronicle)]
+    assert 454 / 1.5 < fmean(chronicle.delays_ns) / MS < 454 * 1.5
 
 
 def test_without_pings_less_happens_and_blocks_spread_the_same() -> None:
