@@ -218,11 +218,6 @@ class Mempool:
         victims = self._cheapest(self.bytes + TRANSFER_BYTES - self.limits.max_bytes)
         return max(self.limits.relay_fee, 1 + max((victim.rate for victim in victims), default=-1))
 
-    @property
-    def has_changes(self) -> bool:
-        """Whether `take_changes` would return anything."""
-        return bool(self._changes)
-
     def take_changes(self) -> list[Change]:
         """The transfers that left or returned since the last call, in order."""
         changes, self._changes = self._changes, []

@@ -191,7 +191,7 @@ class Node:
             parts.mining.follow(outcomes, now)
             parts.requests.react_to_transfers(outcomes)
             outcomes.clear_transfers()
-            if self._deadlines.next > now.mono_ns < self._talk_deadlines.next:
+            if self._deadlines.next > now.mono_ns and self._talk_deadlines.next > now.mono_ns:
                 parts.tables.turned(now)
                 self._turn_ns = now.mono_ns if self._transfers.wants_turn else None
                 return

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -75,8 +75,14 @@ EXTRA_BYTES = 32
 MAX_EVENTS = 256
 """Events of a node that are kept, and at most as many again; so are answers."""
 _TICK: Final = Tick()
-Odds = tuple[int, float]
-"""A target and a hash rate."""
+
+
+@dataclass(frozen=True)
+class Odds:
+    """Those of one search. Not a tuple, which would lose its identity in a compiled build."""
+
+    target: int
+    hash_rate: float
 
 
 class Host:
@@ -437,9 +443,10 @@ class Host:
         self._mine(effect.template)
         self._searched = effect
         target, rate = effect.template.target, self.hash_rate
-        if self._odds == (target, rate):
+        odds = Odds(target, rate)
+        if odds == self._odds:
             return
-        self._odds = odds = (target, rate)
+        self._odds = odds
         if rate:
             random = self._world.random
             wait_ns = exponential(random, int(work_from_target(target) * NS / rate))

@@ -14,7 +14,8 @@ from pychain.consensus.semantic import ReadTransfer, check_strictly, read_transf
 from pychain.p2p.messages import Codec
 
 MAX_SHARED_FRAMES = 1024
-"""Frames whose messages are kept: what spreads at one time. They come in pieces of at most 16 KiB."""
+"""Frames that are kept with their messages: more than spread at one time. Nearly all are small, and none is a large
+block."""
 MAX_SHARED_RESULTS = 4096
 """The latest results of each kind that are kept."""
 TransferReader = Callable[[Sequence[bytes]], Sequence[ReadTransfer]]
