@@ -33,13 +33,15 @@ from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.client import Client
 from pychain.daemon.chain_file import write_chain
 from pychain.devnet.processes import NodeProcess
+from pychain.p2p.limits import PING_RATE
 from pychain.p2p.messages import Fields, Ping, Pong
 
 EMPTY_BLOCKS = 100_000
 REORGANISED = 100
 POLL_S = 0.01
 PROBE_S = 0.004
-PING_EVERY_S = 0.15
+PING_EVERY_S = PING_RATE.period_ns / PING_RATE.tokens / 1e9
+"""As often as a node allows, however long a sync takes."""
 SYNC_TIMEOUT_S = 300.0
 REST_S = 6.0
 """A node at rest uses at most a twentieth of a core over this time: it flushes its tables when five of them brought
