@@ -118,13 +118,13 @@ def test_a_wrong_table_is_told(tmp_path: Path, table: str, complaint: str) -> No
 def test_blocks_spread_as_fast_as_in_bitcoin() -> None:
     """Half of the nodes had a block after 454 ms, as Fechner et al. measured in 2021."""
     given: dict[str, Value] = {"regions": "bitcoin-2021", "nodes": 100, "miners": 100, "minutes": 6, "interval": 30}
-    worlds: list[World] = []
-    report = play(SCENARIOS.named("internet"), 1, given, watch=worlds.append).report
+    simulations: list[World] = []
+    report = play(SCENARIOS.named("internet"), 1, given, watch=simulations.append).report
     assert report.failures == []
     assert report.figures is not None
     assert report.figures.spread_ms_median == pytest.approx(454, rel=0.25)
     # By Decker and Wattenhofer stale blocks are in proportion to the mean spread; of 2021 only the median is known.
-    (chronicle,) = [watcher for watcher in worlds[0].watchers if isinstance(watcher, Chronicle)]
+    (chronicle,) = [watcher for watcher in simulations[0].watchers if isinstance(watcher, Chronicle)]
     assert 454 / 1.5 < fmean(chronicle.delays_ns) / MS < 454 * 1.5
 
 
