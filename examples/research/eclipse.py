@@ -26,7 +26,7 @@ DEFENCES = ("own_dials", "buckets", "feelers", "test", "anchors")
 
 def study(lab: Lab) -> list[Check]:
     """The attacker's share of the peers chosen, without and with all countermeasures."""
-    seeds, restarts = (4, 10) if lab.long else (1, 2)
+    seeds, restarts = (4, 10) if lab.long else (4, 3)
     given: dict[str, Value] = {"restarts": restarts}
     if not lab.long:
         given |= {"sybils": 40, "nodes": 12}
