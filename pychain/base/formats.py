@@ -13,6 +13,7 @@ import msgspec
 
 from pychain.base.errors import DecodeError
 from pychain.base.input import plainly, text_of
+from pychain.base.text import MAX_NAME
 
 T = TypeVar("T")
 
@@ -44,6 +45,7 @@ def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
     data = data.removeprefix(BOM_UTF8)  # some editors write it
     try:
         opening = msgspec.json.decode(data, type=_Opening)
+        refuse_repeated_keys(data, what)
         if opening.format != name:
             raise DecodeError(f"not {what}: its format is '{opening.format}'")
         if opening.version > len(versions):
@@ -53,6 +55,21 @@ def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
         return msgspec.json.decode(data, type=versions[opening.version - 1])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise DecodeError(f"not {what}: {_cause(data, str(error))}") from None
+
+
+def refuse_repeated_keys(data: bytes, what: str) -> None:
+    """Raises DecodeError if an object in valid JSON has a key twice. Parsers take the last value, and people read the
+    first. `what` is as for `decode_document`."""
+    import json  # msgspec cannot report repeated keys
+
+    def check(pairs: list[tuple[str, object]]) -> None:
+        seen = set()
+        for key, _ in pairs:
+            if key in seen:
+                raise DecodeError(f"not {what}: the key '{key[:MAX_NAME]}' appears twice; remove one of the two")
+            seen.add(key)
+
+    json.loads(data.decode(), object_pairs_hook=check, parse_int=str)
 
 
 def _cause(data: bytes, error: str) -> str:

@@ -44,9 +44,18 @@ def toml_of(text: str) -> dict[str, Any]:
         number = re.search("\\d+", place)
         line = number[0] if number else text.count("\n") + 1
         advice = "give it all its values at once" if "overwrite" in what else _TOML
+        advice = _lookalike_in(text.split("\n")[int(line) - 1]) or advice
         raise DecodeError(f"line {line} is not TOML: {what}; {advice}") from None
     except (ValueError, RecursionError) as error:  # an integer of thousands of digits, thousands of brackets
         raise DecodeError(f"this is not TOML: {error}") from None
+
+
+def _lookalike_in(line: str) -> str | None:
+    """Names a character outside of a line's strings and comment that only looks like a blank or a quotation mark."""
+    for each in re.sub(r"\"[^\"]*\"|'[^']*'|#.*", "", line.removeprefix("\ufeff")):
+        if not each.isascii() and unicodedata.category(each) in ("Zs", "Cf", "Pi", "Pf"):
+            return f"it has the character U+{ord(each):04X} ({unicodedata.name(each, '?').lower()}): retype the line"
+    return None
 
 
 def plainly(error: str) -> str:

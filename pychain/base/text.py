@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import re
 import unicodedata
 from collections.abc import Callable, Iterable
 
 _RATE_UNITS = ((1e12, "TH/s"), (1e9, "GH/s"), (1e6, "MH/s"), (1e3, "kH/s"))
 _JOINING = frozenset("\u00ad\u200c\u200d")
 """The soft hyphen, and what Persian, Hindi and many emoji are written with: invisible, and harmless."""
+_PLAIN = re.compile(r"[A-Za-z0-9 ._/-]")
+_MAX_STEM_BYTES = 128
+"""File systems allow 255 bytes, and a number and a suffix follow."""
 MAX_NAME = 64
 """Longer words are compared with known names by their beginning: that takes time that grows with the square."""
 
@@ -32,6 +36,27 @@ def readable(text: str) -> str:
 
 def _escaped(text: str, is_kept: Callable[[str], bool]) -> str:
     return "".join(each if is_kept(each) else each.encode("unicode_escape").decode("ascii") for each in text)
+
+
+def shell_word(text: str) -> str:
+    """Quotes `text` as one word for the shell. Characters that could control a terminal are written as bytes."""
+    from shlex import quote  # only for advice
+
+    if is_line(text):
+        return quote(text)
+    data = text.encode("utf-8", "surrogateescape")
+    return "$'" + "".join(chr(byte) if _PLAIN.fullmatch(chr(byte)) else f"\\x{byte:02x}" for byte in data) + "'"
+
+
+def shell_path(path: str) -> str:
+    """Quotes a path for a command that we suggest, so that it is taken neither for shell syntax nor for an option."""
+    return shell_word(f"./{path}" if path.startswith("-") else path)
+
+
+def file_stem(name: str) -> str:
+    """Turns any name into a harmless part of a file name, which is no path, no option and not hidden."""
+    stem = re.sub(r"[^\w.-]+", "-", name).strip(".-")
+    return stem.encode()[:_MAX_STEM_BYTES].decode(errors="ignore") or "account"
 
 
 def closest(word: str, known: Iterable[str]) -> list[str]:

@@ -5,6 +5,7 @@ The library that draws tables is imported where it is used: a node starts, and J
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -23,6 +24,19 @@ from pychain.system.streams import say as say_to
 if TYPE_CHECKING:
     from pychain.cli.context import Context
 
+_CONTROLS = re.compile("[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+"""Characters that JSON need not escape, although they control a terminal or the direction of its text."""
+
+
+def warn(line: str) -> None:
+    """Print a warning on standard error. Text from outside cannot control the terminal."""
+    note(f"warning: {line}")
+
+
+def note(line: str) -> None:
+    """Print a line for people on standard error, so that it does not mix with the command's result."""
+    click.echo(readable(line), err=True)
+
 
 def complain(line: str) -> None:
     """Report an error as one line on standard error. Text from outside cannot control the terminal."""
@@ -31,7 +45,11 @@ def complain(line: str) -> None:
 
 def print_json(value: object, *, err: bool = False) -> None:
     """Indented JSON, whole and uncoloured."""
-    text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
+    try:
+        data = msgspec.json.encode(value)
+    except UnicodeEncodeError:
+        data = msgspec.json.encode(_encodable(msgspec.to_builtins(value)))
+    text = _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", msgspec.json.format(data, indent=2).decode())
     encoding = getattr(sys.stderr if err else sys.stdout, "encoding", None) or "utf-8"  # a program may catch the text
     try:
         text.encode(encoding)
@@ -40,6 +58,15 @@ def print_json(value: object, *, err: bool = False) -> None:
 
         text = dumps(loads(text), indent=2)
     click.echo(text, err=err)
+
+
+def _encodable(value: object) -> object:
+    """Escapes the bytes of file names that are not UTF-8, because JSON cannot hold them."""
+    if isinstance(value, dict):
+        return {key: _encodable(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [_encodable(each) for each in value]
+    return value.encode("utf-8", "backslashreplace").decode() if isinstance(value, str) else value
 
 
 def report_file(path: Path, facts: Mapping[str, object], line: str, *, json: bool) -> None:

@@ -28,6 +28,7 @@ from pychain.devnet.record import (
     write_record,
 )
 from pychain.system.files import make_directory, replaced
+from pychain.system.irreplaceable import refuse_irreplaceable
 
 SPEC_FILE = "network.toml"
 STORES = ("blocks", "state")
@@ -48,6 +49,7 @@ def export_devnet(directory: Path, file: Path) -> int:
     spec = Path(record.network) if "/" in record.network else None
     if spec is not None:
         kept = msgspec.structs.replace(kept, network=SPEC_FILE)
+    refuse_irreplaceable(file)
     with replaced(file) as out, tarfile.open(fileobj=out, mode="w:gz") as archive:
         _add(archive, RECORD_FILE, msgspec.json.encode(kept))
         if spec is not None:

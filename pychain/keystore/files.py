@@ -82,7 +82,7 @@ class Keystore:
         with self.locked(name):
             before = self.load(name)
             sealed = seal(change(before.unlock(password)), password, before.cost)
-            write_whole(self.path(name), encode(sealed))
+            write_whole(self.path(name), encode(sealed), update=True)
         return sealed
 
     def change_password(self, name: str, old: str, new: str, cost: KdfCost | None = None) -> SealedWallet:
@@ -92,7 +92,7 @@ class Keystore:
             if before.box is None:
                 raise KeystoreError(f"wallet '{name}' is watch-only: there is nothing for a password to protect")
             sealed = seal(before.unlock(old), new, cost or before.cost)
-            write_whole(self.path(name), encode(sealed))
+            write_whole(self.path(name), encode(sealed), update=True)
         return sealed
 
     def locked(self, name: str) -> AbstractContextManager[None]:

@@ -20,6 +20,7 @@ from typing import BinaryIO
 
 from pychain.base.text import printable
 from pychain.system.changes import put_in_place
+from pychain.system.irreplaceable import refuse_irreplaceable
 
 STANDARD = Path("-")
 """The path that stands for standard input or output."""
@@ -43,15 +44,18 @@ that may be written but not read. PostgreSQL forgives the same ones."""
 
 
 @contextmanager
-def written(path: Path, *, private: bool = False) -> Iterator[BinaryIO]:
+def written(path: Path, *, private: bool = False, update: bool = False) -> Iterator[BinaryIO]:
     """A file to write, which replaces the one at `path` when the block ends; after an exception that is as it was.
 
     A link stays, and the file that it points to is replaced. A device, a pipe, or a descriptor such as `/dev/stdout`
     (or `-`) gets the bytes as they are written. Only the owner can read a new private file; any other has the mode of
     the user's umask, or keeps that of the file before it.
+
+    Raises FileExistsError instead of replacing a file that cannot be made again, such as a wallet. `update` turns this
+    check off, for a caller that has read the file and keeps what matters of it.
     """
     try:
-        with _opened(path, private) as out:
+        with _opened(path, private, update) as out:
             yield out
     except OSError as error:
         if error.strerror and error.filename in (None, os.path.realpath(path)):
@@ -59,12 +63,14 @@ def written(path: Path, *, private: bool = False) -> Iterator[BinaryIO]:
         raise
 
 
-def _opened(path: Path, private: bool) -> AbstractContextManager[BinaryIO]:
+def _opened(path: Path, private: bool, update: bool) -> AbstractContextManager[BinaryIO]:
     descriptor = _descriptor(path, standard=1)
     if descriptor is not None:
         return os.fdopen(os.dup(descriptor), "wb")
     target = Path(os.path.realpath(path))
     before = _status(target)
+    if not update:
+        refuse_irreplaceable(target)
     if before is None or (stat.S_ISREG(before.st_mode) and os.access(target.parent, os.W_OK)):
         return replaced(target, private=private, mode=None if before is None else stat.S_IMODE(before.st_mode))
     return target.open("wb")
@@ -106,9 +112,9 @@ def replaced(path: Path, *, private: bool = True, mode: int | None = None) -> It
         logging.getLogger(__name__).warning("%s", printable(text))
 
 
-def write_whole(path: Path, data: bytes, *, private: bool = True) -> None:
+def write_whole(path: Path, data: bytes, *, private: bool = True, update: bool = False) -> None:
     """`written` with all of its bytes."""
-    with written(path, private=private) as out:
+    with written(path, private=private, update=update) as out:
         out.write(data)
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from pychain.base.text import readable
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import moment, print_facts, print_json
@@ -46,7 +47,7 @@ def backup(context: Context, file: str | None, name: str) -> None:
     if context.json:
         print_json({"wallet": name, "file": str(path)})
     else:
-        click.echo(f"Wallet '{name}' is copied to {path}.")
+        click.echo(readable(f"Wallet '{name}' is copied to {path}."))
 
 
 @click.command()

@@ -129,7 +129,7 @@ def add(context: Context, file: str, label: str | None, name: str, yes: bool, pa
     ]
     confirm("Join this account?", facts, yes=yes)
     agreed = _joined(context, name, SharedAccount(label or found.name, found.condition, found.confirmed), password_file)
-    write_whole(Path(file).absolute(), encode_shared_account(agreed))
+    write_whole(Path(file).absolute(), encode_shared_account(agreed), update=True)
     _show(context, agreed, Path(file))
 
 

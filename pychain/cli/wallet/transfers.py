@@ -165,7 +165,7 @@ def _put(context: Context, draft: Draft, output: str) -> None:
     if is_standard_output(Path(output)):
         click.echo(data.decode(), nl=False)
         return
-    write_whole(Path(output).absolute(), data)
+    write_whole(Path(output).absolute(), data, update=draft.spend is not None)
     facts = {"file": output, **_facts(context, draft)}
     if context.json:
         print_json(facts)

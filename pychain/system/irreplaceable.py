@@ -1,0 +1,53 @@
+"""Recognises files that cannot be made again, so that no command writes its output over one.
+
+Files are recognised by their content, because their names say nothing. The patterns are loose on purpose: they also
+match a file that is damaged, saved in another encoding, or written by a newer version.
+"""
+
+from __future__ import annotations
+
+import errno
+import re
+from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
+from pathlib import Path
+
+_READ_BYTES = 4 * 1024 * 1024
+"""More than the largest wallet file, whose `format` may be its last key."""
+_MAX_SECRET_BYTES = 16_384
+_FORMAT = re.compile(rb'"format"\s*:\s*"(pychain-[a-z-]+)"')
+_DOCUMENTS = {
+    b"pychain-wallet": "a wallet or its backup",
+    b"pychain-contacts": "an address book",
+    b"pychain-shared-account": "a shared account with the confirmations of its members",
+    b"pychain-stamp": "the proof of a stamp",
+}
+_MEMBER_SIGNATURE = re.compile(rb'"signatures"\s*:\s*\{\s*"')
+_EXPORTED = re.compile(rb'(?im)(?:^|")(?:mnemonic|private[_ ]key)(?:  |"? *[:=])')
+_PHRASE = re.compile(rb"[\s\d.,:)]*(?:[a-z]{3,8}(?![a-z])[\s\d.,:)]*){12,24}", re.IGNORECASE)
+_KEY = re.compile(rb"(?:0x)?[0-9a-f]{64}", re.IGNORECASE)
+
+
+def irreplaceable_content(path: Path) -> str | None:
+    """Describes what a file holds if it cannot be made again. Returns None for any other file, or if there is none."""
+    if not path.is_file():
+        return None
+    with path.open("rb") as file:
+        content = file.read(_READ_BYTES)
+    for mark in (BOM_UTF8, BOM_UTF16_LE, BOM_UTF16_BE):
+        content = content.removeprefix(mark)
+    text = content.replace(b"\0", b"").strip()  # without its zeros, UTF-16 reads as ASCII
+    if text.startswith(b"{") and (found := _FORMAT.search(text)):
+        if found[1] == b"pychain-transfer" and _MEMBER_SIGNATURE.search(text):
+            return "a payment with the signatures of members"
+        return _DOCUMENTS.get(found[1])
+    if len(text) <= _MAX_SECRET_BYTES and (_EXPORTED.search(text) or _PHRASE.fullmatch(text) or _KEY.fullmatch(text)):
+        return "what looks like a recovery phrase or a private key"
+    return None
+
+
+def refuse_irreplaceable(path: Path) -> None:
+    """Raises FileExistsError if the file at `path` cannot be made again."""
+    content = irreplaceable_content(path)
+    if content is not None:
+        advice = "Choose another file name, or delete the file if you no longer need it"
+        raise FileExistsError(errno.EEXIST, f"File exists and holds {content}. {advice}", str(path))

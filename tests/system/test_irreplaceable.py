@@ -1,0 +1,74 @@
+"""No output is written over a file that cannot be made again."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from pychain.base.errors import DecodeError
+from pychain.base.formats import refuse_repeated_keys
+from pychain.base.input import toml_of
+from pychain.base.text import file_stem, is_line, shell_path
+from pychain.system.files import write_whole
+
+WALLET = json.dumps({"accounts": ["x" * 100_000], "format": "pychain-wallet", "version": 9})
+PHRASE = "abandon amount liar amount expire adjust cage candy arch gather drum buyer"
+NAMES = ["R&D $(date)", "../up", "it's", "-rf", "x\x1b]0;T\a", "caf\udce9", "..", "\u5bc6" * 64]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        WALLET.encode(),
+        WALLET.encode("utf-16"),
+        WALLET.encode("utf-8-sig")[:-5],
+        b'{"format": "pychain-stamp"}',
+        b'{"format": "pychain-shared-account"}',
+        b'{"format": "pychain-transfer", "signatures": {\n "ab": "cd"}}',
+        f"{PHRASE}\n".encode(),
+        "\n".join(f"{number}. {word}" for number, word in enumerate(PHRASE.split(), 1)).encode(),
+        f"wallet    a\nmnemonic  {PHRASE}\n".encode(),
+        json.dumps({"mnemonic": PHRASE}).encode(),
+        b"ab" * 32 + b"\n",
+    ],
+    ids=range(11),
+)
+def test_it_is_not_overwritten_even_through_a_link(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "file").write_bytes(content)
+    (tmp_path / "link").symlink_to("file")
+    for name in ("file", "link"):
+        with pytest.raises(FileExistsError, match="Choose another file name"):
+            write_whole(tmp_path / name, b"output")
+    assert (tmp_path / "file").read_bytes() == content
+
+
+@pytest.mark.parametrize("content", [b"", b"old", b'{"format": "pychain-transfer", "signatures": {}}', bytes(100)])
+def test_other_files_are_replaced(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "file").write_bytes(content)
+    write_whole(tmp_path / "file", b"output")
+    assert (tmp_path / "file").read_bytes() == b"output"
+
+
+@pytest.mark.parametrize("name", NAMES, ids=range(len(NAMES)))
+def test_a_name_is_harmless_in_advice_and_as_a_file_name(name: str) -> None:
+    quoted = shell_path(name)
+    assert is_line(quoted)
+    echoed = subprocess.run(["bash", "-c", f"printf %s {quoted}"], capture_output=True, check=True).stdout
+    assert echoed.removeprefix(b"./") == name.encode("utf-8", "surrogateescape")
+    stem = file_stem(name)
+    assert (Path(stem).name, shell_path(stem).strip("'")) == (stem, stem)
+    assert 0 < len(stem.encode()) < 200
+
+
+@pytest.mark.parametrize("text", ['{"a": 1, "a": 1}', '{"b": [{"a": 1, "\\u0061": 2}]}'])
+def test_a_repeated_key_is_named(text: str) -> None:
+    with pytest.raises(DecodeError, match="the key 'a' appears twice"):
+        refuse_repeated_keys(text.encode(), "a document")
+
+
+def test_a_character_that_only_looks_like_a_blank_is_named() -> None:
+    with pytest.raises(DecodeError, match=r"line 2 .* U\+00A0 \(no-break space\)"):
+        toml_of('a = "\u00a0"\nb =\u00a01\n')
