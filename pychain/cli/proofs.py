@@ -20,8 +20,10 @@ from pychain.stamps.proof import Proof
 from pychain.stamps.tree import Step, root_and_paths
 
 PROOF_SUFFIX = ".proof"
-MAX_REPEATED_BYTES = 1 << 20
-"""Headers that the proofs of one run hold in all, a thousand kilobytes; more are in one file beside them."""
+MAX_REPEATED_BYTES = 10**9
+"""If the proofs of one run would be larger together, they share one file of headers by default."""
+_PROOF_BYTES = 2_000
+"""The size of a proof without its headers, roughly."""
 _WAIT_MS = 10_000
 """How long one call lets the node wait for a block."""
 _TRIES = 5
@@ -52,10 +54,6 @@ class Anchor:
     header: bytes
     headers: bytes | None
 
-    def is_shared(self, proofs: int) -> bool:
-        """Whether so many proofs have their headers in one file."""
-        return self.headers is not None and len(self.headers) * proofs > MAX_REPEATED_BYTES
-
     def proof(self, spec: ChainSpec, subject: Subject) -> Proof:
         """The proof of one of the stamped files."""
         return Proof(
@@ -69,6 +67,11 @@ class Anchor:
             self.header,
             self.headers,
         )
+
+
+def size_with_headers(proofs: int, height: int) -> int:
+    """Estimates the bytes of so many self-contained proofs on a chain of this height. Headers are in base64."""
+    return proofs * (height * HEADER_BYTES * 4 // 3 + _PROOF_BYTES)
 
 
 def headers_file(spec: ChainSpec, proof_file: Path) -> Path:

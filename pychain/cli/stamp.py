@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import shlex
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import click
 
+from pychain.base.text import readable, shell_path
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import decode_header
 from pychain.cli.arguments import FilePath, to_hash
 from pychain.cli.confirming import confirm, yes_option
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins, print_facts, print_json
+from pychain.cli.output import coins, note, print_facts, print_json
 from pychain.cli.payments import (
     FeeChoice,
     fee_option,
@@ -27,19 +27,32 @@ from pychain.cli.payments import (
     signer_for,
     target_option,
 )
-from pychain.cli.proofs import Anchor, Subject, anchor_of, headers_file, subjects_of, wait_until_mined
+from pychain.cli.proof_files import earlier_proofs, replace_proof, require_own_headers, without_proofs
+from pychain.cli.proofs import (
+    MAX_REPEATED_BYTES,
+    Anchor,
+    Subject,
+    anchor_of,
+    headers_file,
+    size_with_headers,
+    subjects_of,
+    wait_until_mined,
+)
 from pychain.cli.secret import password_option
+from pychain.cli.unused import refuse_unused, warn_unused
 from pychain.cli.wallet.common import account_option, wallet_option
 from pychain.client import Client
-from pychain.stamps.check import check_content, check_offline
+from pychain.stamps.check import Stamped, check_content, check_offline
 from pychain.stamps.errors import StampError
 from pychain.stamps.headers import MAX_HEADERS
-from pychain.stamps.memo import Stamp, encode_memo
-from pychain.stamps.proof import encode_proof
+from pychain.stamps.memo import Stamp, decode_memo, encode_memo
 from pychain.stamps.tree import MAX_FILES
 from pychain.system.changes import told
 from pychain.system.files import write_whole
 from pychain.wallet.payment import Payment
+
+_MAX_NAMES_SHOWN = 20
+"""A command that we suggest repeats at most so many file names."""
 
 
 @click.command("stamp")
@@ -61,7 +74,9 @@ from pychain.wallet.payment import Payment
     "--txid", metavar="TXID", callback=to_hash, help="Send nothing: write (newer) proofs of an earlier stamp."
 )
 @click.option("--no-headers", is_flag=True, help="Omit the headers: small proofs, which need a node to check.")
-@click.option("--force", is_flag=True, help="Overwrite existing proofs.")
+@click.option("--shared-headers", is_flag=True, help="Write the headers once, to NETWORK.headers beside the proofs.")
+@click.option("--whole-proofs", is_flag=True, help="Put the headers into each proof, even if that takes over 1 GB.")
+@click.option("--force", is_flag=True, help="Replace existing proofs, except the valid proof of an unchanged file.")
 @yes_option
 @password_option
 @common_options
@@ -79,6 +94,8 @@ def command(
     no_wait: bool,
     txid: str | None,
     no_headers: bool,
+    shared_headers: bool,
+    whole_proofs: bool,
     force: bool,
     yes: bool,
     password_file: str | None,
@@ -98,32 +115,74 @@ def command(
         pychain stamp contract.pdf --txid 5f1c...
     What a stamp proves, and what it does not, is in docs/stamps.md.
     """
-    files = [Path(each) for each in dict.fromkeys(names)]
+    _check_options(no_wait=no_wait, txid=txid, layouts=no_headers + shared_headers + whole_proofs)
+    files = without_proofs(context.spec, [Path(each) for each in dict.fromkeys(names)])
     if len(files) > MAX_FILES:
         raise click.UsageError(f"a stamp has at most {MAX_FILES:,} files")
     stamp, subjects = subjects_of(files)
-    if not no_wait and not force:
+    fee_choice = FeeChoice(fee, target, max_fee)
+    if no_wait and txid is None:
+        _show(context, _send(context, name, label, stamp, fee_choice, password_file, yes=yes), stamp)
+        return
+    if not force and not no_wait:
         _refuse_existing(subjects)
+    kept = earlier_proofs(context, subjects) if txid is None else {}
+    if len(kept) == len(subjects):
+        _show_kept(context, subjects, kept)
+        return
+    if not (no_headers or shared_headers or whole_proofs):
+        shared_headers = _would_be_too_large(context, len(subjects) - len(kept), 0 if txid else confirmations)
+    if shared_headers:
+        require_own_headers(context.spec, subjects)
     if txid is None:
-        txid = _send(context, name, label, stamp, FeeChoice(fee, target, max_fee), password_file, yes=yes)
-        if no_wait:
-            _show(context, txid, stamp)
-            return
-        later = shlex.join(["pychain", "stamp", *names, "--txid", txid])
-        click.echo(f"Sent. Waiting for the block; if this ends early: {later}", err=True)
+        txid = _send(context, name, label, stamp, fee_choice, password_file, yes=yes)
+        note(f"Sent. Waiting for the block; if this ends early: {_later(names, txid, force=force)}")
     anchor = context.ask(lambda node: _anchor(context, node, txid, confirmations, headers=not no_headers))
     _check(context, anchor, subjects)
     if anchor.headers is None and not no_headers:
-        click.echo(f"The chain has over {MAX_HEADERS:,} blocks: these proofs need a node to check.", err=True)
-    _write(context, anchor, subjects)
-    _show(context, txid, stamp, anchor, subjects)
+        note(f"The chain has over {MAX_HEADERS:,} blocks: these proofs need a node to check.")
+    kept |= earlier_proofs(context, [each for each in subjects if each not in kept], anchor)
+    _write(context, anchor, [each for each in subjects if each not in kept], shared_headers=shared_headers)
+    _show(context, txid, stamp, (decode_header(anchor.header).hash, anchor.height), subjects, kept)
+
+
+def _check_options(*, no_wait: bool, txid: str | None, layouts: int) -> None:
+    if layouts > 1:
+        refuse_unused("together", "no_headers", "shared_headers", "whole_proofs")
+    if txid is not None:
+        sending = ("name", "label", "fee", "target", "max_fee", "password_file", "no_wait")
+        warn_unused("with --txid, which sends nothing and writes the proofs", *sending)
+    elif no_wait:
+        writing = ("confirmations", "no_headers", "shared_headers", "whole_proofs", "force")
+        warn_unused("with --no-wait, which writes no proofs; give it later, with --txid", *writing)
 
 
 def _refuse_existing(subjects: Sequence[Subject]) -> None:
-    """Before anything is sent."""
+    """Raises StampError if a file has a proof. It runs before anything is sent."""
     for subject in subjects:
         if subject.proof_file.exists():
-            raise StampError(f"{subject.proof_file} already exists; --force overwrites it")
+            advice = "With --force, unchanged files keep their earlier proofs and the other files get new ones"
+            raise StampError(f"{subject.proof_file} already exists. {advice}")
+
+
+def _would_be_too_large(context: Context, proofs: int, coming_blocks: int) -> bool:
+    """Returns True, and tells the user, if self-contained proofs would take too much space together."""
+    height = context.ask(lambda node: node.call("getblockcount", result=int)) + coming_blocks
+    size = size_with_headers(proofs, height)
+    if size <= MAX_REPEATED_BYTES or height > MAX_HEADERS:
+        return False
+    note(
+        f"Self-contained proofs would take {size / 1e9:,.1f} GB, so they will share the file "
+        f"{context.spec.name}.headers. --whole-proofs puts the headers into each proof anyway."
+    )
+    return True
+
+
+def _later(names: Sequence[str], txid: str, *, force: bool) -> str:
+    """Returns the command that writes the proofs of a stamp that was sent."""
+    if len(names) > _MAX_NAMES_SHOWN:
+        return f"run the same command with --txid {txid}"
+    return " ".join(["pychain", "stamp", *map(shell_path, names), *["--force"] * force, "--txid", txid])
 
 
 def _send(
@@ -158,33 +217,55 @@ async def _anchor(context: Context, node: Client, txid: str, confirmations: int,
 def _check(context: Context, anchor: Anchor, subjects: Sequence[Subject]) -> None:
     """Only proofs that pass their check are written. The headers are the same for all, so they are checked once."""
     for subject in subjects:
-        check_content(context.spec, anchor.proof(context.spec, subject), subject.digest)
+        try:
+            check_content(context.spec, anchor.proof(context.spec, subject), subject.digest)
+        except StampError as error:
+            raise StampError(f"{error}; name the same files as when it was sent, in the same order") from None
     if anchor.headers is not None:
         proof = anchor.proof(context.spec, subjects[0])
         check_offline(context.settings.load_rulebook(), proof, subjects[0].digest, int(time.time()))
 
 
-def _write(context: Context, anchor: Anchor, subjects: Sequence[Subject]) -> None:
-    """Write the proofs, behind the headers that they share."""
-    proofs = {subject.proof_file.absolute(): anchor.proof(context.spec, subject) for subject in subjects}
-    if anchor.headers is not None and anchor.is_shared(len(proofs)):
-        for file in dict.fromkeys(headers_file(context.spec, proof_file) for proof_file in proofs):
+def _write(context: Context, anchor: Anchor, subjects: Sequence[Subject], *, shared_headers: bool) -> None:
+    """Writes the proofs. A shared file of headers is written first, so that no proof is ever without its headers."""
+    if anchor.headers is not None and shared_headers:
+        for file in dict.fromkeys(headers_file(context.spec, each.proof_file.absolute()) for each in subjects):
             write_whole(file, anchor.headers, private=False)
-            click.echo(f"The headers are in {file}: keep it beside the proofs, for checks without a node.", err=True)
-        proofs = {file: replace(proof, headers=None) for file, proof in proofs.items()}
-    for file, proof in proofs.items():
-        write_whole(file, encode_proof(proof), private=False)
+            note(f"The headers are in {file}: keep it beside the proofs, for checks without a node.")
+        anchor = replace(anchor, headers=None)
+    for subject in subjects:
+        replace_proof(subject, anchor.proof(context.spec, subject))
+
+
+def _show_kept(context: Context, subjects: Sequence[Subject], kept: Mapping[Subject, Stamped]) -> None:
+    """Shows the first file's earlier stamp as the result, because all files had one and nothing was sent."""
+    first = kept[subjects[0]]
+    stamp = decode_memo(first.transfer.memo)
+    _show(context, hash_hex(first.transfer.txid), stamp, (first.header.hash, first.height), subjects, kept)
+    note("Nothing was sent.")
 
 
 def _show(
-    context: Context, txid: str, stamp: Stamp, anchor: Anchor | None = None, subjects: Sequence[Subject] = ()
+    context: Context,
+    txid: str,
+    stamp: Stamp,
+    block: tuple[bytes, int] | None = None,
+    subjects: Sequence[Subject] = (),
+    kept: Mapping[Subject, Stamped] | None = None,
 ) -> None:
-    told: dict[str, object] = {"txid": txid, "kind": stamp.kind.name.lower(), "digest": stamp.digest.hex()}
-    if anchor is not None:
-        told |= {"blockhash": hash_hex(decode_header(anchor.header).hash), "height": anchor.height}
-    if context.json:
-        print_json(told | {"proofs": [{"file": str(each.file), "proof": str(each.proof_file)} for each in subjects]})
-        return
-    print_facts(told.items())
+    """Prints the result. `block` has the hash and height of the stamp's block, once it is mined."""
+    facts: dict[str, object] = {"txid": txid, "kind": stamp.kind.name.lower(), "digest": stamp.digest.hex()}
+    if block is not None:
+        facts |= {"blockhash": hash_hex(block[0]), "height": block[1]}
+    proofs: list[dict[str, object]] = []
     for subject in subjects:
-        click.echo(subject.proof_file)
+        proofs.append({"file": str(subject.file), "proof": str(subject.proof_file)})
+        if kept and (earlier := kept.get(subject)):
+            proofs[-1] |= {"kept": True, "txid": hash_hex(earlier.transfer.txid), "height": earlier.height}
+            note(f"{subject.file} is unchanged, so its earlier proof from block {earlier.height:,} is kept.")
+    if context.json:
+        print_json(facts | {"proofs": proofs})
+        return
+    print_facts(facts.items())
+    for subject in subjects:
+        click.echo(readable(str(subject.proof_file)))

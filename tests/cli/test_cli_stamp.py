@@ -110,7 +110,7 @@ def test_many_files_are_one_transfer_and_a_proof_each(
     assert "is not that of this file" in fewer, "a proof is checked before it is written"
 
 
-def test_proofs_on_a_long_chain_share_their_headers(
+def test_proofs_that_would_be_too_large_share_their_headers(
     shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names = ["one", "two"]
@@ -118,7 +118,7 @@ def test_proofs_on_a_long_chain_share_their_headers(
         (tmp_path / name).write_bytes(name.encode())
     txid = shell.ok("stamp", *names, "--no-wait", "--json").json["txid"]
     mine(node)
-    monkeypatch.setattr("pychain.cli.proofs.MAX_REPEATED_BYTES", 100)
+    monkeypatch.setattr("pychain.cli.stamp.MAX_REPEATED_BYTES", 100)
     assert "keep it beside the proofs" in shell("stamp", *names, "--txid", txid).err
     for name in names:
         assert (tmp_path / f"{name}.proof").stat().st_size < 2000
@@ -132,6 +132,75 @@ def test_proofs_on_a_long_chain_share_their_headers(
     monkeypatch.setattr("pychain.cli.proofs.MAX_HEADERS", 1)
     assert "need a node to check" in shell("stamp", *names, "--txid", txid, "--force").err
     assert shell.ok("verify", "one", "--json").json["txid"] == txid
+
+
+def test_a_proof_is_self_contained_on_a_long_chain(
+    shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path
+) -> None:
+    names = [f"f{number}.txt" for number in range(50)]
+    for name in names:
+        Path(name).write_text(name)
+    mine(node, 300)
+    txid = stamped(shell, node, *names)
+    (tmp_path / "away").mkdir()
+    for name in ("f1.txt", "f1.txt.proof"):
+        Path(name).rename(tmp_path / "away" / name)
+    assert elsewhere.ok("verify", "away/f1.txt", "--offline", "--json").json["txid"] == txid
+    assert not Path("dev.headers").exists()
+
+
+def test_flags_choose_where_the_headers_are(shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("file").write_text("flags")
+    again = ("stamp", "file", "--force", "--txid", stamped(shell, node, "file"))
+    Path("dev.headers").write_bytes(bytes(HEADER_BYTES))
+    assert "of another chain" in shell.fails(1, *again, "--shared-headers")
+    Path("dev.headers").unlink()
+    assert shell(*again, "--shared-headers").code == 0
+    assert json.loads(Path("file.proof").read_text())["headers"] is None
+    monkeypatch.setattr("pychain.cli.stamp.MAX_REPEATED_BYTES", 100)
+    shell.ok(*again, "--whole-proofs")
+    assert json.loads(Path("file.proof").read_text())["headers"]
+    assert "cannot be used together" in shell.fails(2, *again, "--whole-proofs", "--no-headers")
+    Path("new").write_text("new")
+    unsent = shell("stamp", "new", "--wallet", "nobody")
+    assert (unsent.code, "will share the file dev.headers" in unsent.err) == (1, True), "it is said before sending"
+
+
+def test_stamping_a_folder_again_loses_no_date(shell: Shell, node: Daemon) -> None:
+    for name in ("same", "changed"):
+        Path(name).write_text(name)
+    first = stamped(shell, node, "same", "changed")
+    before = {name: Path(f"{name}.proof").read_bytes() for name in ("same", "changed")}
+    unsent = shell("stamp", "same", "changed", "--force", "--json")
+    assert (unsent.code, unsent.json["txid"], node.rpc("getrawmempool")) == (0, first, [])
+    Path("changed").write_text("second version")
+    Path("new").write_text("new")
+    folder = ("same", "same.proof", "changed", "changed.proof", "new")
+    second = shell("stamp", *folder, "--no-wait", "--json").json["txid"]
+    mine(node)
+    done = shell("stamp", *folder, "--txid", second, "--force")
+    assert (done.code, "same is unchanged, so its earlier proof" in done.err) == (0, True)
+    assert Path("same.proof").read_bytes() == before["same"]
+    assert [path.read_bytes() for path in Path().glob("changed.*.proof")] == [before["changed"]]
+    assert [shell.ok("verify", name, "--json").json["txid"] for name in ("changed", "new")] == [second] * 2
+    assert not list(Path().glob("*.proof.proof"))
+
+
+def test_a_proof_whose_block_left_the_chain_is_replaced(shell: Shell, node: Daemon) -> None:
+    Path("file").write_text("moved")
+    txid = stamped(shell, node, "file")
+    node.rpc("dev_reorg", 1, 1, [txid])
+    mine(node)
+    shell.ok("stamp", "file", "--txid", txid, "--force")
+    shell.ok("verify", "file")
+
+
+@pytest.mark.parametrize("name", ["caf\udce9.txt", "x\x1b]0;T\a.txt"])
+def test_any_file_name_can_be_shown(shell: Shell, node: Daemon, name: str) -> None:
+    Path(name).write_text(ascii(name))
+    again = ("stamp", name, "--force", "--txid", stamped(shell, node, name))
+    assert "\x1b" not in shell.ok(*again).out
+    assert shell.ok(*again, "--json").json["proofs"][0]["file"] == shell.ok("verify", name, "--json").json["file"]
 
 
 def test_it_waits_for_the_block(shell: Shell, node: Daemon, tmp_path: Path) -> None:

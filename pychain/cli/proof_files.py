@@ -1,0 +1,93 @@
+"""The files that earlier stamps left. A proof holds a date that no later stamp can give, so none is ever lost."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from pychain.chain.hashes import hash_hex
+from pychain.chain.header import HEADER_BYTES, decode_header
+from pychain.chain.spec import ChainSpec
+from pychain.cli.context import Context
+from pychain.cli.output import note
+from pychain.cli.payments import require_same_chain
+from pychain.cli.proofs import PROOF_SUFFIX, Anchor, Subject, digest_of, headers_file
+from pychain.client import Client, RefusedError
+from pychain.stamps.check import Stamped, check_content
+from pychain.stamps.errors import StampError
+from pychain.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof, encode_proof
+from pychain.system.files import write_whole
+from pychain.system.irreplaceable import irreplaceable_content
+
+_OLD_PROOF = re.compile(r"\.[0-9a-f]{8}\.proof\Z")
+"""The end of the name under which a replaced proof is kept."""
+
+
+def without_proofs(spec: ChainSpec, files: Sequence[Path]) -> list[Path]:
+    """Leaves out the proofs and headers of the other files, which a pattern such as `folder/*` also matches."""
+    named = {str(file.absolute()) for file in files}
+    written = {name + PROOF_SUFFIX for name in named}
+    written |= {str(headers_file(spec, Path(name))) for name in named}
+
+    def is_written(name: str) -> bool:
+        old = _OLD_PROOF.search(name)
+        return name in written or (old is not None and name[: old.start()] in named)
+
+    kept = [file for file in files if not is_written(str(file.absolute()))] or list(files)
+    if len(kept) < len(files):
+        note(f"Left out {len(files) - len(kept):,} of the files, because they are proofs or headers of the others.")
+    return kept
+
+
+def earlier_proofs(context: Context, subjects: Sequence[Subject], new: Anchor | None = None) -> dict[Subject, Stamped]:
+    """Returns the stamps of those files whose existing proof is valid in the node's chain, and should be kept.
+
+    new: the stamp that would replace them. It renews its own proofs, and replaces those of later blocks.
+    """
+    found: dict[Subject, Stamped] = {}
+    for subject in subjects:
+        proof = _proof_in(subject.proof_file)
+        if proof is not None and (new is None or (proof.transaction != new.transaction and proof.height <= new.height)):
+            with suppress(StampError):
+                found[subject] = check_content(context.spec, proof, subject.digest)
+
+    async def still_in_chain(node: Client) -> dict[Subject, Stamped]:
+        await require_same_chain(node, context.spec)
+        blocks: dict[int, str] = {}
+        for height in {stamped.height for stamped in found.values()}:
+            with suppress(RefusedError):  # the chain is shorter
+                blocks[height] = await node.call("getblockhash", height, result=str)
+        return {key: each for key, each in found.items() if blocks.get(each.height) == hash_hex(each.header.hash)}
+
+    return context.ask(still_in_chain) if found else {}
+
+
+def replace_proof(subject: Subject, proof: Proof) -> None:
+    """Writes a file's proof. If the proof of another stamp is in its place, that is kept under another name."""
+    path = subject.proof_file
+    if irreplaceable_content(path) is not None:
+        old = _proof_in(path)
+        if old is None or old.transaction != proof.transaction or old.digest != proof.digest:
+            aside = path.with_name(f"{subject.file.name}.{digest_of(path).hex()[:8]}{PROOF_SUFFIX}")
+            write_whole(aside.absolute(), path.read_bytes(), private=False, update=True)
+            note(f"The earlier {path} is kept as {aside}.")
+    write_whole(path.absolute(), encode_proof(proof), private=False, update=True)
+
+
+def require_own_headers(spec: ChainSpec, subjects: Sequence[Subject]) -> None:
+    """Raises StampError if a shared file of headers belongs to another network of the same name."""
+    for file in dict.fromkeys(headers_file(spec, subject.proof_file) for subject in subjects):
+        with suppress(FileNotFoundError), file.open("rb") as opened:
+            first = opened.read(HEADER_BYTES)
+            if len(first) == HEADER_BYTES and decode_header(first).prev_hash != spec.genesis_hash:
+                raise StampError(f"{file} has the headers of another chain. Move it away, or give --whole-proofs")
+
+
+def _proof_in(path: Path) -> Proof | None:
+    if not path.is_file():
+        return None
+    with path.open("rb") as opened, suppress(StampError):
+        return decode_proof(opened.read(MAX_PROOF_BYTES + 1))
+    return None

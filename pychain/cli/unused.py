@@ -1,0 +1,30 @@
+"""Options that have no effect in the way that a command is used. No command ignores one silently."""
+
+from __future__ import annotations
+
+import click
+from click.core import ParameterSource
+
+
+def refuse_unused(reason: str, *names: str) -> None:
+    """Raises UsageError if one of these parameters was given. Use it where the result would not be what was asked for.
+
+    reason: completes "--option cannot be used ...".
+    """
+    if given := _given(names):
+        raise click.UsageError(f"{' and '.join(given)} cannot be used {reason}")
+
+
+def warn_unused(reason: str, *names: str) -> None:
+    """Warns if one of these parameters was given. Use it where the result is right without them.
+
+    reason: completes "--option has no effect ...".
+    """
+    for option in _given(names):
+        click.echo(f"warning: {option} has no effect {reason}", err=True)
+
+
+def _given(names: tuple[str, ...]) -> list[str]:
+    ctx = click.get_current_context()
+    options = {parameter.name: parameter.opts[0] for parameter in ctx.command.params}
+    return [options[name] for name in names if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE]
