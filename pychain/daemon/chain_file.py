@@ -47,7 +47,7 @@ def write_chain(out: BinaryIO, genesis_hash: bytes, blocks: Iterable[bytes]) -> 
 
 def read_chain(source: BinaryIO, genesis_hash: bytes, max_block_bytes: int) -> Iterator[bytes]:
     """The raw blocks of a file. After the last whole one, ChainFileError if the file is of another network, damaged,
-    empty, or ends within a block."""
+    or ends within a block. An empty file is the export of a chain that has only its genesis block."""
     magic, number, start = magic_of(genesis_hash), 0, 0
     while head := source.read(RECORD_BYTES):
         number += 1
@@ -61,8 +61,6 @@ def read_chain(source: BinaryIO, genesis_hash: bytes, max_block_bytes: int) -> I
             raise ChainFileError(f"the file ends within {_record(number, start)}")
         yield raw
         start += RECORD_BYTES + length
-    if number == 0:
-        raise ChainFileError("the file is empty: it has no block")
 
 
 def _record(number: int, start: int) -> str:

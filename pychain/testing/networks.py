@@ -205,7 +205,7 @@ class Network:
         set forward. ValueError if a node refuses a block."""
         with open_input(Path(path)) as source:
             blocks = [*read_chain(source, self.spec.genesis_hash, self.spec.largest_block_bytes)]
-        latest = decode_header(blocks[-1][:HEADER_BYTES]).time
+        latest = decode_header(blocks[-1][:HEADER_BYTES]).time if blocks else 0
         for node in self.awake:
             now = node.call("getblocktemplate")["maxtime"] - self.spec.max_future_s
             node.clock(max(0, latest - now))

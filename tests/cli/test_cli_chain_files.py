@@ -55,6 +55,15 @@ def state_in(directory: Path) -> tuple[bytes | None, list[tuple[int, int]]]:
         store.close()
 
 
+def test_the_export_of_a_chain_without_blocks_is_imported(shell: Shell, exported: Path, tmp_path: Path) -> None:
+    empty, new, full = tmp_path / "empty.dat", str(tmp_path / "new"), str(tmp_path / "full")
+    empty.touch()
+    assert shell.ok("chain", "import", str(empty), "--datadir", new, "--json").json == {"height": 0, "best": True}
+    assert shell.ok("chain", "export", str(tmp_path / "again.dat"), "--datadir", new, "--json").json["bytes"] == 0
+    shell.ok("chain", "import", str(exported), "--datadir", full)
+    assert shell.ok("chain", "import", str(empty), "--datadir", full).out == "the chain ends at height 30 now\n"
+
+
 def test_a_chain_moves_from_one_directory_to_another(
     shell: Shell, node: Daemon, exported: Path, tmp_path: Path
 ) -> None:

@@ -52,8 +52,10 @@ def test_what_is_not_of_this_network_says_so() -> None:
         read(packaged_spec("race").genesis_hash)
     with pytest.raises(ChainFileError, match="not a chain of this network"):
         read(b"pw\n")
-    with pytest.raises(ChainFileError, match="the file is empty"):
-        read(b"")
+
+
+def test_a_chain_without_blocks_is_read_back() -> None:
+    assert read(written([])) == []
 
 
 def test_a_length_is_judged_before_anything_is_allocated_for_it() -> None:

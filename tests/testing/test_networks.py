@@ -322,6 +322,13 @@ def test_a_saved_chain_to_start_from(pychain_network: MakeNetwork, tmp_path: Pat
         other.start_from(file)
 
 
+def test_a_saved_chain_may_have_no_blocks(pychain_network: MakeNetwork, tmp_path: Path) -> None:
+    net = pychain_network(1)
+    net.save(tmp_path / "empty.chain")
+    net.start_from(tmp_path / "empty.chain")
+    assert net[0].tip.height == 0
+
+
 def test_a_network_is_given_back_once(pychain_network: MakeNetwork) -> None:
     """Or two tests would get the same nodes."""
     with pychain_network(1) as net:
