@@ -32,6 +32,10 @@ MAX_STREAMS: Final = 64
 """Streams that each side may have open at a time, unless the application wants another number. Most use a handful, one
 a protocol and request. (yamux lets a listener refuse more than 256 that it has not yet acknowledged.)"""
 
+MAX_INBOUND_STREAMS: Final = MAX_STREAMS
+MAX_OUTBOUND_STREAMS: Final = MAX_STREAMS
+"""The names that version 0.2 had for `MAX_STREAMS`."""
+
 MAX_UNREAD: Final = 4 * KIB * KIB
 """Bytes received and not yet consumed by the application, over all streams of a connection. Their windows together may
 allow more, so the stream that passes this is reset."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import traceback
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
@@ -64,8 +65,8 @@ def play(
     """Play a scenario to its end. Exceptions in it are not raised but reported as failures of the run. `plugins`: what
     parameters name and is neither built in nor installed. `watch` and `distance_s`: as in `Stage`. tell: the `progress`
     of version 0.1, without the events."""
-    if tell is not None:
-        progress = partial(_tell, tell)
+    if tell is not None or not _accepts_events(progress):
+        progress = partial(_tell, tell or progress)
     if not 0 <= seed <= MAX_SEED:
         raise ConfigError(f"seed {seed} is not in 0 to 2^63 - 1")
     plugins = tuple(plugins)
@@ -101,7 +102,18 @@ def play(
     )
 
 
-def _tell(tell: Callable[[int, int, int], None], now_ns: int, events: int, height: int, goal: int) -> None:
+def _accepts_events(progress: Progress) -> bool:
+    """Whether a callback accepts four arguments. Programs for version 0.1 pass one with three in its position."""
+    try:
+        inspect.signature(progress).bind(0, 0, 0, 0)
+    except TypeError:
+        return False
+    except ValueError:  # some built-in functions have no signature
+        pass
+    return True
+
+
+def _tell(tell: Callable[..., None], now_ns: int, events: int, height: int, goal: int) -> None:
     tell(now_ns, height, goal)
 
 

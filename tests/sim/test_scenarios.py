@@ -230,6 +230,13 @@ def test_programs_of_version_0_1_play_scenarios() -> None:
     assert run.report.failures == []
     _, height, goal = heard[-1]
     assert height >= goal == 3
+    by_position: list[tuple[int, int, int]] = []
+
+    def tell(now_ns: int, height: int, goal: int) -> None:
+        by_position.append((now_ns, height, goal))
+
+    play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, tell)  # type: ignore[arg-type]
+    assert by_position == heard
 
 
 @pytest.mark.parametrize(
