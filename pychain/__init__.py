@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from typing import Any
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 """The distribution's version as well. It is defined here, since querying the installation would double the start
 time."""
 
