@@ -1,33 +1,35 @@
-"""The public surface of docs/promises.md, item by item, and its record of what was promised, `surface.json`.
+"""The public interface of docs/promises.md, item by item, and its record, `surface.json`.
 
-    python -m tests.surface                          # what is no longer as it was recorded
-    python -m tests.surface --same-meaning           # record it: other words, or more than before
-    python -m tests.surface --changelog "..."        # record it, with a line that tells users what to do
+    python -m tests.surface                       # show how the code differs from the record
+    python -m tests.surface --record              # record all that is new as public
+    python -m tests.surface --internal [NAME...]  # the same, but list new members of classes (or these) as internal
 
-An item has facts: what it needs, its type, its default, its meaning. What is new passes: items, facts, optional
-parameters. An item or a fact that is gone breaks the promise, and so does a new thing that callers must give.
+An item is a command, flag, setting, method, field or Python name. Its facts are its type, its default and what callers
+must give. Help texts and docstrings are not public, so they are not recorded. A missing item or fact breaks the
+promise, and so does a new required argument. Anything else that is new has to be recorded.
 """
 
 from __future__ import annotations
 
 import argparse
+import ast
 import inspect
 import json
 import re
 import sys
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
-from dis import get_instructions
 from enum import Enum
 from importlib import import_module
 from pathlib import Path
+from pkgutil import resolve_name
 from types import UnionType
 from typing import Any, get_type_hints
 
 import click
 import msgspec
 
-from pychain import __version__
+from pychain import __version__, native
 from pychain.api.events.ring import RESET
 from pychain.api.events.views import KINDS, VIEWS, ResetEvent
 from pychain.api.method import Method
@@ -35,13 +37,15 @@ from pychain.api.methods.control import GROUPS
 from pychain.api.metrics import families
 from pychain.api.rest.resources import RESOURCES
 from pychain.api.schema import Row, meaning, rows, type_text
+from pychain.chain.spec import _SpecFile
 from pychain.cli.devnet import ALIASES
 from pychain.cli.main import cli
-from pychain.cli.settings_page import field_texts
 from pychain.daemon.settings import Options
 from pychain.sim.conditions import Conditions
 from pychain.sim.registries import REGISTRIES
 from pychain.sim.scenarios import SCENARIOS
+from pychain.testing import plugin
+from tests.support.syntax import tree_of
 
 Surface = dict[str, list[str]]
 Items = Iterator[tuple[str, Sequence[str]]]
@@ -62,16 +66,37 @@ DOORS = (
     "wallet",
 )
 """The packages whose `__all__` is public."""
+SINGLE_NAMES = (
+    "ledger.Entry",
+    "ledger.Ledger",
+    "netview.simulated.record",
+    "sim.play.play",
+    "sim.revenue.revenue",
+    "sim.scenarios.attack.AttackFigures",
+    "sim.scenarios.attack.Setting",
+    "sim.scenarios.attack.build",
+    "sim.scenarios.attack.finish",
+    "system.entropy.SystemEntropy",
+    "testing.forge.forge",
+    "testing.puppet.puppet",
+)
+"""Public names outside these packages."""
+INTERNAL = ["internal"]
+"""The record of a member of a public class that is not public itself."""
 NEEDS, DEFAULT = "needs ", "default "
 """How facts begin that break callers when they are new: one must give more, or gets something else."""
 GIVEN = "devnet.DevnetNode node.Queries sim.Host sim.HostApi sim.Stage testing.Network testing.Node testing.Wallet"
 """Classes whose objects a program is given, and never makes: their constructors are not public."""
 GONE = "is gone"
-MORE_THAN_WORDS = rf"^{GONE}|\n  now: ({NEEDS}|{DEFAULT})"
-HELP = """Programs, commands and files were written against these (docs/promises.md): let the old form work, too.
-If only the words are others:   python -m tests.surface --same-meaning
-If users have to do something:  python -m tests.surface --changelog 'What has changed, and what to do.'"""
-SHOWN = 4
+CHANGES_CALLS = rf"^{GONE}|\n  now: ({NEEDS}|{DEFAULT})"
+HELP_BROKEN = """Programs and files were written against these (docs/promises.md), so keep the old form working.
+If a type is only wider, or spelled differently:  python -m tests.surface --same-meaning
+If it has not been released yet:                  python -m tests.surface --unreleased NAME...
+If a wrong result is corrected:                   python -m tests.surface --changelog 'What changed, and what to do.'"""
+HELP_NEW = """These are new. Whatever is recorded as public has to keep working in every later release.
+To record all of them as public:                  python -m tests.surface --record
+To list the new members of classes as internal:   python -m tests.surface --internal [NAME...]"""
+SHOWN = 40
 """Items named of those that have changed alike."""
 HEADING = "### For programs\n\n"
 CHANGELOG_WIDTH = 140
@@ -90,11 +115,10 @@ def surface() -> Surface:
 def commands() -> Items:
     shared = {option: _option(each) for each in cli.params for option in each.opts}
     for name, command in _commands(cli, "pychain", None):
-        prose = re.sub(r"^(    .*|\x08)$", "", inspect.cleandoc(command.help or ""), flags=re.MULTILINE)  # no examples
         options = [each for each in command.params if not isinstance(each, click.Argument)]
         spelled = {option: _option(each) for each in options for option in (*each.opts, *each.secondary_opts)}
         inherited = [option for option in spelled if command is not cli and spelled[option] == shared.get(option)]
-        yield name, [*[f"takes {option}" for option in inherited], *prose.split("\n\n")]
+        yield name, [f"takes {option}" for option in inherited]
         yield from ((f"{name} {option}", spelled[option]) for option in spelled if option not in inherited)
         arguments = [each for each in command.params if each not in options]
         yield from ((f"{name} {place}", _option(each)) for place, each in enumerate(arguments, 1))
@@ -124,17 +148,41 @@ def _option(option: click.Parameter) -> list[str]:
     facts += [f"{NEEDS}a value"] * option.required
     if about["default"] not in (None, False):
         facts.append(f"{DEFAULT}{about['default']}")
-    return [*facts, getattr(option, "help", None) or option.human_readable_name]
+    return facts
 
 
 def settings() -> Items:
-    texts = field_texts(Options)
     for field in msgspec.structs.fields(Options):
-        yield f"setting {field.name}", [*_value(field.type, field.default), texts.get(field.name, "")]
+        yield f"setting {field.name}", _value(field.type, field.default)
+    yield from _spec_keys(msgspec.inspect.type_info(_SpecFile), "")
+
+
+def _spec_keys(info: msgspec.inspect.Type, table: str) -> Items:
+    """The keys of a chain spec's table, and those of the tables in it."""
+    if isinstance(info, msgspec.inspect.StructType):
+        yield (
+            f"chain spec {table}".rstrip(". "),
+            [f"{NEEDS}{each.encode_name}" for each in info.fields if each.required],
+        )
+        for field in info.fields:
+            inner = dict(_spec_keys(field.type, f"{table}{field.encode_name}."))
+            default = [] if field.default is msgspec.NODEFAULT else [f"{DEFAULT}{field.default!r}"]
+            yield from inner.items() or [(f"chain spec {table}{field.encode_name}", default)]
+    elif isinstance(info, msgspec.inspect.ListType):
+        yield from _spec_keys(info.item_type, table)
+    elif isinstance(info, msgspec.inspect.UnionType):
+        for option in info.types:
+            yield from _spec_keys(option, table)
 
 
 def _value(annotation: Any, default: Any) -> list[str]:
-    return [*_types(type_text(annotation)), f"{DEFAULT}{default!r}", meaning(annotation)]
+    return [*_types(type_text(annotation)), f"{DEFAULT}{default!r}", *_bounds(meaning(annotation))]
+
+
+def _bounds(description: str) -> list[str]:
+    """The range of a number or the tag of an object, without the help text around it."""
+    ranges = [part for part in description.split("; ") if re.fullmatch(r"at least -?\d+|-?\d* to -?\d+", part)]
+    return ranges + [f"may be {tag}" for tag in re.findall(r'^("\w+"): ', description)]
 
 
 def _types(text: str) -> list[str]:
@@ -157,13 +205,13 @@ def resources() -> Items:
 
 
 def _method(name: str, method: Method) -> Items:
-    errors = [f"error {code.value}: {when}" for code, when in method.errors.items()]
+    errors = [f"error {code.value}" for code in method.errors]
     needed = [f"{NEEDS}{each.name}" for each in method.parameters if each.required]
-    yield name, [*needed, method.summary, *method.description.split("\n\n"), *errors]
+    yield name, [*needed, *errors]
     for number, parameter in enumerate(method.parameters, 1):
         default = [] if parameter.required else [f"{DEFAULT}{parameter.default!r}"]
         place = f"parameter {number}" if name.startswith("rpc") else ""  # of a resource they have names alone
-        facts = [place, *_types(type_text(parameter.type)), *default, meaning(parameter.type)]
+        facts = [place, *_types(type_text(parameter.type)), *default, *_bounds(meaning(parameter.type))]
         yield f"{name} ({parameter.name})", facts
     for alias, parameter_name in method.aliases.items():
         yield f"{name} ({alias})", [f"another name of {parameter_name}"]
@@ -175,7 +223,7 @@ def _fields(name: str, found: Iterator[Row]) -> Items:
     """A result's fields; of one that several kinds of object share, the facts of each."""
     fields: dict[str, list[str]] = {}
     for row in found:
-        fields.setdefault(row.path, []).extend((*_types(row.type), row.meaning))
+        fields.setdefault(row.path, []).extend((*_types(row.type), *_bounds(row.meaning)))
     for path, facts in fields.items():
         yield f"{name} -> {path}".rstrip(), list(dict.fromkeys(facts))
 
@@ -187,11 +235,11 @@ def events() -> Items:
 
 def metrics() -> Items:
     """The families, from the source that makes them: some are only there while miners are connected."""
-    for kind, name, text, labels in re.findall(
-        r'(\w*)\(\s*"(pychain_\w+)",\s*"([^"]*)"(?:,\s*labels=\[([^]]*)\])?', inspect.getsource(families)
+    for kind, name, labels in re.findall(
+        r'(\w*)\(\s*"(pychain_\w+)",\s*"[^"]*"(?:,\s*labels=\[([^]]*)\])?', inspect.getsource(families)
     ):
         of_kind = kind.strip("_").replace("MetricFamily", "").lower() or "histogram"
-        yield f"metric {name}", [of_kind, *[f"label {label}" for label in re.findall(r"\w+", labels)], text]
+        yield f"metric {name}", [of_kind, *[f"label {label}" for label in re.findall(r"\w+", labels)]]
 
 
 def simulation() -> Items:
@@ -214,6 +262,24 @@ def python() -> Items:
         package = import_module(f"pychain.{door}")
         for name in package.__all__:
             yield from _described(f"pychain.{door}.{name}", getattr(package, name))
+    for name in SINGLE_NAMES:
+        module, _, last = name.rpartition(".")
+        yield from _described(f"pychain.{name}", resolve_name(f"pychain.{module}:{last}"))
+    for name in native.__all__:
+        value = getattr(native, name)
+        # The values of variables such as `fallback_reason` depend on the machine.
+        yield from _described(f"pychain.native.{name}", value) if callable(value) else [(f"pychain.native.{name}", [])]
+    yield from pytest_plugin()
+
+
+def pytest_plugin() -> Items:
+    """The fixtures and the options of the pytest plugin."""
+    for node in ast.walk(tree_of(Path(plugin.__file__))):
+        if isinstance(node, ast.FunctionDef) and not node.name.startswith("_"):
+            if any(ast.unparse(each).startswith("pytest.fixture") for each in node.decorator_list):
+                yield f"pytest fixture {node.name}", []
+        elif isinstance(node, ast.Call) and ast.unparse(node.func).endswith(".addoption"):
+            yield f"pytest {ast.literal_eval(node.args[0])}", []
 
 
 def _described(name: str, value: Any) -> Items:
@@ -238,20 +304,24 @@ def _class(cls: type, *, is_made: bool) -> list[str]:
 
 
 def _members(cls: type) -> dict[str, list[str]]:
-    """What objects of a class have, with what they take from its own base classes, but for the constructor's fields."""
+    """The members without an underscore that objects of a class have, including those of its bases in pychain."""
     found: dict[str, list[str]] = {}
     for each in reversed([each for each in cls.__mro__ if each.__module__.startswith("pychain.")]):
-        constructor = vars(each).get("__init__")
-        steps = get_instructions(constructor) if inspect.isfunction(constructor) else ()
-        kept = [step.argval for step in steps if step.opname == "STORE_ATTR" and not step.argval.startswith("_")]
-        found.update({name: ["attribute"] for name in kept})
+        found.update({name: ["attribute"] for name in (*_notes(each), *_assigned(each), *vars(each))})
         for name, member in vars(each).items():
             function = getattr(member, "__func__", getattr(member, "fget", getattr(member, "func", member)))
-            if name.startswith("_") or not inspect.isfunction(function):
-                continue
-            facts = _signature(function, bound=not isinstance(member, staticmethod))
-            found[name] = facts if callable(member) or hasattr(member, "__func__") else ["attribute", *facts]
-    return found
+            if inspect.isfunction(function) and not name.startswith("_"):
+                facts = _signature(function, bound=not isinstance(member, staticmethod))
+                found[name] = facts if callable(member) or hasattr(member, "__func__") else ["attribute", *facts]
+    return {name: facts for name, facts in found.items() if not name.startswith("_")}
+
+
+def _assigned(cls: type) -> list[str]:
+    """The attributes that any method of a class assigns to `self`."""
+    tree = tree_of(Path(inspect.getfile(cls)))
+    bodies = [node for node in tree.body if isinstance(node, ast.ClassDef) and node.name == cls.__name__]
+    attributes = [node for body in bodies for node in ast.walk(body) if isinstance(node, ast.Attribute)]
+    return [node.attr for node in attributes if isinstance(node.ctx, ast.Store) and ast.unparse(node.value) == "self"]
 
 
 def _signature(function: Any, *, bound: bool = False) -> list[str]:
@@ -280,6 +350,8 @@ def broken(recorded: Mapping[str, Sequence[str]], now: Mapping[str, Sequence[str
     """What breaks the promise, by item."""
     found = {}
     for name, facts in recorded.items():
+        if facts == INTERNAL:
+            continue
         lost = [fact for fact in facts if fact not in now.get(name, ())]
         added = [fact for fact in now.get(name, ()) if fact not in facts]
         if name not in now:
@@ -289,13 +361,40 @@ def broken(recorded: Mapping[str, Sequence[str]], now: Mapping[str, Sequence[str
     return found
 
 
-def report(found: Mapping[str, str]) -> str:
+def unrecorded(recorded: Mapping[str, Sequence[str]], now: Mapping[str, Sequence[str]]) -> dict[str, str]:
+    """The items and facts that are neither recorded nor listed as internal."""
+    found = {}
+    for name, facts in now.items():
+        if name not in recorded:
+            found[name] = "is new"
+        elif recorded[name] != INTERNAL and (added := [fact for fact in facts if fact not in recorded[name]]):
+            found[name] = "".join([f"\n  new: {fact}" for fact in added])
+    return found
+
+
+def is_member(name: str, now: Surface) -> bool:
+    """Whether an item is a member of a public class."""
+    return name.startswith("pychain.") and name.rpartition(".")[0] in now
+
+
+def updated(before: Surface, now: Surface, internal: Sequence[str] = ()) -> Surface:
+    """The next record. Members that were internal stay so, and `internal` names further ones.
+
+    Raises ValueError for a name that is not a new member of a class.
+    """
+    for name in internal:
+        if not is_member(name, now) or before.get(name, INTERNAL) != INTERNAL:
+            raise ValueError(f"{name} cannot be internal: it is not a new member of a public class")
+    return {name: INTERNAL if name in internal or before.get(name) == INTERNAL else now[name] for name in now}
+
+
+def report(found: Mapping[str, str], advice: str) -> str:
     """The changes, each once with the items that it concerns, and what to do."""
     changes: dict[str, list[str]] = {}
     for name, how in found.items():
         changes.setdefault(how, []).append(name)
     lines = [f"{', '.join(names[:SHOWN])}{' ...' * (len(names) > SHOWN)}: {how}" for how, names in changes.items()]
-    return "\n".join([*lines, "", HELP])
+    return "\n".join([*lines, "", advice])
 
 
 def recorded() -> Surface:
@@ -322,21 +421,37 @@ def with_line(changelog: str, line: str) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.surface", description="Compare or record what is public.")
-    reason = parser.add_mutually_exclusive_group()
-    reason.add_argument("--same-meaning", action="store_true", help="record it: other words, or more than there was")
-    reason.add_argument("--changelog", metavar="LINE", help="record it, and tell users in CHANGELOG.md what to do")
+    parser.add_argument("--record", action="store_true", help="record what is new as public; all options imply it")
+    parser.add_argument(
+        "--internal", nargs="*", metavar="NAME", help="list these new members as internal (default: all)"
+    )
+    parser.add_argument(
+        "--same-meaning", action="store_true", help="accept types that are wider or spelled differently"
+    )
+    parser.add_argument("--unreleased", nargs="+", default=[], metavar="NAME", help="forget what was recorded of these")
+    parser.add_argument("--changelog", metavar="LINE", help="accept a correction, and describe it in CHANGELOG.md")
     chosen = parser.parse_args()
     now = surface()
-    found = broken(recorded(), now)
+    before = {name: facts for name, facts in recorded().items() if name not in chosen.unreleased}
+    found = broken(before, now)
     if chosen.same_meaning:
-        found = {name: how for name, how in found.items() if re.search(MORE_THAN_WORDS, how)}
+        found = {name: how for name, how in found.items() if re.search(CHANGES_CALLS, how)}
     if found and not chosen.changelog:
-        sys.exit(report(found))
+        sys.exit(report(found, HELP_BROKEN))
+    if len(sys.argv) == 1:
+        new = unrecorded(before, now)
+        sys.exit(report(new, HELP_NEW) if new else None)
+    internal = chosen.internal
+    if internal == []:
+        # The members of a class that is new itself are what it was made public for.
+        internal = [name for name in now if name not in before and is_member(name, before)]
+    try:
+        record(updated(before, now, internal or ()))
+    except ValueError as error:
+        sys.exit(str(error))
     if chosen.changelog:
         path = ROOT / "CHANGELOG.md"
         path.write_text(with_line(path.read_text("utf-8"), chosen.changelog), "utf-8")
-    if chosen.changelog or chosen.same_meaning:
-        record(now)
 
 
 if __name__ == "__main__":

@@ -13,8 +13,24 @@ from pathlib import Path
 
 import pytest
 
+from pychain.cli.main import cli
+from pychain.client import Client
 from pychain.daemon import _MOVED
-from tests.surface import DOORS, broken, recorded, report, surface, with_line
+from tests.surface import (
+    DOORS,
+    GIVEN,
+    HELP_BROKEN,
+    HELP_NEW,
+    INTERNAL,
+    Surface,
+    broken,
+    recorded,
+    report,
+    surface,
+    unrecorded,
+    updated,
+    with_line,
+)
 
 ROOT = Path(__file__).parent.parent
 PAGE = (ROOT / "docs" / "promises.md").read_text("utf-8")
@@ -45,7 +61,7 @@ pychain.ledger.memory_store: MemoryStore
 pychain.libp2p.connection: Connected Connection StreamReady
 pychain.libp2p.identify: About
 pychain.libp2p.identity: Identity
-pychain.libp2p.limits: OVERHEAD_RATE
+pychain.libp2p.limits: MAX_INBOUND_STREAMS MAX_OUTBOUND_STREAMS OVERHEAD_RATE
 pychain.libp2p.yamux: Ended Received Reset
 pychain.netview.simulated: record
 pychain.node.config: NodeConfig
@@ -87,21 +103,65 @@ pychain.wallet.keys: PrivateKey dev_key
 pychain.wallet.mnemonic: parse_mnemonic seed_of
 pychain.wallet.payment: Payment fee_for sign_transfer
 """
-"""What README, documents and examples of released versions imported. Nothing is ever taken from this list."""
+"""What README, documents and examples of released versions imported or pointed to. The list only grows."""
 
 
-def test_nothing_public_is_gone_or_changed() -> None:
-    found = broken(recorded(), surface())
-    assert not found, f"\n{report(found)}"
+@pytest.fixture(scope="module")
+def now() -> Surface:
+    return surface()
 
 
-def test_more_is_no_break_but_another_default_or_text_is() -> None:
-    before = {"flag": ["integer", "default 3", "How many."], "call": ["1 count: int = 1"]}
-    assert not broken(before, {**before, "call": ["1 count: int = 1", "2 before: str = ''"], "new": []})
+def test_nothing_public_is_gone_or_changed(now: Surface) -> None:
+    found = broken(recorded(), now)
+    assert not found, f"\n{report(found, HELP_BROKEN)}"
+
+
+def test_everything_new_is_recorded_or_internal(now: Surface) -> None:
+    found = unrecorded(recorded(), now)
+    assert not found, f"\n{report(found, HELP_NEW)}"
+
+
+def test_the_record_has_every_name_of_the_page() -> None:
+    public = {name for name, facts in recorded().items() if facts != INTERNAL}
+    table = re.findall(r"^\| `(pychain\.\w+)` \|.*\|(.*)\|$", PAGE, re.MULTILINE)
+    assert sorted(package for package, _ in table) == [f"pychain.{door}" for door in DOORS]
+    promised = {f"{package}.{name}" for package, names in table for name in re.findall(r"`(\w+)`", names)}
+    promised |= set(re.findall(r"`(pychain\.\w+\.[\w.]+)`", PAGE))
+    promised |= {f"pychain.ledger.Ledger.{name}" for name in ("submit", "turn", "take", "wants_turn", "tip")}
+    promised |= {"pychain.native.sha256d", "pytest fixture pychain_network", "chain spec upgrades.shared_accounts"}
+    assert promised - public == set()
+    assert [name for name in GIVEN.split() if f"`pychain.{name}`" not in PAGE] == []
+
+
+def test_a_new_member_is_noticed_and_a_new_help_text_is_not(now: Surface, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Client, "retry", lambda self: None, raising=False)
+    monkeypatch.setattr(Client, "RETRIES", 3, raising=False)
+    monkeypatch.setattr(cli, "help", "Other words.")
+    monkeypatch.setattr(cli.params[0], "help", "Other words.")
+    later, new = surface(), ["pychain.client.Client.RETRIES", "pychain.client.Client.retry"]
+    assert not broken(now, later)
+    assert list(unrecorded(now, later)) == new
+    record = updated(now, later, internal=new[:1])
+    assert not unrecorded(record, later)
+    assert list(broken(record, now)) == new[1:], "an internal member may go, a public one may not"
+    assert updated(record, later) == record
+
+
+@pytest.mark.parametrize("name", ["pychain.client.Client.call", "pychain.client.Client", "pychain node", "unknown"])
+def test_what_is_public_cannot_be_made_internal(now: Surface, name: str) -> None:
+    with pytest.raises(ValueError, match="not a new member"):
+        updated(now, now, internal=[name])
+
+
+def test_more_is_no_break_but_another_default_or_type_is() -> None:
+    before = {"flag": ["integer", "default 3"], "call": ["1 count: int = 1"]}
+    more = {**before, "call": ["1 count: int = 1", "2 before: str = ''"], "new": []}
+    assert not broken(before, more)
+    assert list(unrecorded(before, more)) == ["call", "new"]
     for changed in (
         {"call": before["call"]},
-        {**before, "flag": ["integer", "default 4", "How many."]},
-        {**before, "flag": ["integer", "default 3", "How much."]},
+        {**before, "flag": ["integer", "default 4"]},
+        {**before, "flag": ["text", "default 3"]},
         {**before, "call": ["1 count: int = 1", "needs 2 before: str"]},
     ):
         assert len(broken(before, changed)) == 1
