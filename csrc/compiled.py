@@ -19,7 +19,7 @@ MODULES = MappingProxyType(
         "template transfers tree waiting",
         "node": "assembly block_requests node request_handlers tables",
         "p2p": "address_table addresses buckets compact fees framing gossip header_sync isolation own_transfers peer "
-        "peers ping protocol relay requests serving slots sources sync timers",
+        "peers ping protocol relay requests serving slots sources sync timers transfer_gossip",
         "sim": "access clock driven drains entropy events guest host network shared world",
     }
 )

@@ -163,9 +163,6 @@ class Outcomes:
             self.lost_bodies.clear()
             self.tips.clear()
             self.forgotten = False
-        self.clear_transfers()
-
-    def clear_transfers(self) -> None:
         self.arrivals.clear()
         self.accepted.clear()
         self.refused.clear()

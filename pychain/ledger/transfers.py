@@ -87,8 +87,6 @@ class TransferIntake:
         self._outcomes = outcomes
         self._wake = deadlines.add(self)
         self._arrived = Arrivals()
-        self.has_new_arrivals = False
-        """Whether some were submitted since the last turn."""
         self._waiting = WaitingTransfers()
         self._rejected: RollingSet[bytes] | None = None
         """None while there is none, as mostly."""
@@ -134,7 +132,7 @@ class TransferIntake:
 
     def submit(self, raws: Sequence[bytes], peer: int | None) -> None:
         """Queue raw transfers from a peer, or all transfers from our own disk (None)."""
-        self._is_busy = self.has_new_arrivals = True
+        self._is_busy = True
         self._arrived.put(raws, peer)
 
     def forget_peer(self, peer: int) -> None:
@@ -385,7 +383,7 @@ class TransferIntake:
         The chain goes first: arrivals wait until the tip is the best block, and the transfers of disconnected blocks
         until that is durable as well.
         """
-        self._is_at_best, self._is_durable, self.has_new_arrivals = is_at_best, is_durable, False
+        self._is_at_best, self._is_durable = is_at_best, is_durable
         if self._outcomes.tips or self._is_following:
             self._follow(now)
         if is_at_best:

@@ -49,6 +49,7 @@ from pychain.p2p.saved_addresses import KEY_BYTES
 from pychain.p2p.serving import Serving
 from pychain.p2p.slots import Seeds, SlotManager
 from pychain.p2p.sync import SyncManager, WithheldBlocks
+from pychain.p2p.transfer_gossip import TransferGossip
 from pychain.p2p.whereabouts import Whereabouts
 
 
@@ -142,8 +143,11 @@ class Parts:
         self.own_transfers = OwnTransfers(peers, self.relay, ledger.mempool, self._random(), hides_origins=not spec.dev)
         self.serving = Serving(ledger, peers, self.compact.compact, self.compact.pushed, self.relay.taken)
         self.withheld = WithheldBlocks(ledger)
+        self.transfer_gossip = TransferGossip(
+            ledger, peers, self.misbehaviour, self.relay, self.tracker, self.own_transfers
+        )
         self.gossip = Gossip(
-            ledger, peers, self.misbehaviour, self.relay, self.tracker, self.sync, self.compact, self.own_transfers
+            ledger, peers, self.misbehaviour, self.relay, self.sync, self.compact, self.transfer_gossip
         )
 
     def _make_dht(self, config: Libp2pConfig) -> list[Manager]:
@@ -211,6 +215,7 @@ class Parts:
             self.serving,
             self.withheld,
             self.gossip,
+            self.transfer_gossip,
             self.isolation,
             self.adoption,
             *others,

@@ -65,12 +65,10 @@ class Node:
         self._ledger = parts.ledger
         self.queries = parts.queries
         # What every message needs is at hand: looking it up among so many parts takes longer.
-        self._protocol, self._outbox, self._transfers = parts.protocol, parts.outbox, parts.ledger.transfers
+        self._protocol, self._outbox = parts.protocol, parts.outbox
         self._deadlines, self._talk_deadlines = parts.deadlines, parts.talk_deadlines
         self._turn_ns: int | None = None
         """The time of the last turn, if it left work that can be done without waiting for a result."""
-        self._chain_rests = False
-        """Whether the stages of blocks are known to have nothing to do."""
         self._stopping = False
         self._stopped = False
         self._handlers = self._table()
@@ -125,14 +123,11 @@ class Node:
                 needs_turn = True
             if needs_turn or self._stopping or self._deadlines.next <= mono_ns:
                 self._turn(now, type(incoming) in MOVING)
-            elif self._transfers.has_new_arrivals:
-                self._turn_of_transfers(now)
             elif self._talk_deadlines.next <= mono_ns:
                 self._talk_deadlines.poll(now)
         except OSError as error:  # the disk could not read something that the node needs
             self._fail(str(error))
-        effects, self._outbox.effects = self._outbox.effects, []  # `take`, without a call for each message
-        return effects
+        return self._outbox.take()
 
     def deadline(self) -> int | None:
         """Monotonic ns at which the node needs a `Tick` unless another input comes first, None for never."""
@@ -147,7 +142,7 @@ class Node:
 
     def _turn(self, now: Now, moving: bool) -> None:
         parts, ledger = self._parts, self._ledger
-        outcomes, self._chain_rests = ledger.outcomes, False
+        outcomes = ledger.outcomes
         if not self._stopping:
             checked = ledger.check_headers(now)
             if checked:
@@ -161,6 +156,7 @@ class Node:
             if outcomes.tips:
                 parts.adoption.watch(now)
             parts.gossip.react(outcomes, now)
+            parts.transfer_gossip.react(outcomes, now)
             if outcomes.headers:
                 parts.withheld.look(now)
             if parts.bridge is not None:
@@ -178,24 +174,6 @@ class Node:
         elif ledger.commits.idle:
             self._end(None)
         self._turn_ns = now.mono_ns if ledger.wants_turn else None
-
-    def _turn_of_transfers(self, now: Now) -> None:
-        """The turn after a peer has sent transfers, as most turns are: without the stages of blocks while they rest."""
-        parts, ledger = self._parts, self._ledger
-        if self._turn_ns is None and (self._chain_rests or (ledger.activation.idle and ledger.commits.idle)):
-            outcomes, self._chain_rests = ledger.outcomes, True
-            self._transfers.work(now, is_at_best=True, is_durable=True)
-            parts.gossip.react_to_transfers(outcomes, now)
-            if parts.bridge is not None:
-                parts.bridge.react(outcomes, now)
-            parts.mining.follow(outcomes, now)
-            parts.requests.react_to_transfers(outcomes)
-            outcomes.clear_transfers()
-            if self._deadlines.next > now.mono_ns and self._talk_deadlines.next > now.mono_ns:
-                parts.tables.turned(now)
-                self._turn_ns = now.mono_ns if self._transfers.wants_turn else None
-                return
-        self._turn(now, moving=False)
 
     # --- start and stop
 

@@ -115,9 +115,6 @@ class RequestHandlers:
     def react(self, outcomes: Outcomes) -> None:
         """Answer requests that a turn's outcomes decide."""
         self._blocks.react(outcomes)
-        self.react_to_transfers(outcomes)
-
-    def react_to_transfers(self, outcomes: Outcomes) -> None:
         for refusal in outcomes.refused:
             if refusal.request is not None:
                 self._transfer_refused(refusal.request, refusal)

@@ -1,7 +1,8 @@
-"""Gossip: blocks and transactions from peers enter the node here, and their outcomes lead to messages to peers.
+"""Gossip: blocks from peers enter the node here, and their outcomes lead to messages to peers.
 
-The handlers in the first half pass the messages about blocks and transactions to the intakes. After each turn, `react`
-reads the outcomes and acts on them: request more, ask other peers, announce, and penalise a peer for its faults.
+The handlers in the first half pass the messages about blocks to the intakes. After each turn, `react` reads the
+outcomes and acts on them: request more, ask other peers, announce, and penalise a peer for its faults.
+`transfer_gossip` does the same for transfers.
 """
 
 from __future__ import annotations
@@ -16,22 +17,20 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.header import HEADER_BYTES, decode_header, decode_headers
 from pychain.consensus.rules import Blame, Rule, RuleError
 from pychain.ledger.ledger import Ledger
-from pychain.ledger.outcomes import BodyVerified, Candidate, HeaderList, InvalidBlock, Outcomes, Refusal
-from pychain.ledger.pending import fee_rate
+from pychain.ledger.outcomes import BodyVerified, HeaderList, InvalidBlock, Outcomes
 from pychain.ledger.tree import Entry
 from pychain.p2p.compact import CompactBlocks
 from pychain.p2p.header_sync import HeaderCheck
 from pychain.p2p.limits import MAX_ANNOUNCED_HEADERS, MAX_HEADERS
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Block as BlockMessage
-from pychain.p2p.messages import Fields, Headers, Inv, Kind, Missing, Txs
+from pychain.p2p.messages import Fields, Headers, Inv, Kind, Missing
 from pychain.p2p.misbehaviour import Misbehaviour, Offence
-from pychain.p2p.own_transfers import OwnTransfers
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
 from pychain.p2p.relay import NewBlock, RelayManager
-from pychain.p2p.requests import RequestTracker
 from pychain.p2p.sync import SyncManager
+from pychain.p2p.transfer_gossip import TransferGossip
 
 COMPETING_DEPTH = 16
 """A competing branch with as much work as the tip is fetched at once if at most this many bodies are missing."""
@@ -42,10 +41,10 @@ _BLOCK: Final = Kind.BLOCK
 
 
 class Gossip(Manager):
-    """Connects the managers of relay, requests and sync with the intakes of the node."""
+    """Connects the managers of relay and sync with the intakes of the node."""
 
-    talks = frozenset((Inv, Missing, Headers, Txs))
-    """The intakes of headers and transfers say themselves when they need a turn."""
+    talks = frozenset((Inv, Missing, Headers))
+    """The intake of headers asks for a turn when it needs one."""
 
     def __init__(
         self,
@@ -53,21 +52,18 @@ class Gossip(Manager):
         peers: Peers,
         misbehaviour: Misbehaviour,
         relay: RelayManager,
-        requests: RequestTracker,
         sync: SyncManager,
         compact: CompactBlocks,
-        own: OwnTransfers,
+        transfers: TransferGossip,
     ) -> None:
         self._ledger = ledger
         self._tree = ledger.tree
-        self._pending = ledger.mempool.by_txid
         self._peers = peers
         self._misbehaviour = misbehaviour
         self._relay = relay
-        self._requests = requests
         self._sync = sync
         self._compact = compact
-        self._own = own
+        self._transfers = transfers
         self._announced = ledger.tip
         """The last tip that was announced."""
         self._unasked: dict[bytes, int] = {}
@@ -77,7 +73,6 @@ class Gossip(Manager):
         return {
             Inv: self._on_inv,
             Missing: self._on_missing,
-            Txs: self._on_txs,
             BlockMessage: self._on_block,
             Headers: self._on_headers,
         }
@@ -90,7 +85,6 @@ class Gossip(Manager):
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         self._ledger.headers.forget_peer(peer.peer_id)
-        self._ledger.transfers.forget_peer(peer.peer_id)
 
     # --- messages from peers
 
@@ -100,25 +94,14 @@ class Gossip(Manager):
             self._relay.learned_blocks(peer_id, hashes)
             if None in map(self._tree.get, hashes):
                 self._sync.ask_headers(peer_id, now)
-            return
-        self._relay.learned(peer_id, hashes)
-        if self._own.held:
-            self._own.heard(peer_id, hashes, now)
-        if len(hashes) == 1 and hashes[0] in self._pending:  # as mostly, where transfers come one by one
-            return
-        unknown = self._ledger.transfers.unknown(hashes)
-        if unknown and peer.role.relays and not self._ledger.is_behind():
-            self._requests.announced(peer_id, unknown, now)
+        else:
+            self._transfers.on_inv(peer, hashes, now)
 
     def _on_missing(self, peer: Peer, missing: Missing, now: Now) -> None:
         if missing.kind is Kind.BLOCK:
             self._sync.blocks_missing(peer.peer_id, missing.hashes)
         else:
-            self._requests.missing(peer.peer_id, missing.hashes, now)
-
-    def _on_txs(self, peer: Peer, txs: Txs, now: Now) -> None:
-        if not self._ledger.is_behind():
-            self._ledger.transfers.submit(txs.transactions, peer.peer_id)
+            self._transfers.on_missing(peer, missing.hashes, now)
 
     def _on_block(self, peer: Peer, block: BlockMessage, now: Now) -> None:
         header = decode_header(block.raw[:HEADER_BYTES])
@@ -181,16 +164,6 @@ class Gossip(Manager):
         """Act on the outcomes of a turn that concern peers."""
         if outcomes.concern_blocks:
             self._react_to_blocks(outcomes, now)
-        self.react_to_transfers(outcomes, now)
-
-    def react_to_transfers(self, outcomes: Outcomes, now: Now) -> None:
-        for arrival in outcomes.arrivals:
-            self._relay.learned(arrival.peer, arrival.txids)
-            self._requests.received(arrival.txids, now)
-        for refusal in outcomes.refused:
-            self._transfer_refused(refusal, now)
-        if outcomes.accepted:
-            self._transfers_accepted(outcomes.accepted, now)
 
     def _react_to_blocks(self, outcomes: Outcomes, now: Now) -> None:
         if outcomes.forgotten:
@@ -207,9 +180,6 @@ class Gossip(Manager):
             self._sync.replan()
         if outcomes.tips and not self._ledger.is_behind():
             self._announce_tip()
-            for change in outcomes.tips:
-                for block in change.connected:
-                    self._relay.mined(block.txid_list())
         for change in outcomes.tips:
             for block in change.connected:
                 self._unasked.pop(block.hash, None)
@@ -298,24 +268,6 @@ class Gossip(Manager):
         sender = self._unasked.pop(invalid.entry.hash, None)
         if invalid.error.rule.blame is not Blame.VERSION:
             self._offend(sender, Offence.INVALID_BLOCK, str(invalid.error), now)
-
-    def _transfers_accepted(self, accepted: list[Candidate], now: Now) -> None:
-        news: list[tuple[bytes, int]] = []
-        own: list[tuple[bytes, int]] = []
-        for each in accepted:
-            sender = None if each.peer is None else self._peers.get(each.peer)
-            if sender is not None:
-                sender.last_transaction_ns = now.mono_ns
-            if each.transfer.txid in self._pending:
-                (news if each.request is None else own).append((each.transfer.txid, fee_rate(each.transfer)))
-        if news:
-            self._relay.announce_transactions(news, now)
-        if own:
-            self._own.submitted(own, now)
-
-    def _transfer_refused(self, refusal: Refusal, now: Now) -> None:
-        if refusal.is_offence:
-            self._offend(refusal.peer, Offence.INVALID_TRANSACTION, str(refusal.error), now)
 
     def _offend(self, peer_id: int | None, offence: Offence, text: str, now: Now) -> None:
         """Count an offence of a peer, if it is still connected."""

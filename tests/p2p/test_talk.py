@@ -6,7 +6,9 @@ from pychain.base.time import Now
 from pychain.consensus.rulebook import Rulebook
 from pychain.p2p.framing import frame
 from pychain.p2p.messages import Ping, encode
+from pychain.p2p.protocol import PeerProtocol
 from pychain.sim.world import World
+from pychain.testing import network
 from tests.support.networks import quick_spec
 
 
@@ -20,3 +22,20 @@ def test_a_ping_needs_no_turn() -> None:
     (peer,) = one.node.queries.peers()
     now = Now(world.heap.now_ns, world.start_wall_s + 5)
     assert not one.node._protocol.received(peer.peer_id, frame(encode(Ping(1))), now)
+
+
+def test_a_full_turn_after_every_message_changes_nothing(monkeypatch) -> None:
+    """So the messages that skip the turn really leave it nothing to do."""
+
+    def digest() -> str:
+        with network(5, world="virtual", topology="ring", seed=1) as net:
+            for number in range(20):
+                net[number % 5].wallet(number % 5).send(net[0].wallet(9), 1)
+                net.sleep(0.003 * number)
+            net.sleep(30)
+            assert all(len(node.call("getrawmempool")) == 20 for node in net)
+            return net.runtime.digest
+
+    usual, received = digest(), PeerProtocol.received
+    monkeypatch.setattr(PeerProtocol, "received", lambda *arguments: received(*arguments) or True)
+    assert digest() == usual
