@@ -15,8 +15,8 @@ MODULES = MappingProxyType(
     {
         "base": "deadlines entropy rate rolling",
         "consensus": "contextual",
-        "ledger": "activation bodies commits headers ledger mempool mining outbox outcomes overlay packed "
-        "template transfers tree waiting",
+        "ledger": "activation arrivals bodies commits eviction headers ledger mempool mempool_indexes mining outbox "
+        "outcomes overlay packed returning template transfers tree waiting",
         "node": "assembly block_requests node request_handlers tables",
         "p2p": "address_table addresses buckets compact fees framing gossip header_sync isolation own_transfers peer "
         "peers ping protocol relay requests serving slots sources sync timers transfer_gossip",

@@ -4,14 +4,12 @@ A queue holds an account's transfers with consecutive sequences from the account
 confirmed balance. So any prefix of any queue can be mined, in any order among accounts, and only the last transfer of a
 queue can be evicted. All of this is policy, not consensus; its codes are `Policy`.
 
-A new tip can affect every queue. These queues are stale until `settle` has rebuilt them, some at a time. Its own tables
-come last: the ends of the queues by fee rate, the transfers by recipient, and their ids.
+A new tip can affect every queue. These queues are stale until `settle` has rebuilt them, some at a time.
 """
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Iterable, Mapping, Sized
+from collections.abc import Iterable, Mapping
 from enum import Enum
 from itertools import islice
 from types import MappingProxyType
@@ -20,9 +18,10 @@ from typing import Any, NamedTuple, Protocol
 from msgspec import Struct
 
 from pychain.base.errors import PychainError
-from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.transaction import SHARED_TYPE, TRANSFER_BYTES, Transfer
 from pychain.consensus.state import Account, AccountReader
+from pychain.ledger.eviction import QueueEnds
+from pychain.ledger.mempool_indexes import PackedTxids, Recipients
 from pychain.ledger.pending import Pending, Queue, cost_of, fee_rate
 
 MAX_PENDING_PER_ACCOUNT = 64
@@ -506,174 +505,3 @@ def _misfit(place: int, length: int) -> Policy:
     if place >= MAX_PENDING_PER_ACCOUNT:
         return Policy.TOO_MANY_PENDING
     return Policy.UNFUNDED if place == length else Policy.SEQUENCE_GAP
-
-
-# The ends of the mempool's queues by fee rate: which transfers are evicted first.
-
-HEAPED = 2
-"""The heap is rebuilt when it has this many entries per account, since most of them must be stale."""
-STEP = 4
-"""Accounts moved to the new heap with each push, so that no single push is slow."""
-
-_End = tuple[int, bytes, bytes]
-"""Rate, txid, sender."""
-
-
-class QueueEnds:
-    """A heap of the queues' last transfers. An entry becomes stale when its queue changes, which is checked when it
-    is popped.
-    """
-
-    def __init__(self, queues: Mapping[bytes, Queue]) -> None:
-        """`queues` is the mempool's own table, account -> queue."""
-        self._queues = queues
-        self._heap: list[_End] = []
-        self._next: list[_End] = []
-        """The heap that replaces the present one once all of `_sweep` has been moved."""
-        self._sweep: list[bytes] = []
-
-    def __len__(self) -> int:
-        return len(self._heap) + len(self._next)
-
-    def push(self, pending: Pending) -> None:
-        """Add a transfer that is now the last of its queue."""
-        end = _end(pending)
-        heapq.heappush(self._heap, end)
-        if self._sweep:
-            heapq.heappush(self._next, end)
-            self._take_over()
-        elif len(self._heap) > HEAPED * len(self._queues) + 64:
-            self._sweep = list(self._queues)
-
-    def _take_over(self) -> None:
-        for _ in range(min(STEP, len(self._sweep))):
-            queue = self._queues.get(self._sweep.pop())
-            if queue:
-                heapq.heappush(self._next, _end(queue[-1]))
-        if not self._sweep:
-            self._heap, self._next = self._next, []
-
-    def cheapest(self, excess: int, exempt: bytes | None = None) -> list[Pending]:
-        """The transfers to evict to free `excess` bytes: the ends that pay least, in order (the lowest txid first among
-        equal rates). Each uncovers the one before it in its queue. None is of the account `exempt`. All that can be
-        evicted if that is not enough.
-        """
-        chosen: list[Pending] = []
-        depths: dict[bytes, int] = {}
-        current: list[_End] = []
-        uncovered: list[_End] = []
-        while excess > 0 and (self._heap or uncovered):
-            heap = min(filter(None, (self._heap, uncovered)), key=lambda heap: heap[0])
-            end = heapq.heappop(heap)
-            _, txid, sender = end
-            depth, queue = depths.get(sender, 0), self._queues.get(sender, ())
-            if depth == len(queue) or queue[-1 - depth].transfer.txid != txid:
-                continue
-            if heap is not uncovered:
-                current.append(end)
-            if sender == exempt:
-                continue
-            chosen.append(queue[-1 - depth])
-            excess -= len(chosen[-1].transfer.raw)
-            depths[sender] = depth + 1
-            if depth + 1 < len(queue):
-                heapq.heappush(uncovered, _end(queue[-2 - depth]))
-        for end in current:
-            heapq.heappush(self._heap, end)
-        return chosen
-
-
-def _end(pending: Pending) -> _End:
-    transfer = pending.transfer
-    return fee_rate(transfer), transfer.txid, transfer.sender
-
-
-# The pending transfers by recipient, so that whoever is paid sees it before the next block.
-#
-# About ten bytes a transfer, as few ever ask: txids in a fixed number of lists, chosen by the recipient's hash. One
-# that leaves the mempool stays in its list until that is swept.
-
-LISTS = 4096
-"""About a hundred transfers are in each when the mempool is full."""
-SLACK = 2
-"""Lists are swept while they have more than this many txids per pending transfer."""
-_SPARE = 64
-
-
-class Recipients:
-    """An index of the mempool's transfers."""
-
-    def __init__(self, by_txid: Mapping[bytes, Pending]) -> None:
-        """`by_txid` is the mempool's own table."""
-        self._by_txid = by_txid
-        self._lists: dict[int, list[bytes]] = {}
-        self._size = 0
-        self._to_sweep: list[int] = []
-
-    def __len__(self) -> int:
-        """The number of txids in all lists, with those of transfers that have left."""
-        return self._size
-
-    def add(self, pending: Pending) -> None:
-        """Add a transfer that has entered the mempool."""
-        transfer = pending.transfer
-        number = hash(transfer.recipient) % LISTS
-        ids = self._lists.get(number)
-        if ids is None:
-            ids = self._lists[number] = []
-        ids.append(transfer.txid)
-        self._size += 1
-
-    def sweep(self) -> None:
-        """Call this when a transfer has left the mempool: it cleans one list, if that is due."""
-        if self._size <= SLACK * len(self._by_txid) + _SPARE:
-            return
-        if not self._to_sweep:
-            self._to_sweep = list(self._lists)
-        number = self._to_sweep.pop()
-        before = self._lists.pop(number)
-        newest_first = dict.fromkeys(filter(self._by_txid.__contains__, reversed(before)))
-        if newest_first:
-            self._lists[number] = list(reversed(newest_first))
-        self._size -= len(before) - len(newest_first)
-
-    def paying(self, recipient: bytes, limit: int) -> list[Pending]:
-        """Up to `limit` transfers to an account, the last that arrived first."""
-        found: dict[bytes, Pending] = {}
-        for txid in reversed(self._lists.get(hash(recipient) % LISTS, ())):
-            pending = self._by_txid.get(txid)
-            if pending is not None and pending.transfer.recipient == recipient:
-                found.setdefault(txid, pending)  # one that left and came back is listed twice
-                if len(found) == limit:
-                    break
-        return list(found.values())
-
-
-# The ids of the mempool's transfers in one buffer, which the C core searches for the short ids of compact blocks.
-
-_SLACK = 1_000
-"""Ids of transfers that have left are kept until there are this many more of them than of the others."""
-
-
-class _Ids(Iterable[bytes], Sized, Protocol): ...
-
-
-class PackedTxids:
-    """Appending costs next to nothing, and removing nothing: ids that have left stay for a while, which does no
-    harm."""
-
-    def __init__(self, live: _Ids) -> None:
-        """`live`: the ids that must be in the buffer."""
-        self._live = live
-        self._buffer = bytearray()
-
-    def add(self, txid: bytes) -> None:
-        """One more; it is in `live` already."""
-        self._buffer += txid
-        if len(self._buffer) > HASH_BYTES * (2 * len(self._live) + _SLACK):
-            self._buffer = bytearray().join(self._live)
-
-    @property
-    def buffer(self) -> bytearray:
-        """The ids, 32 bytes each, some of them twice or gone. Not to be changed."""
-        return self._buffer

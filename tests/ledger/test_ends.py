@@ -7,7 +7,7 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pychain.ledger.mempool import HEAPED, STEP, QueueEnds
+from pychain.ledger.eviction import HEAPED, STEP, QueueEnds
 from pychain.ledger.pending import Pending, Queue
 from tests.ledger.pool_model import key, rate, transfer
 from tests.support.examples import examples

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pychain.ledger.mempool import LISTS, SLACK, Recipients
+from pychain.ledger.mempool_indexes import LISTS, SLACK, Recipients
 from pychain.ledger.pending import Pending
 from tests.ledger.pool_model import key, transfer
 

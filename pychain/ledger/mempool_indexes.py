@@ -1,0 +1,99 @@
+"""Secondary indexes of the mempool: its transfers by recipient, and their ids in one buffer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sized
+from typing import Protocol
+
+from pychain.chain.hashes import HASH_BYTES
+from pychain.ledger.pending import Pending
+
+# The pending transfers by recipient, so that whoever is paid sees it before the next block.
+#
+# About ten bytes a transfer, as few ever ask: txids in a fixed number of lists, chosen by the recipient's hash. One
+# that leaves the mempool stays in its list until that is swept.
+
+LISTS = 4096
+"""About a hundred transfers are in each when the mempool is full."""
+SLACK = 2
+"""Lists are swept while they have more than this many txids per pending transfer."""
+_SPARE = 64
+
+
+class Recipients:
+    """An index of the mempool's transfers."""
+
+    def __init__(self, by_txid: Mapping[bytes, Pending]) -> None:
+        """`by_txid` is the mempool's own table."""
+        self._by_txid = by_txid
+        self._lists: dict[int, list[bytes]] = {}
+        self._size = 0
+        self._to_sweep: list[int] = []
+
+    def __len__(self) -> int:
+        """The number of txids in all lists, with those of transfers that have left."""
+        return self._size
+
+    def add(self, pending: Pending) -> None:
+        """Add a transfer that has entered the mempool."""
+        transfer = pending.transfer
+        number = hash(transfer.recipient) % LISTS
+        ids = self._lists.get(number)
+        if ids is None:
+            ids = self._lists[number] = []
+        ids.append(transfer.txid)
+        self._size += 1
+
+    def sweep(self) -> None:
+        """Call this when a transfer has left the mempool: it cleans one list, if that is due."""
+        if self._size <= SLACK * len(self._by_txid) + _SPARE:
+            return
+        if not self._to_sweep:
+            self._to_sweep = list(self._lists)
+        number = self._to_sweep.pop()
+        before = self._lists.pop(number)
+        newest_first = dict.fromkeys(filter(self._by_txid.__contains__, reversed(before)))
+        if newest_first:
+            self._lists[number] = list(reversed(newest_first))
+        self._size -= len(before) - len(newest_first)
+
+    def paying(self, recipient: bytes, limit: int) -> list[Pending]:
+        """Up to `limit` transfers to an account, the last that arrived first."""
+        found: dict[bytes, Pending] = {}
+        for txid in reversed(self._lists.get(hash(recipient) % LISTS, ())):
+            pending = self._by_txid.get(txid)
+            if pending is not None and pending.transfer.recipient == recipient:
+                found.setdefault(txid, pending)  # one that left and came back is listed twice
+                if len(found) == limit:
+                    break
+        return list(found.values())
+
+
+# The ids of the mempool's transfers in one buffer, which the C core searches for the short ids of compact blocks.
+
+_SLACK = 1_000
+"""Ids of transfers that have left are kept until there are this many more of them than of the others."""
+
+
+class _Ids(Iterable[bytes], Sized, Protocol): ...
+
+
+class PackedTxids:
+    """Appending costs next to nothing, and removing nothing: ids that have left stay for a while, which does no
+    harm."""
+
+    def __init__(self, live: _Ids) -> None:
+        """`live`: the ids that must be in the buffer."""
+        self._live = live
+        self._buffer = bytearray()
+
+    def add(self, txid: bytes) -> None:
+        """One more; it is in `live` already."""
+        self._buffer += txid
+        if len(self._buffer) > HASH_BYTES * (2 * len(self._live) + _SLACK):
+            self._buffer = bytearray().join(self._live)
+
+    @property
+    def buffer(self) -> bytearray:
+        """The ids, 32 bytes each, some of them twice or gone. Not to be changed."""
+        return self._buffer
