@@ -64,6 +64,38 @@ listen = ["127.0.0.1"]
 min_relay_fee = 1000
 log_level = "debug"
 """
+UPGRADES = """
+[upgrades]
+shared_accounts = 1
+max_block_bytes = { height = 5000, value = 2000000 }
+"""
+"""For the chain with a multisig account."""
+STAMPED = 250
+"""Files that are stamped at once: enough for version 0.3 to write one shared file of headers."""
+SAVE_A_CHAIN = """
+from pychain.testing import network
+
+with network(1, world="virtual") as net:
+    net[0].wallet(0).send(net[0].wallet(1), 700)
+    net[0].mine(3)
+    net.save("kit.chain")
+    print(net[0].tip.hash)
+"""
+SCHEDULE = """
+nodes = 3
+
+[[at]]
+time = "2s"
+partition = [[0], [1, 2]]
+
+[[at]]
+time = "20s"
+stop = true
+
+[expect]
+converged_within = "5s"
+"""
+"""It fails because the partition never ends, so `sim shrink` writes a smaller schedule."""
 
 
 class Release:
@@ -93,6 +125,11 @@ class Release:
         output = self.says(*words, "--json")
         assert output is not None
         return json.loads(output or "null")
+
+    def python(self, program: str) -> str:
+        """What a program prints when it runs in the release's environment."""
+        command = [self._program.with_name("python"), "-c", program]
+        return subprocess.check_output(command, cwd=self.home, env=self._environment, text=True, timeout=TIMEOUT_S)
 
     @contextmanager
     def node(self, name: str, *words: str) -> Iterator[Node]:
@@ -191,8 +228,11 @@ def write_chain(release: Release, node: Node) -> None:
         node.ask("setban", subnet, "add", 4_102_444_800, True)
 
 
-def questions(node: Node) -> Iterator[tuple[Any, ...]]:
-    """What the node is asked: all of the chain, also its stale blocks, the accounts, the mempool and the bans."""
+def questions(node: Node, every: int = 1) -> Iterator[tuple[Any, ...]]:
+    """What the node is asked: all of the chain, also its stale blocks, the accounts, the mempool and the bans.
+
+    every: of the blocks without transfers, only one in so many is included.
+    """
     yield from (("getblockchaininfo",), ("getchaintips",), ("getchainspec",), ("listbanned",), ("getrawmempool",))
     hashes = [node.ask("getblockhash", height) for height in range(node.ask("getblockcount") + 1)]
     stale = [tip["hash"] for tip in node.ask("getchaintips") if tip["status"] not in ("active", "headers-only")]
@@ -200,7 +240,8 @@ def questions(node: Node) -> Iterator[tuple[Any, ...]]:
     for block_hash in (*hashes, *stale):
         block = node.ask("getblock", block_hash, 2)
         addresses.update(dict.fromkeys(output for each in block["tx"] for output in (each.get("recipient"),) if output))
-        yield ("getblock", block_hash, 2)
+        if len(block["tx"]) > 1 or block["height"] % every == 0:
+            yield ("getblock", block_hash, 2)
     for address in addresses:
         yield ("getaccount", address)
         yield ("getaccounthistory", address, 100)
@@ -248,6 +289,80 @@ def make_devnet(release: Release) -> str:
     return tip
 
 
+def write_multisig(release: Release) -> dict[str, Any]:
+    """A second chain, in a directory of its own, with the formats that came with 0.3. Returns the release's answers.
+
+    An account of 2 of 2 has one payment in a block, one pending, and one in a file that lacks Bob's signature.
+    """
+    here, bob = ("--datadir", "node"), ("--datadir", "node", "--wallet", "bob")
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "office.toml").write_text(SPEC + UPGRADES)
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS)
+    for name in ("default", "bob"):
+        release.do("wallet", "create", name, "--kdf", "interactive", *here)
+    own, other = (release.do("wallet", "address", *place)["address"] for place in (here, bob))
+    release.do("wallet", "shared", "create", "treasury", own, other, *here)
+    (release.home / "unanswered.json").write_bytes((release.home / "treasury.json").read_bytes())
+    for place in (bob, here):
+        release.do("wallet", "shared", "add", "treasury.json", "--yes", *place)
+    release.do("wallet", "backup", "backup.json", *here)
+
+    def pay(file: str, *, sends: bool = True) -> None:
+        release.do("wallet", "send", other, "2", "--fee", "0.001", "--account", "treasury", "--output", file, *here)
+        if sends:
+            release.do("wallet", "sign", file, "--yes", *bob)
+            release.do("wallet", "broadcast", file, *here)
+
+    with release.node("node") as node:
+        node.mine(5, own)
+        release.do("wallet", "send", "treasury", "20", "--fee", "0.001", *here)
+        node.mine(1, own)
+        pay("mined.json")
+        write_stamps(release, node, own)
+        pay("pending.json")
+        pay("half-signed.json", sends=False)
+        release.do("wallet", "send", other, "1", "--fee", "0.001", *here)
+        return {
+            "time": START + 600,
+            "asked": [[question, node.ask(*question)] for question in questions(node, every=10)],
+            "commands": {words: release.do(*words.split(), *here) for words in MULTISIG_COMMANDS},
+            "node_id": node.ready["node_id"],
+        }
+
+
+MULTISIG_COMMANDS = (
+    "wallet list",
+    "wallet shared show treasury",
+    "wallet shared show treasury --wallet bob",
+    "verify page0.txt --offline",
+    "verify page1.txt --offline",
+)
+
+
+def write_stamps(release: Release, node: Node, miner: str) -> None:
+    """Proofs whose headers are in one shared file. Only two of them are kept."""
+    pages = [f"page{number}.txt" for number in range(STAMPED)]
+    for page in pages:
+        (release.home / page).write_text(f"{page}\n")
+    txid = release.do("stamp", *pages, "--no-wait", "--datadir", "node")["txid"]
+    node.mine(60 - node.ask("getblockcount"), miner)
+    words = ("stamp", *pages, "--txid", txid, "--datadir", "node")
+    if release.says(*words, "--shared-headers") is None:  # 0.3 has no such flag, and decides by the size
+        release.do(*words)
+    for page in pages[2:]:
+        (release.home / page).unlink()
+        (release.home / f"{page}.proof").unlink()
+
+
+def write_tool_files(release: Release) -> str:
+    """A devnet's archive, a fault schedule, and a chain that the test kit saved. Returns the tip of that chain."""
+    release.do("devnet", "export", "devnet.tar.gz", "--dir", "devnet")
+    (release.home / "quake.toml").write_text(SCHEDULE)
+    release.do("sim", "shrink", "quake.toml", "--seed", "1")
+    (release.home / "test_quake.py").unlink()
+    return release.python(SAVE_A_CHAIN).strip()
+
+
 def make(program: Path, target: Path) -> None:
     """Make the directory."""
     with tempfile.TemporaryDirectory() as name:
@@ -271,6 +386,9 @@ def make(program: Path, target: Path) -> None:
         answers["commands"] = {words: release.says(*words.split(), "--json", "--datadir", "node") for words in COMMANDS}
         answers["killed"] = kill_in_the_middle(release)
         answers["devnet"] = make_devnet(release)
+        if release.says("wallet", "shared", "--help") is not None:
+            answers["kit"] = write_tool_files(release)
+            answers["multisig"] = write_multisig(Release(program, release.home / "multisig"))
         pack(release.home, target, answers)
 
 
