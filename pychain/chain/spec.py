@@ -19,7 +19,7 @@ from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import plainly, toml_of
 from pychain.base.registry import MAX_NAME, NAME_PATTERN
 from pychain.base.text import did_you_mean
-from pychain.chain.address import MAX_ADDRESS_CHARACTERS
+from pychain.chain.address import MAX_ADDRESS_CHARACTERS, decode_address
 from pychain.chain.block import Block
 from pychain.chain.genesis import genesis_block
 from pychain.chain.header import LAST_TIME
@@ -61,8 +61,9 @@ class _Rule(_Table):
 
 
 class _Allocation(_Table):
-    key: Hex32
     amount: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+    address: str | None = None
+    key: Hex32 | None = None
 
 
 class _Genesis(_Table):
@@ -102,6 +103,7 @@ class _Upgrades(_Table):
     max_block_bytes: _NewBlockSize | list[_NewBlockSize] = []
     retarget: _NewRetarget | list[_NewRetarget] = []
     shared_accounts: Positive | None = None
+    shared_accounts_mark: Annotated[int, msgspec.Meta(ge=2, le=2**31 - 1)] | None = None
 
 
 class _SpecFile(_Table):
@@ -221,7 +223,8 @@ class ChainSpec:
     def rules(self) -> tuple[tuple[int, HeightRules], ...]:
         """The rules from each height on at which they change, latest first."""
         upgrades = self.upgrades
-        heights = {0, *[upgrade.height for upgrade in upgrades.all], *[height + 1 for height in upgrades.marks]}
+        heights = {0, *[upgrade.height for upgrade in upgrades.all], *upgrades.marks}
+        heights |= {height + 1 for height in upgrades.marks}
         return tuple((height, self._rules_at(height)) for height in sorted(heights, reverse=True))
 
     def _rules_at(self, height: int) -> HeightRules:
@@ -291,7 +294,7 @@ def parse_spec(text: str) -> ChainSpec:
         genesis_time=file.genesis.time,
         genesis_bits=file.genesis.bits,
         genesis_message=file.genesis.message,
-        allocations=tuple((bytes.fromhex(entry.key), entry.amount) for entry in file.genesis.allocations),
+        allocations=_allocations(file),
         name=file.name,
         p2p_port=file.node.p2p_port,
         api_port=file.node.api_port,
@@ -304,12 +307,35 @@ def parse_spec(text: str) -> ChainSpec:
     )
 
 
+def _allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:
+    """Returns the account and the amount of each allocation. Raises ConfigError if an entry names no valid account."""
+    found = []
+    for number, entry in enumerate(file.genesis.allocations, 1):
+        where = f"chain spec '{file.name}': entry {number} of genesis.allocations"
+        if entry.address is not None and entry.key is None:
+            try:
+                found.append((decode_address(file.hrp, entry.address), entry.amount))
+            except DecodeError as error:
+                raise ConfigError(f"{where}: {error}") from None
+        elif entry.key is not None and entry.address is None:
+            found.append((bytes.fromhex(entry.key), entry.amount))
+        else:
+            raise ConfigError(f"{where} needs either `address` or `key`, and has {'both' if entry.key else 'neither'}")
+    return tuple(found)
+
+
 def _upgrades(file: _SpecFile) -> Upgrades:
     """The table in the order in which its rules change. ConfigError where heights do not rise.
 
     Development networks have shared accounts from block 1 on, unless the table says otherwise.
     """
     sizes, retargets, shared = file.upgrades.max_block_bytes, file.upgrades.retarget, file.upgrades.shared_accounts
+    mark = file.upgrades.shared_accounts_mark
+    if mark is not None and shared not in (None, 1):
+        raise ConfigError(
+            f"chain spec '{file.name}': upgrades.shared_accounts_mark means that shared accounts work from block 1, "
+            f"but upgrades.shared_accounts is {shared}. Remove one of the two lines"
+        )
     changes = {
         "max_block_bytes": [
             Upgrade(each.height, max_block_bytes=each.value) for each in (sizes if isinstance(sizes, list) else [sizes])
@@ -321,16 +347,16 @@ def _upgrades(file: _SpecFile) -> Upgrades:
             )
             for each in (retargets if isinstance(retargets, list) else [retargets])
         ],
-        "shared_accounts": [Upgrade(shared or 1, shared_accounts=True)] if shared or file.node.dev else [],
+        "shared_accounts": [Upgrade(shared or 1, shared_accounts=True)] if shared or mark or file.node.dev else [],
     }
     for name, each in changes.items():
         heights = [upgrade.height for upgrade in each]
         if heights != sorted(set(heights)):
             raise ConfigError(f"chain spec '{file.name}': upgrades.{name} needs heights that rise")
     found = sorted([upgrade for each in changes.values() for upgrade in each], key=lambda upgrade: upgrade.height)
-    if len({upgrade.height for upgrade in found}) > MAX_UPGRADES:
+    if len({mark, *[upgrade.height for upgrade in found]} - {None}) > MAX_UPGRADES:
         raise ConfigError(f"chain spec '{file.name}': upgrades have more than {MAX_UPGRADES} heights")
-    return Upgrades(tuple(found))
+    return Upgrades(tuple(found), mark)
 
 
 def packaged_spec(name: str) -> ChainSpec:

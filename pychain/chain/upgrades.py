@@ -3,6 +3,9 @@
 Genesis does not commit to the table, so every chain can have one. The block at an upgrade's height carries a mark in
 its coinbase: a digest of all upgrades up to there. Who has another table, or none, refuses that block, and who has this
 one refuses every other block there. So the branches exclude each other, whichever has more work.
+
+One mark can be optional. Version 0.3 activated shared accounts on the packaged networks at a marked height. These
+networks now have them from block 1, and `shared_accounts_mark` keeps the old mark for the chains and nodes of 0.3.
 """
 
 from __future__ import annotations
@@ -79,6 +82,14 @@ class Upgrades:
     """All upgrades of a chain, lowest first; those of one height in the order of `Upgrade`'s fields."""
 
     all: tuple[Upgrade, ...] = field(default=())
+    shared_accounts_mark: int | None = None
+    """The height that is marked as if shared accounts began there, although they work from block 1."""
+
+    def described(self) -> tuple[dict[str, Any], ...]:
+        """Returns `Upgrade.described` of all upgrades. `shared_accounts_mark` appears as an upgrade at its height."""
+        mark = self.shared_accounts_mark
+        listed = [*self.all, *([] if mark is None else [Upgrade(mark, shared_accounts=True)])]
+        return tuple([upgrade.described() for upgrade in sorted(listed, key=lambda upgrade: upgrade.height)])
 
     @cached_property
     def adopted(self) -> tuple[Adopted, ...]:
@@ -86,9 +97,9 @@ class Upgrades:
         block 1 on are none, and no mark covers them: until one pays, both follow the same chain."""
         described: list[dict[str, Any]] = []
         lines = []
-        parting = [upgrade for upgrade in self.all if upgrade != _SHARED_FROM_THE_START]
-        for height, group in groupby(parting, lambda upgrade: upgrade.height):
-            described += [upgrade.described() for upgrade in group]
+        marked = [upgrade for upgrade in self.described() if upgrade != _SHARED_FROM_THE_START.described()]
+        for height, group in groupby(marked, lambda upgrade: upgrade["height"]):
+            described += group
             lines.append(Adopted(height, native.sha256d(msgspec.json.encode(described, order="deterministic"))))
         return tuple(lines)
 
@@ -101,6 +112,17 @@ class Upgrades:
     def marks(self) -> dict[int, bytes]:
         """The beginning of the coinbase's extra at a height. Block 1 needs none: no chain exists without it."""
         return {height: digest for height, digest in self.adopted if height > 1}
+
+    @cached_property
+    def optional_mark(self) -> int | None:
+        """The height at which a block is valid with or without its mark, because no rule changes there."""
+        height = self.shared_accounts_mark
+        return None if any(upgrade.height == height for upgrade in self.all) else height
+
+    @cached_property
+    def required_marks(self) -> dict[int, bytes]:
+        """The marks without which a block is invalid, by height."""
+        return {height: digest for height, digest in self.marks.items() if height != self.optional_mark}
 
     @cached_property
     def retargets(self) -> tuple[Upgrade, ...]:

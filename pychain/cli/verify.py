@@ -157,7 +157,7 @@ def _show(context: Context, file: str, digest: bytes, verdict: _Verdict, *, offl
 def _checked(spec: ChainSpec, verdict: _Verdict) -> str:
     """How much an offline check says. An upgrade's mark is in a coinbase, which headers do not show."""
     last = verdict.stamped.height + verdict.confirmations - 1
-    passed = [height for height in spec.upgrades.marks if height <= last]
+    passed = [height for height in spec.upgrades.required_marks if height <= last]
     text = "headers from genesis on, no node asked"
     return f"{text}: only a node can tell whether they follow the new rules of block {passed[-1]:,}" if passed else text
 

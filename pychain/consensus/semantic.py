@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Container, Sequence, Sized
-from itertools import repeat
 from typing import Protocol
 
 from pychain import native
@@ -38,6 +37,7 @@ from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.structure import (
     check_mark,
     check_sizes,
+    claimed_height,
     later_rule,
     memo_too_long,
     parse_block,
@@ -109,8 +109,7 @@ def coinbase_of(block: Block) -> Coinbase:
 def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
     """Check that this version knows the block's rules, that the coinbase is first and only once, and the sizes and
     bounds of each transaction."""
-    rules = rules_at(spec, height)
-    later = later_rule(rules, block)
+    later = later_rule(rules_at(spec, height), block)
     if later is not None:
         raise RuleError(Rule.NEEDS_NEWER, later)
     coinbase = coinbase_of(block)
@@ -118,7 +117,7 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
     if second > 0:
         raise RuleError(Rule.COINBASE_MULTIPLE, f"transaction {second} is a coinbase")
     check_sizes(coinbase)
-    check_mark(rules, coinbase)
+    check_mark(spec, coinbase, height)
     if block.count == 1:
         return
     if block.longest_transfer > TRANSFER_BYTES + MAX_MEMO_BYTES:
@@ -214,19 +213,19 @@ def _unknown(block: Block, known: KnownTxids | None) -> Sequence[int]:
     return [position for position in range(1, block.count) if txids[position] not in known]
 
 
-def check_block(spec: ChainSpec, block: Block, height: int = 1) -> None:
+def check_block(spec: ChainSpec, block: Block, height: int | None = None) -> None:
     """Check all semantic rules of a block except its signatures, cheapest first; rules that only prove the sender at
     fault come before those that make the block invalid."""
     check_proof_of_work(spec, block.header)
     check_body(block)
-    check_transactions(spec, block, height)
+    check_transactions(spec, block, claimed_height(block.raw) if height is None else height)
 
 
 def verify_blocks(
     spec: ChainSpec, raws: Sequence[bytes], known: KnownTxids | None = None, heights: Sequence[int] = ()
 ) -> list[Block | RuleError]:
     """Check levels 1 and 2 of raw blocks: a job that runtimes run beside the node. `known`: see `check_signatures`.
-    `heights`: of the blocks, by whose rules they are judged; without them by those of block 1."""
+    `heights`: of the blocks, by whose rules they are judged; by default the heights that their coinbases name."""
     return signed_blocks(spec, sound_blocks(spec, parsed_blocks(spec, raws, heights), heights), known)
 
 
@@ -236,7 +235,7 @@ def parsed_blocks(spec: ChainSpec, raws: Sequence[bytes], heights: Sequence[int]
     empty = empty_blocks(raws, decode_headers(begins)) if set(map(len, begins)) == {HEADER_BYTES} else {}
     return [
         empty[at] if at in empty and len(raw) <= rules_at(spec, height).max_block_bytes else _parsed(spec, raw, height)
-        for at, (raw, height) in enumerate(zip(raws, heights or repeat(1, len(raws)), strict=True))
+        for at, (raw, height) in enumerate(zip(raws, heights or map(claimed_height, raws), strict=True))
     ]
 
 
@@ -245,8 +244,8 @@ def sound_blocks(
 ) -> list[Block | RuleError]:
     """The second part, for blocks that passed the first: level 2 except signatures."""
     return [
-        _sound(spec, result, height) if isinstance(result, Block) else result
-        for result, height in zip(results, heights or repeat(1), strict=False)
+        _sound(spec, result, heights[at] if heights else None) if isinstance(result, Block) else result
+        for at, result in enumerate(results)
     ]
 
 
@@ -269,7 +268,7 @@ def _parsed(spec: ChainSpec, raw: bytes, height: int) -> Block | RuleError:
         return error
 
 
-def _sound(spec: ChainSpec, block: Block, height: int) -> Block | RuleError:
+def _sound(spec: ChainSpec, block: Block, height: int | None) -> Block | RuleError:
     try:
         check_block(spec, block, height)
     except RuleError as error:
@@ -277,9 +276,9 @@ def _sound(spec: ChainSpec, block: Block, height: int) -> Block | RuleError:
     return block
 
 
-def verify_block(spec: ChainSpec, raw: bytes, height: int = 1) -> Block:
+def verify_block(spec: ChainSpec, raw: bytes, height: int | None = None) -> Block:
     """`verify_blocks` of one block; raises its RuleError."""
-    (result,) = verify_blocks(spec, [raw], heights=[height])
+    (result,) = verify_blocks(spec, [raw], heights=() if height is None else [height])
     if isinstance(result, RuleError):
         raise result
     return result

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pychain.base.errors import DecodeError
-from pychain.chain.block import Block, decode_block
+from pychain.chain.block import Block, decode_block, named_height
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import (
     MAX_EXTRA_BYTES,
@@ -38,12 +38,27 @@ _MARKS = range(MAX_EXTRA_BYTES + 1, MAX_MARK_BYTES + 1)
 """Lengths of a coinbase's extra."""
 
 
-def parse_block(spec: ChainSpec, raw: bytes, height: int = 1) -> Block:
-    """The block in `raw`, by the rules of its height. The length is checked before the rest is decoded, the
-    sizes of its parts later by `check_sizes`."""
-    limit = rules_at(spec, height).max_block_bytes
-    if len(raw) > limit:
-        raise RuleError(Rule.BLOCK_LENGTH, f"{len(raw)} bytes, at most {limit}")
+def claimed_height(raw: bytes) -> int:
+    """Returns the height that a raw block's coinbase names, or 1 if it names none.
+
+    It can replace the true height at levels 1 and 2, because level 3 refuses a block that names another height.
+    """
+    try:
+        return max(1, named_height(raw))
+    except DecodeError:
+        return 1
+
+
+def check_length(rules: HeightRules, raw: bytes) -> None:
+    """Check that a raw block is within the size limit of its height."""
+    if len(raw) > rules.max_block_bytes:
+        raise RuleError(Rule.BLOCK_LENGTH, f"{len(raw)} bytes, at most {rules.max_block_bytes}")
+
+
+def parse_block(spec: ChainSpec, raw: bytes, height: int | None = None) -> Block:
+    """The block in `raw`, by the rules of its height (by default `claimed_height`). The length is checked before the
+    rest is decoded, the sizes of its parts later by `check_sizes`."""
+    check_length(rules_at(spec, claimed_height(raw) if height is None else height), raw)
     try:
         return decode_block(raw)
     except DecodeError as error:
@@ -64,11 +79,23 @@ def later_rule(rules: HeightRules, block: Block) -> str | None:
     return f"the coinbase marks new rules by {len(extra)} bytes of extra"
 
 
-def check_mark(rules: HeightRules, coinbase: Coinbase) -> None:
+def check_mark(spec: ChainSpec, coinbase: Coinbase, height: int) -> None:
     """Check that the first block under new rules says so: one that does not is of miners who have not followed."""
-    mark = rules.mark
+    mark = spec.upgrades.required_marks.get(height)
     if mark and (len(coinbase.extra) not in _MARKS or not coinbase.extra.startswith(mark)):
         raise RuleError(Rule.UPGRADE_MARK, "the rules change at this block, and its coinbase does not mark it")
+
+
+def check_rules_of_height(spec: ChainSpec, block: Block, height: int) -> None:
+    """Check the rules of levels 1 and 2 that `[upgrades]` can change. A stored block may have passed these levels under
+    an earlier spec."""
+    rules = rules_at(spec, height)
+    check_length(rules, block.raw)
+    later = later_rule(rules, block)
+    if later is not None:
+        raise RuleError(Rule.NEEDS_NEWER, later)
+    if rules.mark and block.coinbase is not None:
+        check_mark(spec, block.coinbase, height)
 
 
 def parse_transaction(raw: bytes, txid: bytes | None = None) -> Transaction:

@@ -12,7 +12,7 @@ from pychain.testing.chainspec.keys import Signer
 from pychain.testing.chainspec.limits import ALICE, BOB, CAROL, NETWORK, START_TIME
 from pychain.testing.chainspec.story import Case, Story, case
 from pychain.testing.chainspec.wire import Way
-from pychain.testing.specification.transactions import MAX_MEMO_BYTES, SIGNATURE_BYTES
+from pychain.testing.specification.transactions import MAX_MARK_BYTES, MAX_MEMO_BYTES, SIGNATURE_BYTES
 
 CASES: list[Case] = []
 ADOPTED = replace(NETWORK, upgrades=({"height": 1, "shared_accounts": True},))
@@ -172,3 +172,38 @@ def shared_accounts_begin_at_a_height(story: Story) -> None:
     b3 = story.grow("b3", b1)
     story.transaction(payment, None)
     story.grow("b4", b3, [payment])
+
+
+OPTIONAL_MARK = (*ADOPTED.upgrades, {"height": 3, "shared_accounts": True})
+
+
+@case(replace(NETWORK, upgrades=(*OPTIONAL_MARK, {"height": 4, "max_block_bytes": 100_000})), into=CASES)
+def the_mark_of_shared_accounts_is_optional(story: Story) -> None:
+    """
+    genesis -> b1 -> b2                 b2 has a payment from a shared account, below the height of the mark
+                        -> b3           another mark: needs-newer-version
+                        -> b4           the mark
+                        -> b5 -> b6     no mark, and then none for the next upgrade: bad-cb-mark
+                              -> b7*    the mark of the next upgrade, which covers the optional one
+    """
+    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, 0, wire.shared_account(TWO_OF_THREE), 1_000)])
+    b2 = story.grow("b2", b1, [spend(story, TWO_OF_THREE, 0, {0: ALICE, 1: BOB})])
+    story.is_rejected(story.block("b3", b2, extra=bytes(MAX_MARK_BYTES)), "needs-newer-version")
+    story.grow("b4", b2)
+    b5 = story.branch("b5", b2, extra=bytes(32))
+    story.is_rejected(story.block("b6", b5, extra=bytes(32)), "bad-cb-mark")
+    story.grow("b7", b5)
+
+
+@case(
+    replace(NETWORK, upgrades=(ADOPTED.upgrades[0], {"height": 3, "max_block_bytes": 100_000}, OPTIONAL_MARK[1])),
+    into=CASES,
+)
+def another_upgrade_at_its_height_needs_the_mark(story: Story) -> None:
+    """
+    genesis -> b1 -> b2 -> b3       no mark: bad-cb-mark
+                        -> b4*      the mark of both
+    """
+    b2 = story.grow("b2", story.grow("b1", story.genesis))
+    story.is_rejected(story.block("b3", b2, extra=bytes(32)), "bad-cb-mark")
+    story.grow("b4", b2)

@@ -54,7 +54,7 @@ class Network(specification.Network):
             if "retarget" in upgrade:
                 tables.setdefault("retarget", []).append({**height, **upgrade["retarget"]})
             elif "shared_accounts" in upgrade:
-                tables["shared_accounts"] = upgrade["height"]
+                tables["shared_accounts_mark" if "shared_accounts" in tables else "shared_accounts"] = upgrade["height"]
             else:
                 tables.setdefault("max_block_bytes", []).append({**height, "value": upgrade["max_block_bytes"]})
         return {"upgrades": tables} if tables else {}

@@ -14,6 +14,8 @@ from typing import Any, NamedTuple
 from pychain.testing.specification.encoding import COINBASE, HEADER
 from pychain.testing.specification.hashing import sha256d
 
+BECH32_SYMBOLS = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
+
 
 class HeightRules(NamedTuple):
     """The rules of one height. Transactions of other types than these belong to later versions. mark: the beginning of
@@ -49,7 +51,8 @@ class Network:
     allocations: tuple[tuple[bytes, int], ...]
     """(public key, amount), credited at height 0."""
     upgrades: tuple[dict[str, Any], ...] = ()
-    """Those of the file, the lowest first, with all defaults; of one height the block size first."""
+    """Those of the file, the lowest first, with all defaults; of one height the block size first. The file's
+    `shared_accounts_mark = N` is two entries: shared accounts at block 1, and again at block N."""
 
     def rules_at(self, height: int) -> HeightRules:
         """The rules for the block at a height."""
@@ -64,6 +67,12 @@ class Network:
             retarget=[self.retarget, *rules][-1],
             mark=sha256d(_json(marked)) if is_new else b"",
         )
+
+    def needs_mark(self, height: int) -> bool:
+        """Whether the block at a height is invalid without its mark, which it is wherever a rule changes."""
+        here = [upgrade for upgrade in self.upgrades if upgrade["height"] == height]
+        has_shared = 2 in self.rules_at(height - 1).transaction_types
+        return height > 1 and any("shared_accounts" not in upgrade or not has_shared for upgrade in here)
 
     def committed(self) -> dict[str, Any]:
         """The fields that genesis commits to."""
@@ -119,9 +128,20 @@ def _read_upgrades(file: dict[str, Any]) -> tuple[dict[str, Any], ...]:
                 new = table["value"]
             found.append({"height": table["height"], name: new})
     since = file.get("upgrades", {}).get("shared_accounts", 1 if file.get("node", {}).get("dev") else None)
-    if since is not None:
+    marked = file.get("upgrades", {}).get("shared_accounts_mark")
+    if marked is not None:
+        found += [{"height": 1, "shared_accounts": True}, {"height": marked, "shared_accounts": True}]
+    elif since is not None:
         found.append({"height": since, "shared_accounts": True})
     return tuple(sorted(found, key=lambda upgrade: upgrade["height"]))
+
+
+def _account(allocation: dict[str, Any]) -> bytes:
+    """An allocation names its account in hex or by its address, whose 52 symbols of 5 bits come before the checksum."""
+    if "key" in allocation:
+        return bytes.fromhex(allocation["key"])
+    bits = "".join(f"{BECH32_SYMBOLS.index(symbol):05b}" for symbol in allocation["address"].lower()[-58:-6])
+    return int(bits[:256], 2).to_bytes(32, "big")
 
 
 def read_network(toml: str) -> Network:
@@ -146,6 +166,6 @@ def read_network(toml: str) -> Network:
         genesis_time=genesis["time"],
         genesis_bits=genesis["bits"],
         genesis_message=genesis["message"],
-        allocations=tuple((bytes.fromhex(row["key"]), row["amount"]) for row in genesis.get("allocations", [])),
+        allocations=tuple((_account(row), row["amount"]) for row in genesis.get("allocations", [])),
         upgrades=_read_upgrades(file),
     )
