@@ -36,6 +36,11 @@ class TokenBucket:
         self._updated_ns = mono_ns
         return self._level // self._period_ns
 
+    def next_token_ns(self, mono_ns: int) -> int:
+        """Returns the time at which a whole token is available, which is `mono_ns` if one is there now."""
+        self.available(mono_ns)
+        return mono_ns + max(0, -((self._level - self._period_ns) // self._tokens))
+
     def take(self, count: int, mono_ns: int) -> bool:
         """Take `count` tokens if all are available."""
         level = self._level

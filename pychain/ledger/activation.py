@@ -16,7 +16,7 @@ from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.consensus.accounts import ROW
 from pychain.consensus.contextual import check_locks
-from pychain.consensus.rules import RuleError
+from pychain.consensus.rules import Blame, RuleError
 from pychain.consensus.semantic import coinbase_of
 from pychain.consensus.state import (
     BlockConnection,
@@ -26,6 +26,7 @@ from pychain.consensus.state import (
     reward_of,
     rows_of_undo,
 )
+from pychain.consensus.structure import check_rules_of_height
 from pychain.ledger.bodies import Bodies
 from pychain.ledger.entry import EntryBranch
 from pychain.ledger.events import Notice
@@ -198,7 +199,8 @@ class Activation:
             return self._connect_full(transition, block)
         except RuleError as error:
             self._transition = None
-            self._tree.invalidate(transition.to_connect[-1])
+            is_newer = error.rule.blame is Blame.VERSION
+            (self._tree.leave_to_newer if is_newer else self._tree.invalidate)(transition.to_connect[-1])
             self._outcomes.invalid.append(InvalidBlock(transition.to_connect[-1], error))
             return BLOCK_WORK
 
@@ -206,6 +208,9 @@ class Activation:
         """Go on with a block that has transfers."""
         if transition.connection is None:
             entry = transition.to_connect[-1]
+            check_rules_of_height(self._spec, block, entry.height)  # it may have been stored under another spec
+            # Locks are checked against the block's parent, not against our tip, because during a reorganisation the
+            # tip is on another branch. Using the tip would accept blocks that other nodes reject.
             if any(block.locks) and entry.parent is not None:
                 check_locks(block.locks, EntryBranch(entry.parent))
             transition.connecting = block
@@ -228,6 +233,7 @@ class Activation:
             block = self._bodies.recent(entry.hash)
             if block is None or block.count > 1:
                 break
+            check_rules_of_height(self._spec, block, entry.height)
             transition.add(block, blocks.connect(block, entry.height, self._maturing_reward(transition, entry)))
             cost += BLOCK_WORK
         transition.layer.changes.update(blocks.changes.items())

@@ -1,82 +1,385 @@
-"""A stored chain under other upgrades than those by which it was judged: what must be judged again.
+"""Adopting a changed chain spec: which stored blocks are judged again when a node starts.
 
-The store remembers the upgrades of its node. Where the spec has new ones, no block that was valid at their height can
-be: it lacks the mark. What was refused from there on may be right.
+Genesis does not commit to `[upgrades]`, so a node can start with another table than the one under which it stored its
+blocks. The store remembers that table. At a start there are four cases:
+
+- The spec lacks a rule that the active chain has used. It is probably the wrong file, so the node does not start.
+- The spec has a rule that stored blocks break. These blocks become invalid, and the node warns if it disconnects any.
+- Blocks were invalid only under the earlier table. They become valid again.
+- The operator has invalidated a block. That block stays invalid.
+
+Only the rules of headers need a pass over all branches. Bodies on other branches are checked when they are connected.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import msgspec
 
 from pychain.base.errors import ConfigError
 from pychain.base.formats import NewerFormatError
-from pychain.chain.upgrades import SHARED_FROM_THE_START, Adopted, parting
+from pychain.chain.block import Block, decode_block
+from pychain.chain.hashes import hash_hex
+from pychain.chain.transaction import SHARED_TYPE
+from pychain.chain.upgrades import SHARED_FROM_THE_START, Adopted
+from pychain.consensus.contextual import check_header_in_context
+from pychain.consensus.rules import RuleError
+from pychain.consensus.upgrades import rules_at
+from pychain.ledger.entry import Entry, EntryBranch
+from pychain.ledger.outcomes import TipChange
 from pychain.ledger.overlay import Overlay
-from pychain.ledger.store import Status, Store
+from pychain.ledger.store import DamagedBlockError, Status, Store
 from pychain.ledger.tree import BlockTree
 
 TABLE: Final = "upgrades"
 _VERSION = 1
-_JUDGED = int(Status.BODY | Status.CONNECTED)
+_SYNC_AGAIN: Final = "Sync it again, in an empty data directory"
 
 
-class _Row(msgspec.Struct, array_like=True):
-    version: int
-    lines: list[tuple[int, bytes]]
+class _Record(msgspec.Struct, array_like=True):
+    """The stored table. Version 0.3 wrote the first two fields, and ignores the others. Blocks are named by hash."""
+
+    version: int = _VERSION
+    lines: list[tuple[int, bytes]] = []
+    """`Upgrades.judging` of the spec under which the blocks were judged."""
+    refused: list[bytes] = []
+    """Blocks that were stored as valid and that this spec refuses."""
+    invalidated: list[bytes] = []
+    """Blocks that the operator has invalidated."""
+    cut: list[bytes] = []
+    """Blocks at the optional mark that 0.3 refused, and that stay invalid because restoring them would move the tip."""
+    unmarked: bytes | None = None
+    """The active block at the optional mark, if it lacks the mark."""
+    first_shared: bytes | None = None
+    """The first active block with a payment from a shared account. It is tracked only under an optional mark."""
 
 
-def adopt(tree: BlockTree, store: Store, overlay: Overlay) -> None:
-    """Let a tree that was loaded from a store go by the spec's upgrades. ConfigError where the store's chain has passed
-    one that the spec lacks, or cannot go back to before a new one."""
-    spec = tree.rulebook.spec
-    ours, theirs = spec.upgrades.judging, _stored(store)
-    first = parting(ours, theirs)
-    if first is None:
-        return
-    known = {SHARED_FROM_THE_START, *ours}
-    passed = [line.height for line in theirs if line not in known and line.height <= tree.tip.height]
-    if passed:
-        raise ConfigError(
-            f"the chain in this data directory changed its rules at block {passed[0]}, and this chain spec of "
-            f"'{spec.name}' does not have that upgrade: it is an older file"
-        )
-    tree.forgive(first)
-    for line in spec.upgrades.adopted:
-        if line not in theirs and line.height in spec.upgrades.marks:
-            _refuse_unmarked(tree, store, line.height)
-    write(tree, overlay)
+class StoredRules:
+    """Keeps the stored blocks consistent with the spec, and remembers why blocks are invalid."""
 
+    def __init__(self, tree: BlockTree, store: Store, overlay: Overlay) -> None:
+        """Judge the blocks of a tree that was just loaded. The following turns move the tip.
 
-def write(tree: BlockTree, overlay: Overlay) -> None:
-    """Remember the upgrades by which blocks are judged from now on."""
-    lines = [(height, digest) for height, digest in tree.rulebook.spec.upgrades.judging]
-    overlay.put_table(TABLE, msgspec.msgpack.encode(_Row(_VERSION, lines)))
+        Raises ConfigError if the active chain has used a rule that the spec lacks, or if a needed block is pruned.
+        """
+        self._tree = tree
+        self._store = store
+        self._overlay = overlay
+        self._spec = tree.rulebook.spec
+        self._upgrades = self._spec.upgrades
+        self._record = _load(store)
+        self._saved = msgspec.msgpack.encode(self._record)
+        before = [Adopted(*line) for line in self._record.lines]
+        if before != list(self._upgrades.judging):
+            self._adopt(before)
+        else:
+            # A version without upgrades ignores the table, and may have extended the chain since it was written.
+            self._refuse_unmarked(before, [self._active_at(height) for height in self._upgrades.required_marks])
+        self._note_unmarked(before)
+        self._disconnected = self._describe_disconnected()
+        self._cut = self._review_cut()
+        self._save()
 
+    def warnings(self) -> list[str]:
+        """Returns a line for each branch that the node has left because of its spec."""
+        cut = [text for entry, text in self._cut if not self._tree.tip.descends_from(entry)]
+        return [*self._disconnected, *cut]
 
-def _refuse_unmarked(tree: BlockTree, store: Store, height: int) -> None:
-    """Refuse all blocks at a height that were found valid without the mark. The next turn leaves their branches."""
-    for entry in tree.at(height):
-        if not int(entry.status) & _JUDGED:
-            continue
-        if tree.tip.descends_from(entry) and store.undo(entry.hash) is None:
+    # --- the operator's marks
+
+    def invalidate(self, entry: Entry) -> None:
+        """Mark a block invalid for the operator. A later change of the spec does not undo this."""
+        self._tree.invalidate(entry)
+        self._record.invalidated.append(entry.hash)
+        self._save()
+
+    def reconsider(self, entry: Entry) -> None:
+        """Clear the invalid marks of a block's branch, except those of blocks that the spec refuses."""
+        self._tree.reconsider(entry)
+        self._record.invalidated = [each.hash for each in self._marked_invalid(self._record.invalidated)]
+        for refused in self._entries(self._record.refused):
+            self._tree.invalidate(refused)
+        self._save()
+
+    # --- what older versions can follow
+
+    def follow(self, changes: Iterable[TipChange]) -> None:
+        """Note the newly connected blocks that versions 0.2 or 0.3 refuse, on a network with an optional mark."""
+        if self._upgrades.shared_accounts_mark is None:
+            return
+        record = self._record
+        noted = record.unmarked, record.first_shared
+        for block in [block for change in changes for block in change.connected]:
+            assert block.coinbase is not None
+            if block.coinbase.height == self._upgrades.optional_mark:
+                record.unmarked = None if block.is_marked else block.hash
+            if SHARED_TYPE in block.types and self._active_height(record.first_shared) is None:
+                record.first_shared = block.hash
+        if noted != (record.unmarked, record.first_shared):
+            self._save()
+
+    @property
+    def first_shared_height(self) -> int | None:
+        """The height of the first payment from a shared account, on a network with an optional mark."""
+        return self._active_height(self._record.first_shared)
+
+    @property
+    def is_unmarked(self) -> bool:
+        """Whether the active chain has passed the optional mark with a block that lacks it."""
+        return self._active_height(self._record.unmarked) is not None
+
+    def _note_unmarked(self, before: Sequence[Adopted]) -> None:
+        """Find out whether the block at the optional mark has it, because an older version may have stored it."""
+        entry = self._active_at(self._upgrades.optional_mark)
+        if entry is not None:
+            self._record.unmarked = None if self._has_mark(entry, before) else entry.hash
+
+    # --- another table
+
+    def _adopt(self, before: Sequence[Adopted]) -> None:
+        upgrades, tree = self._upgrades, self._tree
+        removed = [line for line in before if line not in upgrades.judging]
+        added = [line for line in upgrades.adopted if line not in before]
+        for line in removed:
+            if line == SHARED_FROM_THE_START:
+                self._require_no_shared_payment()
+            else:
+                self._require_not_passed(line, before)
+        changed = [line.height for line in (*removed, *added) if line != SHARED_FROM_THE_START]
+        # What the earlier spec refused is judged again as well, however low it is.
+        refused = self._entries(self._record.refused)
+        lowest = min([*changed, *[entry.height for entry in refused]], default=None)
+        self._forgive(before, changed, refused)
+        self._refuse_unmarked(before, [entry for height in upgrades.required_marks for entry in tree.at(height)])
+        if lowest is not None and (removed or upgrades.retargets):
+            self._refuse_headers(lowest)
+        if lowest is not None and any(upgrade.height == 1 for upgrade in upgrades.block_sizes):
+            self._refuse_too_large(lowest, before)
+        self._record.lines = [(height, digest) for height, digest in upgrades.judging]
+
+    def _require_not_passed(self, line: Adopted, before: Sequence[Adopted]) -> None:
+        """Raise ConfigError if the active chain has followed an upgrade that the spec no longer has."""
+        entry = self._active_at(line.height)
+        if entry is not None and (line.height == 1 or self._has_mark(entry, before, line.digest)):
             raise ConfigError(
-                f"the rules change at block {height}, but the blocks since then are pruned here, and this node cannot "
-                "go back: sync it again, in an empty data directory"
+                f"the chain in this data directory changed its rules at block {line.height}, and this chain spec of "
+                f"'{self._spec.name}' does not have that upgrade: it is an older file. {_how_to_go_back(entry)}"
             )
-        tree.invalidate(entry)
+
+    def _require_no_shared_payment(self) -> None:
+        """Raise ConfigError if a shared account has paid below the height from which the spec now allows that."""
+        since, tip = self._upgrades.shared_accounts, self._tree.valid_tip
+        allowed = "has no shared accounts" if since is None else f"lets shared accounts pay only from block {since} on"
+        for height in range(1, tip.height + 1 if since is None else min(since, tip.height + 1)):
+            entry = tip.ancestor(height)
+            block = self._block(entry)
+            if block is None:
+                raise ConfigError(
+                    f"this chain spec of '{self._spec.name}' {allowed}, and this node cannot check its chain for "
+                    f"earlier payments, because block {height} is pruned or damaged. {_SYNC_AGAIN}"
+                )
+            if SHARED_TYPE in block.types:
+                raise ConfigError(
+                    f"a shared account has paid in block {height} of the chain in this data directory, but this chain "
+                    f"spec of '{self._spec.name}' {allowed}. Put `shared_accounts = 1` under [upgrades]"
+                )
+
+    def _forgive(self, before: Sequence[Adopted], changed: Sequence[int], refused: Sequence[Entry]) -> None:
+        """Clear the invalid marks that the earlier table may have caused.
+
+        Besides the blocks in `refused`, these are blocks at the height of a mark. A block that breaks another rule of
+        an upgrade is never stored as invalid.
+        """
+        record, optional = self._record, self._upgrades.optional_mark
+        kept = dict.fromkeys([*record.invalidated, *record.cut])
+        forgiven = []
+        for entry in self._tree.marked_invalid():
+            is_at_mark = entry.height > 1 and entry.height in (*changed, optional)
+            if entry.hash in kept or not (entry in refused or (is_at_mark and self._may_be_for_mark(entry, before))):
+                continue
+            if entry.height == optional and Status.CONNECTED in entry.status and self._active_at(optional) is not None:
+                record.cut.append(entry.hash)
+            else:
+                forgiven.append(entry)
+        self._tree.forgive(forgiven)
+        record.refused = []
+
+    def _may_be_for_mark(self, entry: Entry, before: Sequence[Adopted]) -> bool:
+        """Whether a block may be invalid only for its mark. Version 0.3 did not record the operator's marks."""
+        block = self._block(entry)
+        digest = dict(before).get(entry.height)
+        return block is None or (digest is not None and not _begins_with(block, digest))
+
+    def _refuse_unmarked(self, before: Sequence[Adopted], entries: Iterable[Entry | None]) -> None:
+        """Refuse those of some blocks at required marks that were stored as valid without the mark."""
+        for entry in entries:
+            if entry is not None and entry.has_body and not entry.invalid and not self._has_mark(entry, before):
+                self._refuse(entry)
+
+    def _has_mark(self, entry: Entry, before: Sequence[Adopted], digest: bytes | None = None) -> bool:
+        """Whether a block that was stored as valid has a mark, by default the one that the spec has at its height."""
+        digest = digest or self._upgrades.marks[entry.height]
+        block = self._block(entry)
+        if block is not None:
+            return _begins_with(block, digest)
+        return Adopted(entry.height, digest) in before and entry.hash != self._record.unmarked
+
+    def _refuse_headers(self, lowest: int) -> None:
+        """Check the headers of all branches from a height on, and refuse the first one of each that breaks a rule."""
+        tree, index = self._tree, self._tree.headers
+        refused = {entry.row: None for entry in self._entries(self._record.refused)}
+        is_valid: dict[int, bool] = {}
+        for row in index.leaves():
+            unchecked = []
+            while index.height(row) >= lowest and row not in is_valid:
+                unchecked.append(row)
+                row = index.parent(row)  # noqa: PLW2901
+            valid, branch = is_valid.get(row, True), EntryBranch(tree.entry(row))
+            for following in reversed(unchecked):
+                valid = is_valid[following] = valid and following not in refused and self._extend(branch, following)
+
+    def _extend(self, branch: EntryBranch, row: int) -> bool:
+        """Extend a branch by a stored header. Refuses the header and returns False if it breaks a rule."""
+        header = self._tree.headers.header(row)
+        try:
+            check_header_in_context(self._tree.rulebook, header, branch)
+        except RuleError:
+            self._refuse(self._tree.entry(row))
+            return False
+        branch.grow(header)
+        branch.settle(row)
+        return True
+
+    def _refuse_too_large(self, lowest: int, before: Sequence[Adopted]) -> None:
+        """Check the sizes of stored blocks under a limit from block 1 on, which no mark protects."""
+        was_changed = any(line.height == 1 and line != SHARED_FROM_THE_START for line in before)
+        if not was_changed and rules_at(self._spec, 1).max_block_bytes >= self._spec.max_block_bytes:
+            return
+        for entry in map(self._tree.entry, self._tree.headers.rows_with(int(Status.BODY))):
+            if entry.height < lowest or entry.invalid:
+                continue
+            block, limit = self._block(entry), rules_at(self._spec, entry.height).max_block_bytes
+            if block is None and self._tree.tip.descends_from(entry):
+                raise ConfigError(
+                    f"this chain spec limits the size of blocks from block 1 on, and this node cannot check block "
+                    f"{entry.height}, because it is pruned or damaged. {_SYNC_AGAIN}"
+                )
+            if block is not None and len(block.raw) > limit:
+                self._refuse(entry)
+
+    def _refuse(self, entry: Entry) -> None:
+        """Mark a stored block invalid because of the spec. Raises ConfigError if it cannot be disconnected."""
+        if self._tree.tip.descends_from(entry) and self._store.undo(entry.hash) is None:
+            raise ConfigError(
+                f"the rules change at block {self._upgrade_before(entry)}, but the blocks since then are pruned here, "
+                f"and this node cannot go back. {_SYNC_AGAIN}"
+            )
+        if Status.INVALID in entry.status:
+            self._record.invalidated.append(entry.hash)  # so that it stays invalid under the next spec
+        self._record.refused.append(entry.hash)
+        self._tree.invalidate(entry)
+
+    def _upgrade_before(self, entry: Entry) -> int:
+        """Returns the height of the last upgrade at or below a block."""
+        return max([line.height for line in self._upgrades.adopted if line.height <= entry.height], default=1)
+
+    # --- warnings
+
+    def _describe_disconnected(self) -> list[str]:
+        """Returns the warning about the active blocks that the spec refuses, if there are any."""
+        tip, height = self._tree.tip, self._tree.valid_tip.height + 1
+        if height > tip.height or tip.ancestor_hash(height) not in self._record.refused:
+            return []
+        upgrade = self._upgrade_before(tip.ancestor(height))
+        described = [each for each in self._upgrades.described() if each["height"] == upgrade]
+        keys = ", ".join([key for each in described for key in each if key != "height"])
+        text = (
+            f"the chain spec has disconnected {_blocks(height, tip.height)}, because block {height} does not follow "
+            f"its upgrade at block {upgrade} ({keys}). If that line of [upgrades] is a mistake, stop mining and "
+            "restart with the right spec, which restores the blocks"
+        )
+        return [text]
+
+    def _review_cut(self) -> list[tuple[Entry, str]]:
+        """Returns a warning for each branch that 0.3 has cut off, and lets those be valid that cannot move the tip."""
+        tree, warnings = self._tree, []
+        for entry in self._marked_invalid(self._record.cut):
+            last = max([leaf for leaf in tree.leaves() if leaf.descends_from(entry)], key=tree.weight)
+            text = (
+                f"pychain 0.3 disconnected {_blocks(entry.height, last.height)}, because block {entry.height} had no "
+                "mark. The mark is optional now, but this node keeps its tip, because other blocks were mined since"
+            )
+            if tree.outweighs_tip(last):
+                text += f". To restore the earlier blocks, run `pychain rpc reconsiderblock {hash_hex(entry.hash)}`"
+            elif entry.hash not in self._record.refused and entry.hash not in self._record.invalidated:
+                tree.forgive([entry])
+            warnings.append((entry, text))
+        return warnings
+
+    # --- reading and writing
+
+    def _active_at(self, height: int | None) -> Entry | None:
+        """Returns the valid block of the active chain at a height, or None if the chain is shorter."""
+        tip = self._tree.valid_tip
+        return None if height is None or height > tip.height else tip.ancestor(height)
+
+    def _active_height(self, block_hash: bytes | None) -> int | None:
+        entry = None if block_hash is None else self._tree.get(block_hash)
+        return entry.height if entry is not None and self._tree.tip.descends_from(entry) else None
+
+    def _block(self, entry: Entry) -> Block | None:
+        """Returns a stored block, or None if it was never stored, is pruned or is damaged."""
+        try:
+            raw = self._store.body(entry.hash) if entry.has_body else None
+        except DamagedBlockError:
+            return None
+        return None if raw is None else decode_block(raw, entry.header)
+
+    def _entries(self, hashes: Iterable[bytes]) -> list[Entry]:
+        """Returns the entries of those blocks that the tree has; a development network may have forgotten some."""
+        return [entry for entry in map(self._tree.get, dict.fromkeys(hashes)) if entry is not None]
+
+    def _marked_invalid(self, hashes: Iterable[bytes]) -> list[Entry]:
+        return [entry for entry in self._entries(hashes) if Status.INVALID in entry.status]
+
+    def _save(self) -> None:
+        """Put the table into the next commit, which also has the invalid marks, unless it is unchanged."""
+        record = self._record
+        record.invalidated = [entry.hash for entry in self._marked_invalid(record.invalidated)]
+        record.cut = [entry.hash for entry in self._marked_invalid(record.cut)]
+        content = msgspec.msgpack.encode(record)
+        if content != self._saved:
+            self._saved = content
+            self._overlay.put_table(TABLE, content)
 
 
-def _stored(store: Store) -> tuple[Adopted, ...]:
-    """The upgrades by which the store's blocks were judged; older versions knew none."""
+def _begins_with(block: Block, digest: bytes) -> bool:
+    """Whether a block has the mark with this digest."""
+    return block.is_marked and block.coinbase is not None and block.coinbase.extra.startswith(digest)
+
+
+def _blocks(first: int, last: int) -> str:
+    return f"1 block (block {first})" if first == last else f"{last - first + 1} blocks ({first} to {last})"
+
+
+def _how_to_go_back(entry: Entry) -> str:
+    return (
+        "If the upgrade was a mistake, start the node with the spec that has it and without mining, run `pychain rpc "
+        f"invalidateblock {hash_hex(entry.hash)}`, and then restart it with this spec"
+    )
+
+
+def _load(store: Store) -> _Record:
+    """Returns the stored table. Versions before 0.3 knew no upgrades and wrote none."""
     content = store.table(TABLE)
     if content is None:
-        return ()
+        return _Record()
     try:
-        row = msgspec.msgpack.decode(content, type=_Row)
+        record = msgspec.msgpack.decode(content, type=_Record)
     except msgspec.MsgspecError as error:
         raise OSError(f"the table '{TABLE}' is damaged: {error}") from None
-    if row.version > _VERSION:
-        raise ConfigError(f"the table '{TABLE}': {NewerFormatError('a table', row.version)}")
-    return tuple([Adopted(*line) for line in row.lines])
+    if record.version > _VERSION:
+        raise ConfigError(f"the table '{TABLE}': {NewerFormatError('a table', record.version)}")
+    return record

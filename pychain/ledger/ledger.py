@@ -22,8 +22,8 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.rules import Blame, Rule, RuleError
 from pychain.consensus.semantic import ReadTransfer, read_transfers
 from pychain.consensus.state import Reward, genesis_accounts
-from pychain.ledger import adoption
 from pychain.ledger.activation import Activation, Finality
+from pychain.ledger.adoption import StoredRules
 from pychain.ledger.bodies import Bodies
 from pychain.ledger.commits import Commits
 from pychain.ledger.events import BlockRefused, Notice
@@ -63,6 +63,9 @@ class Ledger:
         self.outcomes = outcomes = Outcomes()
         self.overlay = overlay = Overlay(store)
         self.tree = tree = _load_tree(rulebook, store, overlay)
+        self.stored_rules = StoredRules(tree, store, overlay)
+        for line in self.stored_rules.warnings():
+            outbox.publish(Notice("warning", line))
         self.headers = HeaderIntake(tree, entropy, outcomes, deadlines)
         self.bodies = Bodies(tree, overlay, outbox, outcomes)
         self.finality = Finality(tree, overlay, outbox)
@@ -71,7 +74,7 @@ class Ledger:
         self.transfers = TransferIntake(tree, self.mempool, overlay, outbox, outcomes, deadlines, read, verified)
         self.commits = Commits(tree, overlay, outbox)
         self.is_withheld = False
-        """Whether nobody gives the blocks of the best chain (`p2p.sync.WithheldBlocks`)."""
+        """Whether the node has stopped waiting for the blocks of the best header (`p2p.targets`)."""
 
     @property
     def tip(self) -> Entry:
@@ -134,6 +137,8 @@ class Ledger:
         self.bodies.flush()
         if moving:
             self.activation.work()
+            if self.outcomes.tips:
+                self.stored_rules.follow(self.outcomes.tips)
         if self.transfers.has_work:
             self.transfers.work(now, self.activation.idle, self.commits.idle)
 
@@ -175,12 +180,7 @@ class Ledger:
         self._tell_lost(entry, "is damaged on the disk")
         return True
 
-    # --- what is here and what is missing (`p2p.sync.SyncView`)
-
-    @property
-    def lags(self) -> bool:
-        """Whether the best header is far ahead of the tip."""
-        return self.tree.lead > BEHIND_BLOCKS
+    # --- what is here and what is missing, for `p2p.sync`
 
     def is_behind(self) -> bool:
         """Whether the node is syncing: the best header is far ahead of the tip, and the blocks between them come."""
@@ -193,52 +193,43 @@ class Ledger:
         return self.tree.best_weight
 
     def claimed_weight(self, work: int, height: int) -> int:
+        """Returns the weight of a chain with this work and height, which a peer claims to have."""
         return self.tree.rulebook.weight(work, height)
 
     def is_complete(self) -> bool:
+        """Whether all blocks to the best header are connected, and no stored one is damaged."""
         return self.tree.best_header is self.tree.tip and not self.bodies.in_repair
 
     def locator(self, block_hash: bytes | None) -> Sequence[bytes]:
         entry = self.tree.best_header.parent if block_hash is None else self.tree.get(block_hash)
         return self.tree.locator(entry or self.tree.best_header)
 
-    def missing_blocks(self, count: int) -> Sequence[bytes]:
-        best = self.tree.best_header
-        if best is self.tree.tip:
+    def missing_blocks(self, count: int, target: Entry | None = None) -> Sequence[bytes]:
+        """Returns up to `count` blocks to fetch on the way to `target` (by default the best header), lowest first."""
+        target = target or self.tree.best_header
+        first = self.tree.first_unlinked(target)
+        if first is None:
             return ()
-        if best.parent is self.tree.tip:  # a new block
-            return [best.hash][:count] if not best.linked and self.bodies.is_needed(best) else ()
-        fork = self.tree.fork_point(best, self.tree.tip)
-        first = self._first_unlinked(best, fork.height + 1)
-        if first > best.height:
-            return ()
-        last = best.ancestor(min(best.height, first + count))
-        way = self.tree.path(best.ancestor(first - 1), last)
+        last = target.ancestor(min(target.height, first.height + count))
+        way = [first, *self.tree.path(first, last)]
         return [entry.hash for entry in way if self.bodies.is_needed(entry)][:count]
 
-    def _first_unlinked(self, best: Entry, low: int) -> int:
-        """Height of the first block on the chain to `best` whose body, or an ancestor's, is missing (by bisection)."""
-        high = best.height + 1
-        while low < high:
-            middle = (low + high) // 2
-            if best.ancestor(middle).linked:
-                low = middle + 1
-            else:
-                high = middle
-        return low
-
     def damaged_blocks(self) -> Sequence[bytes]:
+        """Returns the blocks of any branch whose stored bodies are damaged and must be fetched again."""
         return self.bodies.in_repair
 
     def is_missing(self, block_hash: bytes) -> bool:
+        """Whether the block's body is still needed."""
         entry = self.tree.get(block_hash)
         return entry is not None and not entry.invalid and self.bodies.is_needed(entry)
 
     def is_next(self, block_hash: bytes) -> bool:
+        """Whether the block extends the tip, and most of its transactions are probably here."""
         entry = self.tree.get(block_hash)
         return entry is not None and entry.parent is self.tree.tip and len(self.mempool) > 0
 
     def is_on_chain(self, block_hash: bytes, tip_hash: bytes) -> bool:
+        """Whether one known header is another or an ancestor of it."""
         entry, tip = self.tree.get(block_hash), self.tree.get(tip_hash)
         return entry is not None and tip is not None and tip.descends_from(entry)
 
@@ -247,15 +238,17 @@ class Ledger:
         assert entry is not None
         return entry.height
 
-    def reach(self, tip_hash: bytes) -> int:
+    def reach(self, tip_hash: bytes, target: Entry | None = None) -> int:
+        """Returns the last height that a chain shares with the chain to `target` (by default the best header)."""
         entry = self.tree.get(tip_hash)
-        return 0 if entry is None else self.tree.reach(entry)
+        return 0 if entry is None else self.tree.reach(entry, target)
 
     def weight(self, block_hash: bytes) -> int:
         entry = self.tree.get(block_hash)
         return 0 if entry is None or entry.invalid or self.tree.is_excluded(entry) else self.tree.weight(entry)
 
     def is_congested(self) -> bool:
+        """Whether blocks arrive faster than they are verified and connected, so that no more should be fetched."""
         return self.bodies.verifying >= MAX_VERIFYING or self.activation.is_held_up
 
 
@@ -268,8 +261,6 @@ def _load_tree(rulebook: Rulebook, store: Store, overlay: Overlay) -> BlockTree:
         overlay.put_body(genesis.hash, genesis.raw)
         overlay.put_accounts(genesis_accounts(rulebook.spec))
         overlay.connect(genesis, bytes(1), Reward(bytes(32), 0))
-        if rulebook.spec.upgrades.all:
-            adoption.write(tree, overlay)
         return tree
     slices = iter(store.index())
     first = next(slices)
@@ -279,5 +270,4 @@ def _load_tree(rulebook: Rulebook, store: Store, overlay: Overlay) -> BlockTree:
             f"that of network '{rulebook.spec.name}' is {hash_hex(genesis.hash)}"
         )
     tree.restore(chain((first,), slices), tip)
-    adoption.adopt(tree, store, overlay)
     return tree

@@ -142,6 +142,8 @@ class Mining:
         """The chain or the mempool may have changed: check at the end of this turn if the template must change."""
         if outcomes.tips:
             self._pace.tip_moved(now)
+            if self._asked:
+                self._wake(0)
         if outcomes.headers and any(headers.peer is None and headers.has_failed for headers in outcomes.headers):
             self._on = None  # if that was the block of our miner, it waits for another template
         if self.recipient is None:
@@ -157,6 +159,10 @@ class Mining:
         best header does not mine.
         """
         self._now_ns = now.mono_ns
+        if self._tree.tip.invalid:  # it is being disconnected, and a block on it would be refused
+            self._is_choosing = False
+            self.pause()
+            return
         searches = self.recipient is not None and not self._ledger.is_behind() and self._pace.is_due(now)
         if not searches:
             self.pause()
@@ -205,6 +211,8 @@ class Mining:
     def deadline(self) -> int | None:
         if self._is_choosing:
             return self._now_ns
+        if self._asked:  # they wait for a valid tip
+            return self._now_ns + REFRESH_NS
         if self.recipient is None:
             return None
         if self._now_ns < self._pace.due_ns:

@@ -183,6 +183,10 @@ class Store(Protocol):
         """The content of one of the node's small tables."""
         ...
 
+    def body(self, block_hash: bytes) -> bytes | None:
+        """See `BodyStore.body`. A node calls it only when it starts, to check stored blocks against its spec."""
+        ...
+
 
 class BodyStore(Protocol):
     """The stored blocks. Any thread may read them; commits and pruning take effect at once."""

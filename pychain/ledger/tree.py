@@ -345,9 +345,14 @@ class BlockTree:
         """Clear the invalid marks of `entry`, its ancestors and descendants, as Bitcoin Core's reconsiderblock."""
         self._revoke([row for row in self._invalid if _are_related(entry, self.entry(row))])
 
-    def forgive(self, height: int) -> None:
-        """Clear the invalid marks of blocks from a height on, since the rules there are others now."""
-        self._revoke([row for row in self._invalid if self.headers.height(row) >= height])
+    def marked_invalid(self) -> list[Entry]:
+        """Returns the blocks that have an invalid mark of their own, which the store keeps."""
+        return [self.entry(row) for row in self._invalid if self.headers.has(row, _INVALID)]
+
+    def forgive(self, entries: Sequence[Entry]) -> None:
+        """Clear the invalid marks of some of `marked_invalid`, because the rules have changed."""
+        if entries:
+            self._revoke([entry.row for entry in entries])
 
     def _revoke(self, changed: Sequence[int]) -> None:
         """Clear the invalid marks of these rows, which have marks of their own."""
@@ -423,9 +428,22 @@ class BlockTree:
         row = self.headers.fork_point(one.row, other.row)
         return one if row == one.row else other if row == other.row else self.entry(row)
 
-    def reach(self, entry: Entry) -> int:
-        """The height up to which this block's chain is that of the best header."""
-        return self.headers.height(self.headers.fork_point(entry.row, self._best))
+    def reach(self, entry: Entry, target: Entry | None = None) -> int:
+        """The height up to which this block's chain is that of `target`, by default the best header."""
+        return self.headers.height(self.headers.fork_point(entry.row, self._best if target is None else target.row))
+
+    def last_valid(self, entry: Entry) -> Entry:
+        """Returns the last block on the way to `entry` that is not known to be invalid."""
+        return self.entry(self._last_before(entry.row, self._is_invalid))
+
+    def first_unlinked(self, entry: Entry) -> Entry | None:
+        """Returns the first block on the way to `entry` whose body is not stored, or None if all are."""
+        headers = self.headers
+        if headers.has(entry.row, LINKED):
+            return None
+        if headers.has(headers.parent(entry.row), LINKED):  # a new block
+            return entry
+        return entry.ancestor(headers.height(self._last_before(entry.row, self._is_not_linked)) + 1)
 
     def locator(self, entry: Entry) -> list[bytes]:
         """Hashes from `entry` back to genesis, ten one by one, then at doubling distances, as in Bitcoin."""

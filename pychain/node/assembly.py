@@ -48,7 +48,8 @@ from pychain.p2p.requests import RequestTracker
 from pychain.p2p.saved_addresses import KEY_BYTES
 from pychain.p2p.serving import Serving
 from pychain.p2p.slots import Seeds, SlotManager
-from pychain.p2p.sync import SyncManager, WithheldBlocks
+from pychain.p2p.sync import SyncManager
+from pychain.p2p.tip_announcer import TipAnnouncer
 from pychain.p2p.transfer_gossip import TransferGossip
 from pychain.p2p.whereabouts import Whereabouts
 
@@ -138,16 +139,16 @@ class Parts:
             peers, self._random(), ledger.mempool.by_txid, hides_origins=not spec.dev, trickle=self._config.trickle
         )
         self.tracker = RequestTracker(peers, self._random(), limits.TX_TIMEOUT_NS)
-        self.sync = SyncManager(peers, ledger, spec.spacing_s, spec.largest_block_bytes)
-        self.compact = CompactBlocks(ledger, peers, self.misbehaviour, self.relay, self.sync, self._entropy)
+        self.tips = tips = TipAnnouncer(ledger, peers, self.relay)
+        self.sync = SyncManager(peers, ledger, spec.spacing_s, spec.largest_block_bytes, tips.poll)
+        self.compact = CompactBlocks(ledger, peers, self.misbehaviour, self.relay, self.sync, tips, self._entropy)
         self.own_transfers = OwnTransfers(peers, self.relay, ledger.mempool, self._random(), hides_origins=not spec.dev)
         self.serving = Serving(ledger, peers, self.compact.compact, self.compact.pushed, self.relay.taken)
-        self.withheld = WithheldBlocks(ledger)
         self.transfer_gossip = TransferGossip(
             ledger, peers, self.misbehaviour, self.relay, self.tracker, self.own_transfers
         )
         self.gossip = Gossip(
-            ledger, peers, self.misbehaviour, self.relay, self.sync, self.compact, self.transfer_gossip
+            ledger, peers, self.misbehaviour, self.relay, self.sync, tips, self.compact, self.transfer_gossip
         )
 
     def _make_dht(self, config: Libp2pConfig) -> list[Manager]:
@@ -213,7 +214,7 @@ class Parts:
             self.compact,
             self.own_transfers,
             self.serving,
-            self.withheld,
+            self.tips,
             self.gossip,
             self.transfer_gossip,
             self.isolation,

@@ -223,7 +223,7 @@ class BlockRequests:
         if self._tree.tip.descends_from(entry) and not self._ledger.finality.allows(entry.ancestor(entry.height - 1)):
             self._reply(request_id, _final(entry))
             return
-        self._tree.invalidate(entry)
+        self._ledger.stored_rules.invalidate(entry)
         self._validity_changed(request_id, entry)
 
     def reconsider(self, request_id: int, request: ReconsiderBlock, now: Now) -> None:
@@ -231,7 +231,7 @@ class BlockRequests:
         if entry is None:
             self._reply(request_id, Refused("not-found", "no such block"))
             return
-        self._tree.reconsider(entry)
+        self._ledger.stored_rules.reconsider(entry)
         self._validity_changed(request_id)
 
     def prefer(self, request_id: int, request: PreciousBlock, now: Now) -> None:

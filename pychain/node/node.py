@@ -157,8 +157,6 @@ class Node:
                 parts.adoption.watch(now)
             parts.gossip.react(outcomes, now)
             parts.transfer_gossip.react(outcomes, now)
-            if outcomes.headers:
-                parts.withheld.look(now)
             if parts.bridge is not None:
                 parts.bridge.react(outcomes, now)
             parts.mining.follow(outcomes, now)
@@ -183,6 +181,7 @@ class Node:
             parts.outbox.publish(Notice("warning", notice))
         self._update_hello()
         self._ledger.finality.watch()
+        parts.sync.look()
         parts.fees.set_floor(config.mempool.relay_fee, now)
         parts.mining.start(now)
         parts.seeds.start(now)

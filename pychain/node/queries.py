@@ -167,7 +167,8 @@ class Queries:
 
     def warnings(self) -> list[str]:
         """Faults of the chain and of connections that the operator has to know, a line each."""
-        return [*self._ledger.finality.warnings(), *self._isolation.warnings()]
+        parts = (self._ledger.stored_rules, self._ledger.finality, self._sync, self._isolation)
+        return [line for part in parts for line in part.warnings()]
 
     def status(self, entry: Entry) -> BranchStatus:
         """The status of one block, in the words for tips."""

@@ -1,8 +1,11 @@
-"""Upgrades among peers: who follows the same new rules, and from which block on the others will not.
+"""Upgrades among peers: which peers follow other rules, and from which block on.
 
-Hello lists the heights at which a node's rules change. Before such a height operators are warned on both sides. From
-the block before it on, an upgraded node keeps only peers that go along: others would take its blocks for faults, and it
-theirs.
+Hello lists the heights at which a node's rules change. Before such a height the operators on both sides are warned.
+From the block before it on, an upgraded node disconnects the peers that lack the upgrade, because each side would
+reject the other's blocks. No peer is disconnected for an optional mark.
+
+A warning outlasts the connection, because the disconnection is the moment at which it comes true. It ends when that
+peer returns with our rules, or a day after it was last seen.
 """
 
 from __future__ import annotations
@@ -19,18 +22,23 @@ from pychain.p2p.limits import HASH_BYTES
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode, Hello
 from pychain.p2p.peer import Peer
-from pychain.p2p.wire import Wire
+from pychain.p2p.peers import Peers
+from pychain.p2p.timers import Timers
 
 NAME: Final = "upgrades"
-"""Of the value in hello."""
+"""The name of the list of upgrades in hello."""
+MARK_NAME: Final = "shared_accounts_mark"
+"""The name of the value in hello that distinguishes this version from 0.3, which lists the same mark."""
 NOTICE_BLOCKS: Final = 10_000
-"""Operators hear of it so long before: a week, with a block a minute."""
+"""Operators are warned this many blocks ahead: a week, with a block a minute."""
 FAREWELL_BLOCKS: Final = 1_000
-"""In the last ones, peers that know of no upgrades are told by a goodbye, whose text older versions log."""
+"""This many blocks ahead, peers that know of no upgrades get a goodbye, whose text older versions log."""
 FAREWELL_NS: Final = 86_400 * NS
-"""How often each is told. It may connect again at once."""
-MAX_TOLD: Final = 1_000
-"""Hosts that are remembered for that."""
+"""The least time between two such goodbyes to one host. It may connect again at once."""
+REMEMBERED_NS: Final = 86_400 * NS
+"""How long a peer with other rules is remembered after its connection has ended."""
+MAX_REMEMBERED: Final = 1_000
+"""The most peers that are remembered after they have left, and the most hosts that are remembered for a goodbye."""
 
 _Digest = Annotated[bytes, msgspec.Meta(min_length=HASH_BYTES, max_length=HASH_BYTES)]
 _Lines = Annotated[list[tuple[int, _Digest]], msgspec.Meta(max_length=MAX_UPGRADES)]
@@ -38,95 +46,198 @@ _decoder = msgspec.msgpack.Decoder(_Lines)
 
 
 def said(upgrades: Upgrades) -> dict[str, msgspec.Raw]:
-    """The value in hello for these upgrades; none where there are none."""
-    lines = [tuple(line) for line in upgrades.adopted]
-    return {NAME: msgspec.Raw(msgspec.msgpack.encode(lines))} if lines else {}
+    """Returns the named values of hello for these upgrades."""
+    values = {NAME: [tuple(line) for line in upgrades.adopted], MARK_NAME: upgrades.shared_accounts_mark}
+    return {name: msgspec.Raw(msgspec.msgpack.encode(value)) for name, value in values.items() if value}
 
 
 def heard(hello: Hello) -> tuple[Adopted, ...]:
-    """The upgrades that a peer has told of; none where it says nothing, or nothing that can be read."""
+    """Returns the upgrades that a peer's hello lists; none if the list is missing or malformed."""
     try:
         return tuple([Adopted(*line) for line in _decoder.decode(hello.named.get(NAME, b"\x90"))])
     except msgspec.MsgspecError:
         return ()
 
 
+class _Difference(msgspec.Struct, frozen=True):
+    """How the rules of a peer differ from ours.
+
+    height: the first height at which the lists of upgrades differ, apart from an optional mark that the peer lacks.
+    we_add, they_add: whether we, or the peer, list an upgrade that the other side lacks.
+    must_leave: whether we have an upgrade at `height`, and so disconnect the peer there.
+    is_strict: whether the peer activates shared accounts at our `shared_accounts_mark`, as version 0.3 does.
+    lacks_mark: whether the peer knows neither shared accounts nor their mark, as version 0.2.
+    is_silent: whether the peer lists no upgrade at all.
+    """
+
+    height: int | None
+    we_add: bool
+    they_add: bool
+    must_leave: bool
+    is_strict: bool
+    lacks_mark: bool
+    is_silent: bool
+
+
+class _Other(msgspec.Struct, frozen=True):
+    """A peer with other rules, and how to recognise it when it returns."""
+
+    difference: _Difference
+    identity: object
+    host: str
+    listen_port: int
+
+    def is_same_node(self, peer: Peer) -> bool:
+        """Whether a new peer is this node again: it has the same key, or else the same address."""
+        assert peer.hello is not None
+        has_keys = self.identity is not None and peer.identity is not None
+        if has_keys and self.identity == peer.identity:
+            return True
+        # Several nodes behind one address may all listen nowhere, so without a port only their keys are compared.
+        same_address = (self.host, self.listen_port) == (peer.address.host, peer.hello.listen_port)
+        return same_address and (self.listen_port != 0 or not has_keys)
+
+
 class Adoption(Manager):
     """Compares the upgrades of each peer with ours."""
 
-    def __init__(self, ledger: Ledger, wire: Wire) -> None:
+    def __init__(self, ledger: Ledger, peers: Peers) -> None:
         self._tree = ledger.tree
+        self._rules = ledger.stored_rules
         self._outbox = ledger.outbox
-        self._wire = wire
-        self._ours = ledger.tree.rulebook.spec.upgrades.adopted
-        self._parting: dict[int, int] = {}
-        """Peers whose rules will be others, and from which height on."""
-        self._silent: dict[int, str] = {}
-        """The hosts of those that know of no upgrades."""
+        self._peers = peers
+        self._upgrades = ledger.tree.rulebook.spec.upgrades
+        self._connected: dict[int, _Other] = {}
+        self._gone: dict[int, _Other] = {}
+        """Peers with other rules that have left, by the id of their last connection, the oldest first."""
+        self._expiry: Timers[int] = Timers()
         self._told: dict[str, int] = {}
-        """When a host was last told by a goodbye, monotonic ns."""
-        self._lacks: int | None = None
-        """The first height at which peers have rules that this node lacks. It stays when they have left us."""
-        self._published = ""
+        """When a host last got a goodbye ahead of an upgrade, in monotonic ns."""
+        self._published: list[str] = []
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         assert peer.hello is not None
-        theirs = heard(peer.hello)
-        height = parting(self._ours, theirs)
-        if height is None:
-            return
-        self._parting[peer.peer_id] = height
-        if not theirs:
-            self._silent[peer.peer_id] = peer.address.host
-        if not self._is_ours(height):
-            self._lacks = min(height, height if self._lacks is None else self._lacks)
+        for peer_id in [peer_id for peer_id, other in self._gone.items() if other.is_same_node(peer)]:
+            self._forget(peer_id)
+        difference = self._compare(peer.hello)
+        if difference is not None:
+            self._connected[peer.peer_id] = _Other(difference, peer.identity, peer.address.host, peer.hello.listen_port)
         self.watch(now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        self._parting.pop(peer.peer_id, None)
-        self._silent.pop(peer.peer_id, None)
+        other = self._connected.pop(peer.peer_id, None)
+        # A node that restarted may be back before its earlier connection is known to be dead.
+        if other is None or any(other.is_same_node(each) for each in self._peers.all() if each.is_open and each.hello):
+            return
+        if len(self._gone) >= MAX_REMEMBERED:
+            self._forget(next(iter(self._gone)))
+        self._gone[peer.peer_id] = other
+        self._expiry.set(peer.peer_id, now.mono_ns + REMEMBERED_NS)
+        self.wake(now.mono_ns + REMEMBERED_NS)
+
+    def poll(self, now: Now) -> None:
+        """Forget the peers that have not been seen for a day."""
+        for peer_id in self._expiry.due(now.mono_ns):
+            del self._gone[peer_id]
+            self._publish()
+
+    def deadline(self) -> int | None:
+        return self._expiry.deadline()
+
+    def _forget(self, peer_id: int) -> None:
+        del self._gone[peer_id]
+        self._expiry.cancel(peer_id)
+
+    def _compare(self, hello: Hello) -> _Difference | None:
+        """Returns how a peer's rules differ from ours, or None if they are the same."""
+        upgrades, theirs = self._upgrades, heard(hello)
+        mark = [line for line in upgrades.adopted if line.height == upgrades.shared_accounts_mark]
+        has_mark = bool(mark) and mark[0] in theirs
+        ours = [line for line in upgrades.adopted if line.height != upgrades.optional_mark or has_mark]
+        height = parting(ours, theirs)
+        is_strict, lacks_mark = has_mark and MARK_NAME not in hello.named, bool(mark) and not has_mark
+        if height is None and not is_strict and not lacks_mark:
+            return None
+        we_add = [line.height for line in ours if line not in theirs]
+        they_add = any(line not in ours for line in theirs)
+        return _Difference(height, bool(we_add), they_add, height in we_add, is_strict, lacks_mark, not theirs)
 
     def watch(self, now: Now) -> None:
-        """The tip has moved, or there is a new peer: part with those that do not go along, and warn."""
-        if not self._parting:
-            return
+        """The tip has moved, or there is a new peer: disconnect the peers that lack an upgrade, and log warnings."""
         coming = self._tree.tip.height + 1
-        for peer_id, height in list(self._parting.items()):
-            if not self._is_ours(height):
+        for peer_id, other in list(self._connected.items()):
+            height = other.difference.height
+            if height is None or not other.difference.must_leave:
                 continue
             if height <= coming:
                 text = f"the rules of this network changed at block {height}: get its new chain spec, and update"
-                self._wire.hang_up(peer_id, GoodbyeCode.OTHER_RULES, text)
-            elif height <= coming + FAREWELL_BLOCKS and self._may_tell(self._silent.get(peer_id), now):
+                self._peers.hang_up(peer_id, GoodbyeCode.OTHER_RULES, text)
+            elif height <= coming + FAREWELL_BLOCKS and other.difference.is_silent and self._may_tell(other.host, now):
                 when = f"the rules of this network change at block {height}, in {height - coming + 1} blocks"
-                text = f"{when}: get its new chain spec, and update"
-                self._wire.hang_up(peer_id, GoodbyeCode.OTHER_RULES, text)
-        for line in self.warnings():
-            if line != self._published:
-                self._published = line
-                self._outbox.publish(Notice("warning", line))
+                self._peers.hang_up(peer_id, GoodbyeCode.OTHER_RULES, f"{when}: get its new chain spec, and update")
+        self._publish()
 
-    def _may_tell(self, host: str | None, now: Now) -> bool:
-        """Whether a host has not been told today. It counts as told now."""
-        if host is None or now.mono_ns < self._told.get(host, -FAREWELL_NS) + FAREWELL_NS:
+    def _may_tell(self, host: str, now: Now) -> bool:
+        """Whether a host has had no goodbye today. If so, it counts as having one now."""
+        if now.mono_ns < self._told.get(host, -FAREWELL_NS) + FAREWELL_NS:
             return False
-        if len(self._told) >= MAX_TOLD:
+        if len(self._told) >= MAX_REMEMBERED:
             del self._told[next(iter(self._told))]
         self._told[host] = now.mono_ns
         return True
 
-    def _is_ours(self, height: int) -> bool:
-        """Whether it is this node whose rules change there."""
-        return any(line.height == height for line in self._ours)
+    def _publish(self) -> None:
+        """Log the warnings that are new."""
+        lines = self.warnings()
+        for line in lines:
+            if line not in self._published:
+                self._outbox.publish(Notice("warning", line))
+        self._published = lines
 
     def warnings(self) -> list[str]:
-        """A line for the next height at which peers and this node part."""
-        lines = []
+        """Returns a line for each way in which the rules of peers differ from ours, now or soon."""
+        if not (self._connected or self._gone):
+            return []
         near = self._tree.tip.height + NOTICE_BLOCKS
-        if self._lacks is not None and self._lacks <= near:
-            new = f"peers have new rules from block {self._lacks} on, which this node lacks"
+        differences = [other.difference for other in (*self._connected.values(), *self._gone.values())]
+        ahead: list[int] = []
+        behind: list[int] = []
+        conflicting: list[int] = []
+        for each in differences:
+            if each.height is not None and each.height <= near:
+                (conflicting if each.we_add and each.they_add else behind if each.we_add else ahead).append(each.height)
+        lines = []
+        if ahead:
+            new = f"peers have new rules from block {min(ahead)} on, which this node lacks"
             lines.append(f"{new}: get the network's new chain spec")
-        behind = [height for height in self._parting.values() if self._is_ours(height) and height <= near]
         if behind:
             lines.append(f"peers that do not follow the new rules from block {min(behind)} on: {len(behind)}")
-        return lines
+        if conflicting:
+            count = f"peers with other rules than this node from block {min(conflicting)} on: {len(conflicting)}"
+            lines.append(
+                f"{count}. Compare [upgrades] in their chain spec with yours, and get the network's newest one"
+            )
+        return [*lines, *self._warn_of_old_versions(differences, near)]
+
+    def _warn_of_old_versions(self, differences: list[_Difference], near: int) -> list[str]:
+        """Returns the warnings about peers of 0.2 and 0.3 on a network with `shared_accounts_mark`."""
+        mark, shared = self._upgrades.shared_accounts_mark, self._rules.first_shared_height
+        if mark is None:
+            return []
+        payment = None if shared is None else (shared, "has a payment from a shared account")
+        early = payment if shared is not None and shared < mark else None
+        strict: tuple[int, str] | None
+        if self._rules.is_unmarked:
+            strict, older = early or (mark, "lacks the mark that they demand"), payment
+        else:
+            strict, older = early, early or ((mark, "gets a mark that they do not know") if mark <= near else None)
+        counts = (
+            ("0.3", strict, sum([each.is_strict for each in differences])),
+            ("0.2 or older", older, sum([each.lacks_mark and each.is_silent for each in differences])),
+        )
+        return [
+            f"peers with the rules of pychain {version} cannot follow this chain from block {stop[0]} on, which "
+            f"{stop[1]}: {count}. Update them"
+            for version, stop, count in counts
+            if stop is not None and count
+        ]

@@ -14,6 +14,7 @@ from pychain import native
 from pychain.base.codec import compact_size
 from pychain.base.entropy import Entropy
 from pychain.base.errors import DecodeError
+from pychain.base.rate import TokenBucket
 from pychain.base.time import Now
 from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import HASH_BYTES
@@ -35,6 +36,7 @@ from pychain.p2p.peers import Peers
 from pychain.p2p.relay import RelayManager
 from pychain.p2p.sync import SyncManager
 from pychain.p2p.timers import Timers
+from pychain.p2p.tip_announcer import TipAnnouncer
 
 SHORT_ID_BYTES = 6
 _SIP_KEY_BYTES = 16
@@ -177,6 +179,7 @@ class CompactBlocks(Manager):
         misbehaviour: Misbehaviour,
         relay: RelayManager,
         sync: SyncManager,
+        announcer: TipAnnouncer,
         entropy: Entropy,
     ) -> None:
         self._ledger = ledger
@@ -186,14 +189,18 @@ class CompactBlocks(Manager):
         self._misbehaviour = misbehaviour
         self._relay = relay
         self._sync = sync
+        self._announcer = announcer
         self._entropy = entropy
+        self._pushes = TokenBucket(limits.new_blocks_pace(is_dev=ledger.tree.rulebook.spec.dev), 0)
+        self._requests = TokenBucket(limits.GET_BLOCK_TXS_PACE, 0)
+        self._changes = TokenBucket(limits.PUSH_BLOCKS_PACE, 0)
         self._incomplete: dict[bytes, dict[int, PartialBlock]] = {}
         """Blocks whose missing transactions are requested: by hash, then by the peer that is asked."""
         self._timers: Timers[bytes] = Timers()
         self._pushing: dict[int, bool] = {}
         """Peers that we asked to push blocks to us, the one that did so first least recently first; True if
         outbound."""
-        self._listeners: dict[int, None] = {}
+        self._listeners: dict[int, Peer] = {}
         """Peers that asked us to push."""
         self._pushed: dict[bytes, Block] = {}
         self._pushed_height = 0
@@ -253,7 +260,12 @@ class CompactBlocks(Manager):
             self._sync.fetch_whole(entry.hash)
         elif not missing:
             self._complete(entry, peer, partial, now)
-        elif self._has_place(entry.hash, peer):
+        elif not self._has_place(entry.hash, peer):
+            return
+        elif not self._requests.take(1, now.mono_ns):
+            if entry.hash not in self._incomplete:
+                self._sync.fetch_whole(entry.hash)
+        else:
             self._incomplete.setdefault(entry.hash, {})[peer.peer_id] = partial
             self._ledger.bodies.expect(entry.hash)
             if entry.hash not in self._timers:
@@ -290,7 +302,7 @@ class CompactBlocks(Manager):
         if block is None:
             self._sync.fetch_whole(entry.hash)
             return
-        self._push(entry, block)
+        self._push(entry, block, now)
         self._ledger.bodies.verify(entry, block.raw, peer.peer_id, asked=True)
         self._sync.block_arrived(entry.hash, len(block.raw), peer.peer_id)
 
@@ -316,29 +328,31 @@ class CompactBlocks(Manager):
 
     def _on_push_blocks(self, peer: Peer, message: PushBlocks, now: Now) -> None:
         if message.on:
-            self._listeners[peer.peer_id] = None
+            self._listeners[peer.peer_id] = peer
         else:
             self._listeners.pop(peer.peer_id, None)
 
-    def offer(self, entry: Entry, raw: bytes) -> None:
+    def offer(self, entry: Entry, raw: bytes, now: Now) -> None:
         """A whole block with a valid header came in, or was mined here: push it if it leads on and its body matches."""
         self._settle(entry.hash)
         if self._may_push(entry) and entry.parent is not None and entry.parent.linked:
             block = matching_block(raw, entry.header)
             if block is not None:
-                self._push(entry, block)
+                self._push(entry, block, now)
 
     def _may_push(self, entry: Entry) -> bool:
         if not self._listeners or entry.height <= self._pushed_height or self._ledger.is_behind():
             return False
         return self._tree.outweighs_tip(entry)
 
-    def _push(self, entry: Entry, block: Block) -> None:
+    def _push(self, entry: Entry, block: Block, now: Now) -> None:
         rules = rules_at(self._tree.rulebook.spec, entry.height)
         if not self._may_push(entry) or len(block.raw) > rules.max_block_bytes:
             return
         if later_rule(rules, block) is not None:
             return  # peers of our version could not use it, and older ones would punish us
+        if not self._pushes.take(1, now.mono_ns):
+            return  # it is announced by its header
         self._pushed_height = entry.height
         self._pushed[entry.hash] = block
         if len(self._pushed) > PUSHED_BLOCKS:
@@ -346,10 +360,11 @@ class CompactBlocks(Manager):
         txids = block.txid_list()
         unknown = [position for position in range(1, block.count) if txids[position] not in self._mempool]
         message = self.compact(block, unknown)
-        extends_tip = entry.parent is self._tree.tip
-        for peer_id in self._listeners:
-            # One that lacks the parent could not use it, and would not hear of it again when it becomes our tip.
-            has_parent = extends_tip or self._relay.knows(peer_id, entry.prev_hash)
+        extends_announced = entry.parent is self._announcer.announced
+        for peer_id, peer in self._listeners.items():
+            # A peer that lacks the parent's header counts the block as an offence, and would not hear of it again when
+            # it becomes our tip.
+            has_parent = not peer.header_gap and (extends_announced or self._relay.knows(peer_id, entry.prev_hash))
             if has_parent and not self._relay.knows(peer_id, entry.hash):
                 self._peers.send(peer_id, message)
                 self._relay.learned_blocks(peer_id, (entry.hash,))
@@ -377,11 +392,13 @@ class CompactBlocks(Manager):
         raws = [block.raw[block.offsets[at] : block.offsets[at + 1]] for at in request.positions]
         self._peers.send(peer.peer_id, BlockTxs(request.block, tuple(raws)))
 
-    def brought_block(self, peer: Peer) -> None:
+    def brought_block(self, peer: Peer, now: Now) -> None:
         """A peer brought us a new block first: ask it to push the next ones, instead of the one that did so longest
         ago. One outbound peer stays, since others choose to connect to us.
         """
         if self._pushing.pop(peer.peer_id, None) is None:
+            if not self._changes.take(1, now.mono_ns):
+                return
             self._peers.send(peer.peer_id, PushBlocks(on=True))
         self._pushing[peer.peer_id] = not peer.inbound
         if len(self._pushing) > limits.PUSHING_PEERS:

@@ -28,8 +28,9 @@ from pychain.p2p.messages import Fields, Headers, Inv, Kind, Missing
 from pychain.p2p.misbehaviour import Misbehaviour, Offence
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
-from pychain.p2p.relay import NewBlock, RelayManager
+from pychain.p2p.relay import RelayManager
 from pychain.p2p.sync import SyncManager
+from pychain.p2p.tip_announcer import TipAnnouncer
 from pychain.p2p.transfer_gossip import TransferGossip
 
 COMPETING_DEPTH = 16
@@ -53,6 +54,7 @@ class Gossip(Manager):
         misbehaviour: Misbehaviour,
         relay: RelayManager,
         sync: SyncManager,
+        announcer: TipAnnouncer,
         compact: CompactBlocks,
         transfers: TransferGossip,
     ) -> None:
@@ -62,10 +64,9 @@ class Gossip(Manager):
         self._misbehaviour = misbehaviour
         self._relay = relay
         self._sync = sync
+        self._announcer = announcer
         self._compact = compact
         self._transfers = transfers
-        self._announced = ledger.tip
-        """The last tip that was announced."""
         self._unasked: dict[bytes, int] = {}
         """Unrequested blocks that have not been connected yet -> the peer that sent them."""
 
@@ -114,7 +115,7 @@ class Gossip(Manager):
         if entry is None:
             self._ledger.headers.submit(HeaderList(peer.peer_id, (header,), raws=(block.raw,)))
         elif asked or self._tree.outweighs_tip(entry):
-            self._take_body(entry, block.raw, peer.peer_id, asked)
+            self._take_body(entry, block.raw, peer.peer_id, asked, now)
         elif not self._ledger.bodies.is_settled(entry):
             self._misbehaviour.offend(peer, Offence.UNASKED, f"block {hash_hex(header.hash)}", now)
 
@@ -122,6 +123,7 @@ class Gossip(Manager):
         best = self._tree.best_header
         if message.headers == (best.header.raw,) and self._sync.best_announced(peer.peer_id):
             self._relay.learned_blocks(peer.peer_id, (best.hash,))
+            peer.has_header_at(best.height)
             return
         headers = decode_headers(list(message.headers))
         if any(child.prev_hash != parent.hash for parent, child in pairwise(headers)):
@@ -145,11 +147,11 @@ class Gossip(Manager):
         if answered:
             self._sync.headers_checked(peer.peer_id, HeaderCheck(answered=True, ended=True), now)
 
-    def _take_body(self, entry: Entry, raw: bytes, peer: int | None, asked: bool) -> None:
+    def _take_body(self, entry: Entry, raw: bytes, peer: int | None, asked: bool, now: Now) -> None:
         """Verify a body that was requested, or that has more work than the tip while there is room."""
         if entry.invalid or not (asked or (self._tree.outweighs_tip(entry) and not self._ledger.is_congested())):
             return
-        self._compact.offer(entry, raw)
+        self._compact.offer(entry, raw, now)
         self._ledger.bodies.verify(entry, raw, peer, asked)
 
     # --- outcomes
@@ -158,7 +160,7 @@ class Gossip(Manager):
         """Verify the bodies that came along with valid headers."""
         self._compact.headers_checked(checked, now)
         for entry, raw, peer in self._ledger.came_along(checked):
-            self._take_body(entry, raw, peer, asked=peer is None)
+            self._take_body(entry, raw, peer, peer is None, now)
 
     def react(self, outcomes: Outcomes, now: Now) -> None:
         """Act on the outcomes of a turn that concern peers."""
@@ -167,7 +169,7 @@ class Gossip(Manager):
 
     def _react_to_blocks(self, outcomes: Outcomes, now: Now) -> None:
         if outcomes.forgotten:
-            self._announced = self._tree.tip
+            self._announcer.restart()
             self._compact.restart()
         for headers in outcomes.headers:
             if headers.peer is not None:
@@ -179,20 +181,10 @@ class Gossip(Manager):
         if outcomes.lost_bodies:
             self._sync.replan()
         if outcomes.tips and not self._ledger.is_behind():
-            self._announce_tip()
+            self._announcer.poll(now)
         for change in outcomes.tips:
             for block in change.connected:
                 self._unasked.pop(block.hash, None)
-
-    def _announce_tip(self) -> None:
-        """Announce the blocks that joined our chain since the last time. They need not be on the disk yet: that would
-        only delay them."""
-        before, tip = self._announced, self._tree.tip
-        self._announced = tip
-        fork = self._tree.fork_point(before, tip)
-        first = max(fork.height, tip.height - MAX_ANNOUNCED_HEADERS - 1)
-        entries = self._tree.path(tip.ancestor(first), tip)
-        self._relay.announce_blocks([NewBlock(entry.hash, entry.header.raw) for entry in entries])
 
     def _headers_checked(self, headers: HeaderList, peer: int, now: Now) -> None:
         """Continue header sync after a list of headers, and penalise its sender for faults."""
@@ -212,6 +204,8 @@ class Gossip(Manager):
         )
         if last is not None:
             self._fetch_competing(last)
+            if (sender := self._peers.get(peer)) is not None:
+                sender.has_header_at(last.height)
             if headers.is_retry:
                 self._sync.ask_headers(peer, now)
         if headers.error is not None:
@@ -257,7 +251,7 @@ class Gossip(Manager):
             if sender is not None:
                 sender.last_block_ns = now.mono_ns
                 if not self._ledger.is_behind():
-                    self._compact.brought_block(sender)
+                    self._compact.brought_block(sender, now)
         elif result.rule.blame is Blame.BODY:
             self._offend(peer, Offence.WRONG_BODY, str(result), now)
             self._sync.blocks_missing(peer, (entry.hash,))

@@ -13,11 +13,12 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from pychain.base.time import Now
+from pychain.base.time import Now, earliest
 from pychain.p2p import limits
 from pychain.p2p.header_states import HeaderEvent, HeaderState, next_state
 from pychain.p2p.messages import GetHeaders
 from pychain.p2p.sources import Source
+from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
 _NO_STOP: Final = bytes(limits.HASH_BYTES)
@@ -75,6 +76,9 @@ class HeaderSync:
         """How many others are asked if this round does not lead to a better chain."""
         self._more_ns: int | None = None
         """When they are; None while no answer is pending."""
+        self._delayed: dict[int, GetHeaders] = {}
+        """Requests that wait because they would exceed the peer's rate, by peer."""
+        self._delays: Timers[int] = Timers()
 
     def ask(self, source: Source, now: Now, after: bytes | None = None, beyond: tuple[bytes, ...] = ()) -> None:
         """Ask a peer for the headers after `after` (a known header; None: our best chain), or note to ask it later
@@ -85,11 +89,33 @@ class HeaderSync:
         if before is HeaderState.IDLE:
             source.headers_due_ns = now.mono_ns + limits.HEADERS_TIMEOUT_NS
             self._busy[source.peer.peer_id] = source
-            self._wire.send(source.peer.peer_id, GetHeaders((*beyond, *self._view.locator(after)), _NO_STOP))
+            self._send(source, GetHeaders((*beyond, *self._view.locator(after)), _NO_STOP), now)
+
+    def _send(self, source: Source, request: GetHeaders, now: Now) -> None:
+        peer_id = source.peer.peer_id
+        if peer_id not in self._delayed and source.headers_allowance.take(1, now.mono_ns):
+            self._wire.send(peer_id, request)
+        else:
+            self._delayed[peer_id] = request
+            self._delays.set(peer_id, source.headers_allowance.next_token_ns(now.mono_ns))
+
+    def send_delayed(self, now: Now) -> None:
+        """Send the requests that had to wait."""
+        for peer_id in self._delays.due(now.mono_ns) if self._delayed else ():
+            request, source = self._delayed.pop(peer_id), self._sources.get(peer_id)
+            if source is not None:
+                self._send(source, request, now)
+
+    def ask_unknown(self, now: Now) -> None:
+        """Ask the peers whose chains are not known yet, whatever they claim. The blocks of the best header do not come,
+        so a lighter chain may be the best one that can be fetched."""
+        for source in self._sources.values():
+            if source.best is None and source.claimed_weight > 0 and source.headers is HeaderState.IDLE:
+                self.ask(source, now)
 
     def answered(self, source: Source) -> bool:
         """A headers message that may be an answer came; True if one was pending. `checked` must follow."""
-        if source.headers is not HeaderState.ASKED:
+        if source.headers is not HeaderState.ASKED or source.peer.peer_id in self._delayed:
             return False
         source.headers = next_state(source.headers, HeaderEvent.ANSWERED)
         source.headers_due_ns = None
@@ -122,7 +148,9 @@ class HeaderSync:
         perhaps since that block turned out invalid there."""
         weight, best = self._view.weight(last), source.best
         if best is None or best in source.lacks or weight >= source.claimed_weight or weight >= self._view.weight(best):
-            source.best = last
+            source.best, source.other = last, None
+        else:
+            source.other = last
         source.claimed_weight = max(source.claimed_weight, weight)
 
     def _shown_nothing(self, source: Source) -> None:
@@ -189,8 +217,8 @@ class HeaderSync:
         self._more_ns = min(now.mono_ns + limits.HEADERS_PATIENCE_NS, self._round_ns + limits.PRESYNC_PATIENCE_NS)
 
     def deadline(self) -> int | None:
-        """When others are asked as well."""
-        return self._more_ns
+        """When others are asked as well, or a delayed request is sent."""
+        return earliest(self._more_ns, self._delays.deadline()) if self._delayed else self._more_ns
 
     def _lower_claim(self, source: Source) -> None:
         source.claimed_weight = self._view.weight(source.best) if source.best is not None else 0

@@ -414,6 +414,34 @@ OBSERVED_RATE: Final = Rate(tokens=1, period_ns=seconds(60), burst=3)
 FEE_FILTER_RATE: Final = Rate(tokens=1, period_ns=seconds(1), burst=30)
 """An honest peer sends one in 10 s."""
 
+# --- how fast we send: below the rates above, also if a peer reads the messages of a 30 s pause at once
+
+
+def new_blocks_pace(*, is_dev: bool) -> Rate:
+    """Headers that we announce, and separately blocks that we push. In 30 s each takes a fifth of the burst of
+    `MESSAGE_RATE`. Tests on development networks wait for each block, so there only `HEADERS_RATE` is the bound."""
+    return Rate(tokens=80, period_ns=seconds(1), burst=1_000) if is_dev else Rate(10, seconds(1), 100)
+
+
+GET_HEADERS_PACE: Final = Rate(tokens=80, period_ns=seconds(1), burst=40)
+"""To one peer; each waits for the answer to the last. It allows 160,000 headers a second."""
+
+WANT_BLOCKS_PACE: Final = Rate(tokens=40_000, period_ns=seconds(1), burst=50_000)
+"""Hashes of requested blocks."""
+
+WANT_MESSAGES_PACE: Final = Rate(tokens=200, period_ns=seconds(1), burst=400)
+"""Rounds of block requests, each at most one `want` to each peer. Beyond it a peer is asked only once it has delivered
+all blocks, so that each message has up to `SYNC_BLOCKS_A_PEER` hashes."""
+
+GET_BLOCK_TXS_PACE: Final = Rate(tokens=25, period_ns=seconds(1), burst=100)
+"""Beyond it the whole block is requested."""
+
+PUSH_BLOCKS_PACE: Final = Rate(tokens=2, period_ns=seconds(1), burst=30)
+"""Changes of the peers that push blocks to us."""
+
+PING_PACE: Final = Rate(tokens=1, period_ns=seconds(1), burst=30)
+"""To one peer, however often the operator asks for a ping."""
+
 # --- sync
 
 HEADERS_PATIENCE_NS: Final = seconds(1)

@@ -97,6 +97,7 @@ class Peer:
         "endpoint",
         "goodbye_received",
         "goodbye_sent",
+        "header_gap",
         "hello",
         "inbound",
         "is_bare",
@@ -152,6 +153,8 @@ class Peer:
         """It does not speak the peer protocol (yet), and is welcome on its libp2p connection all the same."""
         self.listen_address = None if inbound else self.address
         """Where the peer can be dialled: what we dialled, or its host with the port of its hello; None if unknown."""
+        self.header_gap = 0
+        """The height of a tip that we announced by its hash only, until the peer is known to have its header."""
         self.told_work = 0
         """Work of our chain by the hello that we sent."""
         self.hello: Hello | None = None
@@ -178,6 +181,11 @@ class Peer:
         self.drained_bytes = 0
         """Those of the bytes sent that the runtime has passed on to the network."""
         self._reader = FrameReader(FRAME_LIMIT_BEFORE_HELLO)
+
+    def has_header_at(self, height: int) -> None:
+        """The peer has shown, or was sent, the headers of our chain up to a height."""
+        if height >= self.header_gap:
+            self.header_gap = 0
 
     @property
     def identity(self) -> PeerId | None:

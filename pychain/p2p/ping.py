@@ -7,8 +7,9 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from pychain.base.entropy import Entropy, Random, spread
+from pychain.base.rate import TokenBucket
 from pychain.base.time import NS, Now, earliest
-from pychain.p2p.limits import PING_INTERVAL_NS, PING_TIMEOUT_NS, PINGS_LEFT_OUT
+from pychain.p2p.limits import PING_INTERVAL_NS, PING_PACE, PING_TIMEOUT_NS, PINGS_LEFT_OUT
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, GoodbyeCode, Ping, Pong
 from pychain.p2p.peer import Peer
@@ -17,6 +18,7 @@ from pychain.p2p.wire import Wire
 
 class _Pinged(Struct):
     peer: Peer
+    allowance: TokenBucket
     nonce: int | None = None
     """The nonce of the pending ping."""
     sent_ns: int = 0
@@ -49,7 +51,7 @@ class PingManager(Manager):
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Ping a new peer at once."""
-        pinged = self._peers[peer.peer_id] = _Pinged(peer)
+        pinged = self._peers[peer.peer_id] = _Pinged(peer, TokenBucket(PING_PACE, now.mono_ns))
         self._ping(pinged, now)
         if self._look_ns is None:
             self._look_later(now)
@@ -61,7 +63,7 @@ class PingManager(Manager):
             self._look_ns = None
 
     def ping_all(self, now: Now) -> None:
-        """Ping all peers now, except those whose pong is pending."""
+        """Ping all peers now, except those whose pong is pending or that got too many pings lately."""
         for pinged in self._peers.values():
             if pinged.nonce is None:
                 self._ping(pinged, now)
@@ -101,6 +103,8 @@ class PingManager(Manager):
         return earliest(self._look_ns, next(iter(self._pending.values()), None))
 
     def _ping(self, pinged: _Pinged, now: Now) -> None:
+        if not pinged.allowance.take(1, now.mono_ns):
+            return
         peer_id = pinged.peer.peer_id
         pinged.nonce = int.from_bytes(self._entropy.bytes(8), "big")
         pinged.sent_ns = now.mono_ns

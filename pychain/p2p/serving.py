@@ -100,7 +100,10 @@ class Serving(Manager):
     def _on_want(self, peer: Peer, want: Want, now: Now) -> None:
         if want.kind is _TRANSACTION:
             self._serve_transactions(peer, want.hashes)
-        elif want.kind is Kind.BLOCK:
+            return
+        if peer.header_gap and want.hashes and (last := self._tree.get(want.hashes[-1])) is not None:
+            peer.has_header_at(last.height)
+        if want.kind is Kind.BLOCK:
             self._serve_blocks(peer.peer_id, tuple(dict.fromkeys(want.hashes)))
         else:
             self._serve_compact(peer, want.hashes)
@@ -140,6 +143,8 @@ class Serving(Manager):
         if stop is not None and fork.height < stop.height and last.descends_from(stop):
             last = stop
         self._peers.send(peer.peer_id, Headers(tuple(map(index.raw, index.path(fork.row, last.row)))))
+        if last is tip:
+            peer.header_gap = 0
 
     def waits_for(self, peer_id: int) -> bool:
         """Whether something can be served once this peer has drained some bytes."""
@@ -228,12 +233,15 @@ class Serving(Manager):
         queue = self._queues.get(peer_id)
         if peer_id in self._reading and queue:
             del self._reading[peer_id]
+            missing = []
             for raw in blocks:
                 block_hash = queue.popleft()
                 if isinstance(raw, bytes):
                     self._send(peer_id, raw)
                 else:
-                    self._peers.send(peer_id, Missing(Kind.BLOCK, (block_hash,)))
+                    missing.append(block_hash)
+            if missing:
+                self._peers.send(peer_id, Missing(Kind.BLOCK, tuple(missing)))
         self.resume(peer_id)
         return True
 

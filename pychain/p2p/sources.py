@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
 
+from pychain.base.rate import TokenBucket
 from pychain.p2p import limits
 from pychain.p2p.header_states import HeaderState
 from pychain.p2p.peer import Peer
@@ -28,9 +29,12 @@ class Source:
         "claimed_weight",
         "has_delivered",
         "headers",
+        "headers_allowance",
         "headers_due_ns",
         "in_flight",
         "lacks",
+        "late",
+        "other",
         "peer",
         "quota",
         "stalls",
@@ -42,11 +46,16 @@ class Source:
         """Weight that its chain has by its own claim; lowered to what it has shown."""
         self.best: bytes | None = None
         """The heaviest known header that it has shown."""
+        self.other: bytes | None = None
+        """The last header that it has shown, if that is lighter than `best`: it may have gone to a lighter branch."""
         self.headers = HeaderState.IDLE
+        self.headers_allowance = TokenBucket(limits.GET_HEADERS_PACE, 0)
         self.headers_due_ns: int | None = None
         """When the answer to a get_headers is overdue."""
         self.in_flight: dict[bytes, int] = {}
         """Blocks requested from it, with the time of the request, oldest first."""
+        self.late: dict[bytes, None] = {}
+        """Blocks whose requests have timed out. If they still come, they are no offence."""
         self.lacks: dict[bytes, None] = {}
         """Blocks that it does not have."""
         self.asked_again_ns: int | None = None
@@ -58,6 +67,13 @@ class Source:
         self._stalled_ns: int | None = None
         self._received = 0
         """Bytes that it had sent when this was last of interest."""
+
+    @property
+    def tips(self) -> tuple[bytes, ...]:
+        """The last headers of the chains that it may deliver."""
+        if self.best is None:
+            return ()
+        return (self.best,) if self.other is None else (self.best, self.other)
 
     @property
     def has_room(self) -> bool:
@@ -115,6 +131,9 @@ class Source:
             if mono_ns < asked_ns + timeout_ns:
                 break
             overdue.append(block_hash)
+        self.late.update(dict.fromkeys(overdue))
+        while len(self.late) > limits.SYNC_BLOCKS_MAX:
+            del self.late[next(iter(self.late))]
         if overdue and (self._stalled_ns is None or mono_ns >= self._stalled_ns + timeout_ns):
             self.quota = max(1, self.quota // 2)
             self.stalls += 1

@@ -1,25 +1,26 @@
 """Sync: headers first from one peer (`header_sync`), then blocks from all peers in parallel, in a window that moves
 with the chain.
 
-The manager tracks peers and requests; it sees the chain through a `SyncView`. When a peer stalls, its blocks are
+The manager tracks peers and requests; `targets` chooses the branch to fetch. When a peer stalls, its blocks are
 requested from others; a peer that keeps stalling is disconnected.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Protocol
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
+from pychain.base.rate import TokenBucket
 from pychain.base.rolling import RollingSet
-from pychain.base.time import NS, Now, earliest
+from pychain.base.time import Now, earliest
 from pychain.ledger.ledger import Ledger
 from pychain.p2p import limits
 from pychain.p2p.header_states import HeaderState
-from pychain.p2p.header_sync import HeaderCheck, HeaderSync, HeaderView
+from pychain.p2p.header_sync import HeaderCheck, HeaderSync
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode, Kind, Want
 from pychain.p2p.peer import Peer
 from pychain.p2p.sources import Ranking, Source
+from pychain.p2p.targets import Targets
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
@@ -34,63 +35,16 @@ _MAX_ASKED_TOO = 8
 """Peers that are asked for a late block at the same time: each may send all of it."""
 
 
-class SyncView(HeaderView, Protocol):
-    """The chain as sync sees it. Hashes are raw block hashes, work is chain work as an integer."""
-
-    def best_header(self) -> bytes:
-        """The heaviest known header."""
-        ...
-
-    def claimed_weight(self, work: int, height: int) -> int:
-        """Weight of a chain with this work and height, which a peer claims to have."""
-        ...
-
-    def missing_blocks(self, count: int) -> Sequence[bytes]:
-        """The next blocks to fetch on the way to the best header, lowest first, at most `count`."""
-        ...
-
-    def damaged_blocks(self) -> Sequence[bytes]:
-        """Blocks of any branch whose stored bodies are damaged and must be fetched again."""
-        ...
-
-    def is_missing(self, block_hash: bytes) -> bool:
-        """Whether the block's body is still needed."""
-        ...
-
-    def is_next(self, block_hash: bytes) -> bool:
-        """Whether the block extends the tip, and most of its transactions are probably here."""
-        ...
-
-    def is_on_chain(self, block_hash: bytes, tip_hash: bytes) -> bool:
-        """Whether one known header is another or an ancestor of it."""
-        ...
-
-    def height(self, block_hash: bytes) -> int:
-        """Height of a known header."""
-        ...
-
-    def reach(self, tip_hash: bytes) -> int:
-        """Height of the last block that the chain to this known header shares with the chain to the best header."""
-        ...
-
-    def is_complete(self) -> bool:
-        """Whether all blocks to the best header are connected, and no stored one is damaged."""
-        ...
-
-    def is_behind(self) -> bool:
-        """Whether many blocks are missing, so that none of them is news."""
-        ...
-
-    def is_congested(self) -> bool:
-        """Whether blocks arrive faster than they are verified and connected: fetch no more for now."""
-        ...
-
-
 class SyncManager(Manager):
     """Decides which headers and blocks to request from which peer."""
 
-    def __init__(self, wire: Wire, view: SyncView, spacing_s: int, max_block_bytes: int) -> None:
-        """`spacing_s`: seconds between blocks, which decide how long a peer has to deliver one."""
+    def __init__(
+        self, wire: Wire, view: Ledger, spacing_s: int, max_block_bytes: int, on_synced: Callable[[Now], None]
+    ) -> None:
+        """`spacing_s`: seconds between blocks, which decide how long a peer has to deliver one. `on_synced` is called
+        when the node is no longer behind, which can happen without a new tip."""
+        self._on_synced = on_synced
+        self._was_behind = False
         self._wire = wire
         self._view = view
         self._timeout_ns = limits.block_timeout_ns(spacing_s)
@@ -101,6 +55,11 @@ class SyncManager(Manager):
         self._lacking: dict[int, Source] = {}
         """Peers that do not have some block."""
         self._headers = HeaderSync(wire, view, self._peers, self._busy)
+        self._targets = Targets(view, self._peers, self._timeout_ns)
+        self._hashes_allowed = TokenBucket(limits.WANT_BLOCKS_PACE, 0)
+        self._rounds_allowed = TokenBucket(limits.WANT_MESSAGES_PACE, 0)
+        self._allowed_ns: int | None = None
+        """When there is a token for the next round of requests; None while there is one."""
         self._asked: dict[bytes, int] = {}
         self._patience: Timers[bytes] = Timers()
         """When another peer is asked for a new block too."""
@@ -161,7 +120,7 @@ class SyncManager(Manager):
             return False
         if not self._view.is_complete() and (source.lacks or not self._is_last_coming()):
             return False
-        source.best = self._view.best_header()
+        source.best, source.other = self._view.best_header(), None
         source.claimed_weight = max(source.claimed_weight, self._view.best_header_weight())
         return True
 
@@ -197,9 +156,9 @@ class SyncManager(Manager):
                 del self._competing[next(iter(self._competing))]
 
     def was_asked(self, block_hash: bytes, peer_id: int) -> bool:
-        """Whether a request for this block to this peer is pending."""
+        """Whether a request for this block to this peer is pending, or has timed out without an answer."""
         source = self._peers.get(peer_id)
-        return source is not None and block_hash in source.in_flight
+        return source is not None and (block_hash in source.in_flight or block_hash in source.late)
 
     def block_arrived(self, block_hash: bytes, size: int, peer_id: int) -> None:
         """A body came in: it is not requested while it is verified."""
@@ -207,6 +166,8 @@ class SyncManager(Manager):
         if source is not None and block_hash in source.in_flight:  # only blocks that this peer was asked for count
             self._usual_size += (size - self._usual_size) // 8
             source.delivered()
+        elif source is not None:
+            source.late.pop(block_hash, None)
         self._release(block_hash)
         self.look()
 
@@ -239,10 +200,15 @@ class SyncManager(Manager):
         """Number of pending block requests."""
         return len(self._asked)
 
+    def warnings(self) -> list[str]:
+        """Returns a line while the blocks of the heaviest known branch do not come."""
+        return self._targets.warnings()
+
     def replan(self) -> None:
         """Drop the plan and look at the chain again, because other blocks may be needed."""
         self._plan.clear()
         self._plan_is_stale = True
+        self._targets.reconsider()
         self._headers.reconsider()
         self.look()
 
@@ -258,12 +224,26 @@ class SyncManager(Manager):
             self._check_lacks(peer_id, source, now)
         if self._patience.live:
             self._ask_others(now)
+        self._headers.send_delayed(now)
         self._headers.ask_best(now)
+        self._update_target(now)
         self._ask_for_blocks(now)
+
+    def _update_target(self, now: Now) -> None:
+        before = self._targets.target
+        self._targets.update(now)
+        if self._targets.target is not before:
+            self._plan.clear()
+            self._plan_is_stale = True
+        if self._targets.is_stalled:
+            self._headers.ask_unknown(now)
+        was_behind, self._was_behind = self._was_behind, self._view.is_behind()
+        if was_behind and not self._was_behind:
+            self._on_synced(now)
 
     def deadline(self) -> int | None:
         """When the first answer is overdue, or a peer may be asked again for blocks that it did not have."""
-        due_ns = self._headers.deadline()
+        due_ns = earliest(self._headers.deadline(), self._targets.deadline(), self._allowed_ns)
         if self._patience.live:
             due_ns = earliest(due_ns, self._patience.deadline())
         for source in self._busy.values():
@@ -317,13 +297,19 @@ class SyncManager(Manager):
                 self._wire.hang_up(source.peer.peer_id, GoodbyeCode.TIMEOUT, text)
 
     def _ask_for_blocks(self, now: Now) -> None:
+        self._allowed_ns = None
         if self._view.is_complete() and not self._competing:
             return
-        apart = (*self._competing, *self._view.damaged_blocks())
+        apart = (*self._competing, *self._view.damaged_blocks(), *self._targets.probes)
         if not (apart or self._plan or self._plan_is_stale):  # all is requested
             return
         if self._view.is_congested() or not any(source.has_room for source in self._peers.values()):
             return
+        if self._hashes_allowed.available(now.mono_ns) < 1:
+            self._allowed_ns = self._hashes_allowed.next_token_ns(now.mono_ns)
+            return
+        if self._rounds_allowed.available(now.mono_ns) < 1:
+            self._allowed_ns = self._rounds_allowed.next_token_ns(now.mono_ns)
         batches: dict[int, list[bytes]] = {}
         if apart:
             self._ask_apart(apart, batches, now)
@@ -331,6 +317,9 @@ class SyncManager(Manager):
         room = min(room, limits.SYNC_BLOCKS_MAX) - len(self._asked)
         if room > 0:
             self._ask_for_planned(room, batches, now)
+        if batches:
+            self._rounds_allowed.take(1, now.mono_ns)
+            self._hashes_allowed.spend(sum(map(len, batches.values())), now.mono_ns)
         self._send_wants(batches)
 
     def _send_wants(self, batches: Mapping[int, list[bytes]]) -> None:
@@ -339,7 +328,7 @@ class SyncManager(Manager):
             self._wire.send(peer_id, Want(Kind.COMPACT_BLOCK if is_compact else Kind.BLOCK, tuple(hashes)))
 
     def _ask_apart(self, hashes: Iterable[bytes], batches: dict[int, list[bytes]], now: Now) -> None:
-        """Request blocks that do not lead to the best header."""
+        """Request blocks that do not lead to the target."""
         for block_hash in hashes:
             if self._is_wanted(block_hash):
                 able = [source for source in self._peers.values() if self._can_give(source, block_hash)]
@@ -367,15 +356,17 @@ class SyncManager(Manager):
         self._plan.extend(reversed(passed_over))
 
     def _reaching(self, height: int) -> list[tuple[Source, int]]:
-        """The sources with room that have the best chain up to a height or further, and how far."""
+        """The sources with room that have the target's chain up to a height or further, and how far."""
         reaches: dict[bytes, int] = {}  # most have the same tip
         able = []
         for source in self._peers.values():
-            if source.best is not None:
-                if source.best not in reaches:
-                    reaches[source.best] = self._view.reach(source.best)
-                if reaches[source.best] >= height and source.has_room:
-                    able.append((source, reaches[source.best]))
+            reach = 0
+            for tip in source.tips:
+                if tip not in reaches:
+                    reaches[tip] = self._view.reach(tip, self._targets.target)
+                reach = max(reach, reaches[tip])
+            if reach >= height and source.has_room and not (source.in_flight and self._allowed_ns is not None):
+                able.append((source, reach))
         return able
 
     def _planned(self) -> Iterator[bytes]:
@@ -394,15 +385,16 @@ class SyncManager(Manager):
 
     def _look_ahead(self) -> None:
         """Plan the next window."""
-        window = self._view.missing_blocks(_WINDOW)
+        target = self._targets.target
+        window = self._view.missing_blocks(_WINDOW, target)
         self._plan = list(reversed(window))
-        self._plan_is_stale = not window or window[-1] != self._view.best_header()
+        self._plan_is_stale = not window or window[-1] != (self._view.best_header() if target is None else target.hash)
 
     def _is_wanted(self, block_hash: bytes) -> bool:
         return block_hash not in self._asked and self._view.is_missing(block_hash)
 
     def _can_give(self, source: Source, block_hash: bytes) -> bool:
-        has_it = source.best is not None and self._view.is_on_chain(block_hash, source.best)
+        has_it = any(self._view.is_on_chain(block_hash, tip) for tip in source.tips)
         return has_it and source.has_room and source.may_have(block_hash)
 
     def _assign(self, source: Source, block_hash: bytes, batches: dict[int, list[bytes]], now: Now) -> None:
@@ -422,45 +414,3 @@ class SyncManager(Manager):
         for source in self._earlier.pop(block_hash, ()):
             source.in_flight.pop(block_hash, None)
         self._patience.cancel(block_hash)
-
-
-# Notices when the blocks of the best chain do not come although its headers are known.
-#
-# A node far behind its best header is syncing: it neither mines nor relays. So whoever finds a few blocks more than
-# everybody else could silence all nodes by showing the headers and keeping the blocks. After a while the node therefore
-# goes on with the chain that it has, as Bitcoin Core does once its initial download is over.
-
-PATIENCE_NS = 60 * NS
-"""For one block, which sync requests from several peers in this time."""
-
-
-class WithheldBlocks(Manager):
-    """Watches the next block on the way to the best header."""
-
-    def __init__(self, view: Ledger) -> None:
-        self._view = view
-        self._awaited: bytes | None = None
-        self._check_ns: int | None = None
-
-    def look(self, now: Now) -> None:
-        """Headers came: the node may have fallen behind."""
-        if self._check_ns is None and self._view.lags:
-            self._await_next(now)
-
-    def poll(self, now: Now) -> None:
-        """See whether the awaited block has come."""
-        if self._check_ns is None or now.mono_ns < self._check_ns:
-            return
-        before = self._awaited
-        self._check_ns = self._awaited = None
-        if self._view.lags:
-            self._await_next(now)
-        self._view.is_withheld = before is not None and before == self._awaited
-
-    def _await_next(self, now: Now) -> None:
-        self._awaited = next(iter(self._view.missing_blocks(1)), None)
-        self._check_ns = now.mono_ns + PATIENCE_NS
-        self.wake(self._check_ns)
-
-    def deadline(self) -> int | None:
-        return self._check_ns

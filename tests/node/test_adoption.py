@@ -91,7 +91,7 @@ def test_upgraded_nodes_part_with_the_others_just_before() -> None:
     assert stage.ask(SubmitBlock(NEW_BRANCH[0].raw)) is None
     assert new.farewell is None
     assert new.closed is None
-    assert stage.node.queries.warnings() == []
+    assert stage.node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
 
 
 def test_who_has_not_followed_hears_of_it_before() -> None:
