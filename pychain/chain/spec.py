@@ -13,6 +13,7 @@ from pkgutil import get_data
 from typing import Annotated
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from pychain.base.codec import U32_MAX
 from pychain.base.errors import ConfigError, DecodeError
@@ -62,8 +63,8 @@ class _Rule(_Table):
 
 class _Allocation(_Table):
     amount: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
-    address: str | None = None
-    key: Hex32 | None = None
+    address: str | UnsetType = UNSET
+    key: Hex32 | UnsetType = UNSET
 
 
 class _Genesis(_Table):
@@ -312,15 +313,16 @@ def _allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:
     found = []
     for number, entry in enumerate(file.genesis.allocations, 1):
         where = f"chain spec '{file.name}': entry {number} of genesis.allocations"
-        if entry.address is not None and entry.key is None:
+        if entry.address is not UNSET and entry.key is UNSET:
             try:
                 found.append((decode_address(file.hrp, entry.address), entry.amount))
             except DecodeError as error:
                 raise ConfigError(f"{where}: {error}") from None
-        elif entry.key is not None and entry.address is None:
+        elif entry.key is not UNSET and entry.address is UNSET:
             found.append((bytes.fromhex(entry.key), entry.amount))
         else:
-            raise ConfigError(f"{where} needs either `address` or `key`, and has {'both' if entry.key else 'neither'}")
+            has = "neither" if entry.key is UNSET else "both"
+            raise ConfigError(f"{where} needs either `address` or `key`, and has {has}")
     return tuple(found)
 
 
