@@ -5,7 +5,7 @@ Names and meanings are those of docs/api.md: amounts in base units, hashes in di
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal
 
 from msgspec import Struct, field
 
@@ -224,7 +224,7 @@ class FeeEstimate(Struct, frozen=True):
 
 
 class ChainSpec(Struct, frozen=True):
-    """Result of `getchainspec`."""
+    """Result of `getchainspec`. `upgrades` is None where the node is older than 0.4."""
 
     name: str
     genesis: str
@@ -234,3 +234,4 @@ class ChainSpec(Struct, frozen=True):
     p2p_port: int
     api_port: int
     seeds: list[str] = field(default_factory=list)
+    upgrades: dict[str, Any] | None = None

@@ -31,6 +31,7 @@ from pychain.api.views.targets import bits_hex, difficulty, target_hex, work_hex
 from pychain.api.waiting import wait_for_tip
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
+from pychain.chain.upgrades import Upgrades
 from pychain.node.requests import InvalidateBlock, PreciousBlock, ReconsiderBlock
 
 group = Group("blockchain", "The chain")
@@ -106,6 +107,32 @@ class TipView(Struct):
     height: Height
 
 
+class BlockSizeUpgrade(Struct, kw_only=True):
+    """From `height` on, a block has at most `value` bytes."""
+
+    height: Height
+    value: Count
+
+
+class RetargetUpgrade(Struct, kw_only=True):
+    """From `height` on, this retarget rule applies. `bits` is its first target, or null if it keeps the last one."""
+
+    height: Height
+    rule: str
+    params: dict[str, int]
+    half_life_s: Count
+    bits: Bits | None
+
+
+class UpgradesView(Struct, kw_only=True):
+    """The upgrades of the node's chain spec, lowest height first. `shared_accounts` is the first height at which
+    multisig accounts can pay, or null if they never can."""
+
+    shared_accounts: Height | None
+    max_block_bytes: list[BlockSizeUpgrade]
+    retarget: list[RetargetUpgrade]
+
+
 class ChainSpecView(Struct, kw_only=True):
     """The rules of the network: those that genesis commits to, and the defaults that it does not commit to."""
 
@@ -119,6 +146,7 @@ class ChainSpecView(Struct, kw_only=True):
     seeds: list[str]
     min_chain_work: Work
     dev: bool
+    upgrades: UpgradesView
 
 
 @group.method()
@@ -418,7 +446,24 @@ def getchainspec(context: Context) -> ChainSpecView:
         seeds=list(spec.seeds),
         min_chain_work=work_hex(spec.min_chain_work),
         dev=spec.dev,
+        upgrades=_upgrades_view(spec.upgrades),
     )
+
+
+def _upgrades_view(upgrades: Upgrades) -> UpgradesView:
+    sizes = [BlockSizeUpgrade(height=each.height, value=each.max_block_bytes) for each in upgrades.block_sizes]
+    retargets = [
+        RetargetUpgrade(
+            height=each.height,
+            rule=new.rule,
+            params=new.params,
+            half_life_s=new.half_life_s,
+            bits=bits_hex(new.bits) if new.bits else None,
+        )
+        for each in upgrades.retargets
+        if (new := each.retarget) is not None
+    ]
+    return UpgradesView(shared_accounts=upgrades.shared_accounts, max_block_bytes=sizes[::-1], retarget=retargets[::-1])
 
 
 def _tip(context: Context) -> TipView:
