@@ -1,100 +1,251 @@
-"""The conditions of shared accounts as text: `alice or (bob after 2027-06-01)`."""
+"""The conditions of shared accounts as text: `alice or (bob after 2027-06-01)`.
+
+    condition   = alternative { "or" alternative }
+    alternative = part { "and" part } [ "after" DATE | "after block" HEIGHT ] [ "with" HASH ]
+    part        = NAME | N "of" NAME { "," NAME } [ "and" NAME ] | "(" condition ")"
+
+English has no precedence, and a wrong guess lets the wrong person spend. So wherever a reader could group the words
+around an `or` in two ways, the text is refused with both readings, and brackets must decide.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
+from itertools import combinations, islice, product
+from typing import NamedTuple
 
 from pychain.base.codec import U32_MAX
-from pychain.chain.condition import MAX_KEYS, Condition, Lock, Way
+from pychain.chain.condition import MAX_KEYS, MAX_WAYS, Condition, Lock, Way
 from pychain.wallet.errors import WalletError
 from pychain.wallet.shared import new_condition
 
-_WORD = re.compile(r"\s*(?:\"([^\"]*)\"|([(),])|([^\s(),\"]+))")
+_WORD = re.compile(r"\s*(\"[^\"]*\"|[(),]|[^\s(),\"]+)")
 _HASH = re.compile(r"[0-9a-f]{64}", re.IGNORECASE)
+_NUMBER = re.compile(r"\d{1,10}")
+_KEYWORDS = ("or", "and", "of", "after", "with")
+_MAX_WORDS = 200
+"""More than the longest condition needs. It also bounds the depth of brackets."""
 
 
-class _Words:
-    """The words of a text, one after the other. A name with blanks stands in quotation marks."""
+class _Alternative(NamedTuple):
+    """The spending paths between two `or`, and how they were written. Positions count words."""
 
-    def __init__(self, text: str) -> None:
-        self._words: list[tuple[str, bool]] = []
-        at = 0
-        while text[at:].strip():
-            found = _WORD.match(text, at)
+    ways: list[Way]
+    start: int
+    end: int
+    parts: list[int]
+    """The start of each part that `and` joins."""
+    locks: int
+    """The start of `after` or `with`, or `end` if there is neither."""
+    is_bracketed: bool
+
+
+class _Parser:
+    """Reads the words of a condition from left to right. A name with blanks is written in quotation marks."""
+
+    def __init__(self, text: str, key_of: Callable[[str], bytes]) -> None:
+        self._key_of = key_of
+        self._words: list[str] = []
+        self._at = 0
+        position, end = 0, len(text.rstrip())
+        while position < end:
+            found = _WORD.match(text, position)
             if found is None:
-                raise WalletError(f"the condition ends in the middle of a name: {text[at:].strip()}")
-            self._words.append((found[1] or found[2] or found[3], found[1] is not None))
-            at = found.end()
+                raise WalletError(f"a quotation mark is not closed: {text[position:].strip()}")
+            self._words.append(found[1])
+            position = found.end()
+            if len(self._words) > _MAX_WORDS:
+                raise WalletError(f"the condition is too long: it has over {_MAX_WORDS} words and brackets")
 
-    def next_is(self, *wanted: str) -> bool:
-        """Whether one of these comes next; it is taken then."""
-        if not self._words or self._words[0][1] or self._words[0][0].lower() not in wanted:
-            return False
-        self._words.pop(0)
-        return True
+    def read(self) -> list[Way]:
+        """Returns the spending paths of the whole text."""
+        ways = self._condition()
+        if self._peek():
+            raise self._unexpected()
+        return ways
 
-    def take(self, what: str) -> str:
-        if not self._words:
+    def _condition(self) -> list[Way]:
+        left = self._alternative()
+        ways = list(left.ways)
+        while self._accept("or"):
+            right = self._alternative()
+            self._require_one_reading(left, right)
+            ways += right.ways
+            left = right
+        return ways
+
+    def _alternative(self) -> _Alternative:
+        parts, is_bracketed = [self._at], self._peek() == "("
+        ways = self._part()
+        while self._accept("and"):
+            parts.append(self._at)
+            ways = _both(ways, self._part())
+        locks = self._at
+        while self._peek() in ("after", "with"):
+            added = self._lock() if self._pop("") == "after" else Way(0, (), digest=_digest(self._pop("a hash")))
+            ways = [_joined(way, added) for way in ways]
+        is_bracketed = is_bracketed and len(parts) == 1 and locks == self._at
+        return _Alternative(ways, parts[0], self._at, parts, locks, is_bracketed)
+
+    def _part(self) -> list[Way]:
+        if self._accept("("):
+            ways = self._condition()
+            self._close()
+            return ways
+        if not self._is_list(0):
+            return [Way(1, (self._key(),))]
+        start, needed = self._at, int(self._pop(""))
+        self._pop("")
+        is_bracketed = self._accept("(")
+        keys = self._members(start)
+        if is_bracketed:
+            self._close()
+        if not 1 <= needed <= len(keys):
+            raise WalletError(f"{needed} of {len(keys)} cannot sign: write a number from 1 to {len(keys)}")
+        return [Way(needed, keys)]
+
+    def _members(self, start: int) -> tuple[bytes, ...]:
+        """Reads the names after `N of`. `start` is the position of N."""
+        keys = [self._key()]
+        while self._peek() == "," and self._peek(1) not in ("and", "or"):
+            self._pop("")
+            keys.append(self._key())
+        end = self._at
+        self._accept(",")
+        if self._peek() == "and" and (self._peek(1) == "(" or self._is_list(1)):
+            return tuple(keys)
+        if self._accept("and"):
+            keys.append(self._key())
+            end = self._at
+            if self._peek() in ("and", ","):
+                raise WalletError("'and' ends a list of members: write 2 of alice, bob, carol")
+        is_grouped = (self._peek(1) == "(" and self._peek(3) != ")") or self._is_list(1)
+        if self._peek() == "or" and self._peek(1) and not is_grouped:
+            before, listed, rest = self._words[:start], self._words[start:end], self._words[self._at + 1 :]
+            one_list = ["," if word.lower() == "and" else word for word in listed]
+            apart = listed if len(keys) > 1 or listed[0] != "1" else listed[2:]
+            raise _ambiguous([*before, *one_list, ",", *rest], [*before, "(", *apart, ")", "or", *rest])
+        return tuple(keys)
+
+    def _require_one_reading(self, left: _Alternative, right: _Alternative) -> None:
+        """Raises WalletError if an `and`, `after` or `with` on one side of an `or` might also cover the other side."""
+        if left.is_bracketed or right.is_bracketed or left.locks < left.end:
+            return
+        if len(left.parts) > 1 and len(right.parts) == 1:  # a and b or c
+            readings = (left.start, left.end), (left.parts[-1], right.end)
+        elif len(left.parts) == 1 and len(right.parts) > 1:  # a or b and c
+            readings = (right.start, right.end), (left.start, right.parts[1] - 1)
+        elif right.locks < right.end:  # a or b after DATE
+            readings = (right.start, right.end), (left.start, right.locks)
+        else:
+            return
+        words = self._words
+        raise _ambiguous(*([*words[:start], "(", *words[start:end], ")", *words[end:]] for start, end in readings))
+
+    def _lock(self) -> Way:
+        """Reads what follows `after`, and returns a path that has only this timelock."""
+        if self._accept("block"):
+            height = self._pop("a height")
+            if not _NUMBER.fullmatch(height) or int(height) > U32_MAX:
+                raise WalletError(f"'{height}' is no height of a block")
+            return Way(0, (), int(Lock.HEIGHT), int(height))
+        return Way(0, (), int(Lock.TIME), _seconds(self._pop("a date").strip('"')))
+
+    def _key(self) -> bytes:
+        if self._peek() in ("(", ")", ",", "or", "and"):
+            raise WalletError(f"the condition has '{self._peek()}' where a name should be")
+        self._pop("a name")
+        name = self._words[self._at - 1].strip('"')
+        if not name.strip():
+            raise WalletError("the condition has an empty name; perhaps a shell variable is not set")
+        return self._key_of(name)
+
+    def _close(self) -> None:
+        if not self._accept(")"):
+            raise self._unexpected() if self._peek() else WalletError("a bracket is not closed")
+
+    def _is_list(self, ahead: int) -> bool:
+        return bool(_NUMBER.fullmatch(self._peek(ahead))) and self._peek(ahead + 1) == "of"
+
+    def _peek(self, ahead: int = 0) -> str:
+        """Returns a coming word in small letters, or "" beyond the end."""
+        return "".join(self._words[self._at + ahead : self._at + ahead + 1]).lower()
+
+    def _accept(self, word: str) -> bool:
+        """Consumes the next word if it is this one."""
+        is_next = self._peek() == word
+        self._at += is_next
+        return is_next
+
+    def _pop(self, what: str) -> str:
+        """Consumes the next word, and returns it with keywords in small letters."""
+        if not self._peek():
             raise WalletError(f"the condition ends where {what} should be")
-        return self._words.pop(0)[0]
+        word = self._peek() if self._peek() in _KEYWORDS else self._words[self._at]
+        self._at += 1
+        return word
 
-    @property
-    def are_left(self) -> bool:
-        return bool(self._words)
+    def _unexpected(self) -> WalletError:
+        forms = "alice and bob; 2 of alice, bob, carol; alice or (bob after 2027-06-01T12:00)"
+        return WalletError(f"'{self._words[self._at]}' is not expected there. Examples of conditions: {forms}")
 
 
 def read_condition(text: str, key_of: Callable[[str], bytes]) -> Condition:
-    """The condition in a text: `alice or (bob after 2027-06-01)`, `2 of alice, bob, carol after block 5000`,
-    `bob with HASH`. `key_of` gives the key of a name."""
-    words = _Words(text)
-    ways = [_way(words, key_of)]
-    while words.next_is("or"):
-        ways.append(_way(words, key_of))
-    if words.are_left:
-        raise WalletError(f"'{words.take('')}' is not expected there: ways are joined by 'or', people by 'and'")
+    """Parses a condition such as `2 of alice, bob, carol after block 5000`. `key_of` returns the key of a name.
+
+    Raises WalletError if the text is invalid or ambiguous.
+    """
+    ways = _Parser(text, key_of).read()
+    if len(ways) > MAX_WAYS:
+        raise _too_many_ways()
+    if sum(len(way.keys) for way in ways) > MAX_KEYS:
+        raise WalletError(f"a condition has at most {MAX_KEYS} keys in all its spending paths together")
     return new_condition(ways)
 
 
-def _way(words: _Words, key_of: Callable[[str], bytes]) -> Way:
-    if words.next_is("("):
-        way = _way(words, key_of)
-        if not words.next_is(")"):
-            raise WalletError("a bracket is not closed")
-        return way
-    first = words.take("a name")
-    if first.isdecimal() and words.next_is("of"):
-        keys, needed = [key_of(words.take("a name"))], int(first)
-        while words.next_is(","):
-            keys.append(key_of(words.take("a name")))
-    else:
-        keys = [key_of(first)]
-        while words.next_is("and"):
-            keys.append(key_of(words.take("a name")))
-        needed = len(keys)
-    if not 1 <= needed <= len(keys) <= MAX_KEYS:
-        raise WalletError(f"{needed} of {len(keys)} cannot sign: an account has up to {MAX_KEYS} keys")
-    lock, until = _lock(words) if words.next_is("after") else (Lock.NONE, 0)
-    digest = _digest(words.take("a hash")) if words.next_is("with") else b""
-    return Way(needed, tuple(keys), int(lock), until, digest)
+def _ambiguous(*readings: Sequence[str]) -> WalletError:
+    first, second = (re.sub(r"(?<=\() | (?=[,)])", "", " ".join(words)) for words in readings)
+    return WalletError(f"the condition is ambiguous. Write either '{first}' or '{second}'")
 
 
-def _lock(words: _Words) -> tuple[Lock, int]:
-    if words.next_is("block"):
-        height = words.take("a height")
-        if not height.isdecimal() or int(height) > U32_MAX:
-            raise WalletError(f"'{height}' is no height of a block")
-        return Lock.HEIGHT, int(height)
-    text = words.take("a date")
+def _too_many_ways() -> WalletError:
+    return WalletError(f"a condition has at most {MAX_WAYS} spending paths, and this one needs more")
+
+
+def _both(left: Sequence[Way], right: Sequence[Way]) -> list[Way]:
+    """Returns the paths that meet one path of each side. A path has one list of keys, so `N of` is written out."""
+
+    def written_out(ways: Sequence[Way]) -> list[Way]:
+        all_sign = (way._replace(keys=keys) for way in ways for keys in combinations(way.keys, way.needed))
+        return list(islice(all_sign, MAX_WAYS + 1))
+
+    pairs = list(product(written_out(left), written_out(right)))
+    if len(pairs) > MAX_WAYS:
+        raise _too_many_ways()
+    return [_joined(one, other) for one, other in pairs]
+
+
+def _joined(one: Way, other: Way) -> Way:
+    """Returns the path that needs the signatures and the locks of both."""
+    if (one.lock and other.lock) or (one.digest and other.digest):
+        raise WalletError("a spending path can have only one timelock ('after') and one hash lock ('with')")
+    timed = one if one.lock else other
+    return Way(one.needed + other.needed, one.keys + other.keys, timed.lock, timed.until, one.digest or other.digest)
+
+
+def _seconds(text: str) -> int:
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:
-        raise WalletError(f"'{text}' is no date: write 2027-06-01, 2027-06-01T12:00, or 'block 5000'") from None
+        moment = None
+    if moment is None or not re.match(r"\d{4}-\d\d-\d\d(?![+-])|\d{8}(T|$)", text):
+        raise WalletError(f"'{text}' is no date: write 2027-06-01, 2027-06-01T12:00, or 'block 5000'")
     seconds = int((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp())
     if not 0 <= seconds <= U32_MAX:
-        raise WalletError(f"{text} is out of range")
-    return Lock.TIME, seconds
+        raise WalletError(f"{text} is out of range: a timelock ends between 1970 and 2106")
+    return seconds
 
 
 def _digest(text: str) -> bytes:
@@ -110,11 +261,22 @@ def condition_text(condition: Condition, name_of: Callable[[bytes], str]) -> str
 
 
 def way_text(way: Way, name_of: Callable[[bytes], str]) -> str:
-    """One way in words."""
-    names = [f'"{name}"' if re.search(r"[\s(),]", name) else name for name in map(name_of, way.keys)]
+    """One spending path in words."""
+    names = [
+        f'"{name}"' if re.search(r"[\s(),]", name) or name.lower() in _KEYWORDS else name
+        for name in map(name_of, way.keys)
+    ]
     text = " and ".join(names) if way.needed == len(names) else f"{way.needed} of {', '.join(names)}"
-    if way.lock == Lock.HEIGHT:
-        text += f" after block {way.until}"
-    elif way.lock == Lock.TIME:
-        text += f" after {datetime.fromtimestamp(way.until, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    if way.lock:
+        text += f" after {lock_text(way)}"
     return f"{text} with {way.digest.hex()}" if way.digest else text
+
+
+def lock_text(way: Way) -> str:
+    """The end of a path's timelock: `block 5000`, or a time."""
+    return f"block {way.until}" if way.lock == Lock.HEIGHT else time_text(way.until)
+
+
+def time_text(unix_s: int) -> str:
+    """A time as conditions have it, in UTC."""
+    return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%dT%H:%M:%SZ}"
