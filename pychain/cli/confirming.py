@@ -12,7 +12,7 @@ import click
 from pychain.base.text import readable
 from pychain.chain.address import encode_address
 from pychain.cli.context import Context
-from pychain.cli.output import coins, memo_text
+from pychain.cli.output import coins, memo_text, warn
 from pychain.cli.recipients import looks_like_address, names_by_address
 from pychain.wallet.errors import WalletError
 from pychain.wallet.payment import Payment
@@ -29,11 +29,18 @@ def has_someone_to_ask() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def confirm(question: str, facts: Iterable[tuple[str, str]], *, yes: bool, doubts: Sequence[str] = ()) -> None:
+def confirm(
+    question: str,
+    facts: Iterable[tuple[str, str]],
+    *,
+    yes: bool,
+    doubts: Sequence[str] = (),
+    declined: str = "nothing was sent",
+) -> None:
     """Show on a terminal what is about to happen, and go on if the answer is yes. Doubts are told everywhere; with
     them, Enter alone means no."""
     for doubt in doubts:
-        click.echo(f"warning: {doubt}", err=True)
+        warn(doubt)
     if yes or not has_someone_to_ask():
         return
     from pychain.cli.table import facts_lines
@@ -41,7 +48,7 @@ def confirm(question: str, facts: Iterable[tuple[str, str]], *, yes: bool, doubt
     for line in facts_lines([(name, readable(value)) for name, value in facts], get_terminal_size().columns):
         click.echo(line, err=True)
     if not click.confirm(question, default=not doubts, err=True):
-        raise WalletError("nothing was sent")
+        raise WalletError(declined)
 
 
 def payment_facts(

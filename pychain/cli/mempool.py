@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins, print_facts, print_json, print_table, table_moment
+from pychain.cli.output import coins, note, print_facts, print_json, print_table, table_moment
 from pychain.client import Client
 from pychain.client.results import MempoolEntry, MempoolInfo, MempoolPage
 
@@ -49,6 +49,8 @@ def command(context: Context, limit: int) -> None:
         ]
         numbers = ["units/kB", "fee", "bytes", "sequence"]
         print_table(["txid", *numbers, "since"], rows, right=numbers, ids=["txid"], spare=["sequence"])
+    if min(limit, page.size) > MOST:
+        note(f"Only the best {MOST:,} transfers are listed. --json lists all {page.size:,}.")
 
 
 async def best(node: Client, count: int) -> MempoolPage:

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import click
 
+from pychain.base.errors import PychainError
 from pychain.base.units import COIN, format_coins
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
@@ -17,14 +18,16 @@ from pychain.cli.arguments import to_base_units
 from pychain.cli.context import Context
 from pychain.cli.output import print_json
 from pychain.cli.secret import opened
+from pychain.cli.unused import warn_unused
 from pychain.client import Client, RefusedError, UnauthorizedError
-from pychain.client.results import Account
+from pychain.client.results import Account, PendingPayment
 from pychain.keystore import AccountName, KeystoreError
 from pychain.keystore.unlocked import AgentKey, unlocked_until
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import Signer
 from pychain.wallet.payment import Payment, fee_for, sign_transfer
 
+T = TypeVar("T")
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 DEFAULT_TARGET = 3
@@ -63,6 +66,13 @@ class FeeChoice:
     fee: int | None
     target: int = DEFAULT_TARGET
     most: int | None = None
+
+    @classmethod
+    def from_options(cls, fee: int | None, target: int, most: int | None) -> FeeChoice:
+        """The choice that the options of the running command make."""
+        if fee is not None:
+            warn_unused("with --fee", "target")
+        return cls(fee, target, most)
 
     async def apply(self, node: Client, draft: Payment) -> Payment:
         """The draft with its fee."""
@@ -107,6 +117,26 @@ async def covering_account(node: Client, spec: ChainSpec, sender: AccountName, p
     account = await node.account(encode_address(spec.hrp, sender.public_key))
     require_funds(sender, account, payment.amount + payment.fee)
     return account
+
+
+async def pending_payment(node: Client, spec: ChainSpec, sender: bytes, sequence: int) -> PendingPayment | None:
+    """Returns the account's pending payment with this sequence, if the node has one."""
+    pending = await node.account_pending(encode_address(spec.hrp, sender))
+    return next((each for each in pending if each.sequence == sequence), None)
+
+
+def is_same_payment(spec: ChainSpec, pending: PendingPayment, payment: Payment) -> bool:
+    """Whether a pending payment has this recipient, amount, fee and memo."""
+    fields = encode_address(spec.hrp, payment.recipient), payment.amount, payment.fee, payment.memo.hex()
+    return (pending.recipient, pending.amount, pending.fee, pending.memo) == fields
+
+
+def ask_if_running(context: Context, question: Callable[[Client], Awaitable[T]]) -> T | None:
+    """Like `Context.ask`, for commands that also work without a node. Returns None if no node can answer."""
+    try:
+        return context.ask(question)
+    except (PychainError, OSError):
+        return None
 
 
 def require_funds(sender: AccountName, account: Account, cost: int) -> None:
@@ -166,12 +196,19 @@ async def quote(
 
 def pay(context: Context, sender: AccountName, signer: Signer, payment: Payment) -> Sent:
     """Sign the payment with the account's next sequence (nonce) and send it; two processes never choose the same."""
+    genesis = context.spec.genesis_hash
+    return pay_next(context, sender, payment, lambda sequence: sign_transfer(signer, genesis, sequence, payment))
+
+
+def pay_next(context: Context, sender: AccountName, payment: Payment, sign: Callable[[int], Transfer]) -> Sent:
+    """Send a payment from any kind of account. `sign` returns its transfer for a sequence.
+
+    The sequence is read and used under the account's lock, so that no other process can choose it in between.
+    """
 
     async def send(node: Client) -> Sent:
-        account = await covering_account(node, context.spec, sender, payment)
-        sequence = account.pending_sequence
-        transfer = sign_transfer(signer, context.spec.genesis_hash, sequence, payment)
-        return Sent(await submit(node, transfer), sequence, payment)
+        sequence = (await covering_account(node, context.spec, sender, payment)).pending_sequence
+        return Sent(await submit(node, sign(sequence)), sequence, payment)
 
     return holding(context, sender, send)
 

@@ -120,7 +120,7 @@ def command(
     if len(files) > MAX_FILES:
         raise click.UsageError(f"a stamp has at most {MAX_FILES:,} files")
     stamp, subjects = subjects_of(files)
-    fee_choice = FeeChoice(fee, target, max_fee)
+    fee_choice = FeeChoice.from_options(fee, target, max_fee)
     if no_wait and txid is None:
         _show(context, _send(context, name, label, stamp, fee_choice, password_file, yes=yes), stamp)
         return

@@ -5,6 +5,8 @@ from __future__ import annotations
 import click
 from click.core import ParameterSource
 
+from pychain.cli.output import warn
+
 
 def refuse_unused(reason: str, *names: str) -> None:
     """Raises UsageError if one of these parameters was given. Use it where the result would not be what was asked for.
@@ -21,7 +23,7 @@ def warn_unused(reason: str, *names: str) -> None:
     reason: completes "--option has no effect ...".
     """
     for option in _given(names):
-        click.echo(f"warning: {option} has no effect {reason}", err=True)
+        warn(f"{option} has no effect {reason}")
 
 
 def _given(names: tuple[str, ...]) -> list[str]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import itertools
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from pychain.base.input import same_name
@@ -67,15 +68,34 @@ class OpenWallet:
 
     # --- new accounts
 
+    @property
+    def next_index(self) -> int:
+        """The index of the next account that the mnemonic gives."""
+        return max((parse_path(each.path)[-1] + 1 for each in self.accounts if each.path is not None), default=0)
+
     def with_derived(self, label: str) -> OpenWallet:
         """Add an account from the mnemonic, at the path after the last."""
+        path = account_path(self.next_index)
+        return self._with(AccountName(label, derive(self._seed(), path).private_key.public_key, path))
+
+    def with_derived_up_to(self, count: int) -> OpenWallet:
+        """Add those of the mnemonic's first `count` accounts that come after the last, as `account-N`, while there is
+        room."""
+        seed, accounts = self._seed(), list(self.accounts)
+        labels, keys = {same_name(each.label) for each in accounts}, {each.public_key for each in accounts}
+        for index in range(self.next_index, count):
+            path = account_path(index)
+            key = derive(seed, path).private_key.public_key
+            if key not in keys and len(accounts) < MAX_ACCOUNTS:
+                label = free_label("account", labels, index + 1)
+                labels.add(label)
+                accounts.append(AccountName(label, key, path))
+        return replace(self, accounts=tuple(accounts))
+
+    def _seed(self) -> bytes:
         if self.mnemonic is None:
             raise KeystoreError("the wallet has no mnemonic to derive another account from; import a key instead")
-        paths = (each.path for each in self.accounts)
-        index = max((parse_path(path)[-1] + 1 for path in paths if path is not None), default=0)
-        path = account_path(index)
-        key = derive(seed_of(self.mnemonic, self.passphrase), path).private_key
-        return self._with(AccountName(label, key.public_key, path))
+        return seed_of(self.mnemonic, self.passphrase)
 
     def with_imported(self, label: str, key: PrivateKey) -> OpenWallet:
         """Add an account with an imported key."""
@@ -119,6 +139,11 @@ def wallet_of(mnemonic: str, passphrase: str = "", labels: Sequence[str] = (DEFA
     for label in labels:
         wallet = wallet.with_derived(label)
     return wallet
+
+
+def free_label(stem: str, taken: Container[str], first: int = 1) -> str:
+    """Returns `STEM-N` with the lowest number from `first` on that is not taken."""
+    return next(label for number in itertools.count(first) if (label := f"{stem}-{number}") not in taken)
 
 
 def check_label(label: str) -> None:

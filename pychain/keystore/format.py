@@ -97,8 +97,14 @@ def encode(wallet: SealedWallet) -> bytes:
         box = _Box(kdf, wallet.box.sealed.hex())
     rows = [Row.of(account) for account in wallet.accounts]
     if any(row.condition for row in rows):  # older versions would lose it
-        return encode_document(_Version3("pychain-wallet", 3, rows, box))
-    return encode_document(_Version2("pychain-wallet", 2, rows, box))
+        data = encode_document(_Version3("pychain-wallet", 3, rows, box))
+    else:
+        data = encode_document(_Version2("pychain-wallet", 2, rows, box))
+    if len(data) > MAX_FILE_BYTES:  # it could not be opened again
+        raise KeystoreError(
+            f"the wallet would be larger than {MAX_FILE_BYTES:,} bytes: use another one for this account"
+        )
+    return data
 
 
 def decode(data: bytes) -> SealedWallet:

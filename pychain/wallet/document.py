@@ -125,6 +125,21 @@ class Draft:
         """Whether nobody else has to sign."""
         return self.signature is not None if self.spend is None else self.spend.lacks <= 0
 
+    def is_copy_of(self, other: Draft) -> bool:
+        """Whether both are the same transfer, apart from their signatures."""
+        ways = [None if each.spend is None else each.spend.number for each in (self, other)]
+        fields = [(each.sender, each.sequence, replace(each.payment, frame_bytes=0)) for each in (self, other)]
+        return ways[0] == ways[1] and fields[0] == fields[1]
+
+    def merged(self, copy: Draft) -> Draft:
+        """Returns the draft with the signatures of a copy of it, too."""
+        assert self.is_copy_of(copy)
+        if self.spend is None or copy.spend is None:
+            return replace(self, signature=self.signature or copy.signature)
+        signatures = {**copy.spend.signatures, **self.spend.signatures}
+        preimage = self.spend.preimage or copy.spend.preimage
+        return replace(self, spend=replace(self.spend, signatures=signatures, preimage=preimage))
+
     def signed(self, key: Signer, genesis_hash: bytes) -> Draft:
         """The draft with the signature of its sender's key, or of one more member's."""
         if self.spend is not None:
@@ -162,8 +177,13 @@ class Draft:
     def _shared_transfer(self, spend: Spend, genesis_hash: bytes) -> Transfer:
         self.check_signatures(genesis_hash)
         if spend.lacks > 0:
-            raise WalletError(f"{spend.lacks} more of {len(spend.way.keys)} must sign: `pychain wallet sign` does it")
-        numbers = {spend.way.keys.index(key): signature for key, signature in spend.signatures.items()}
+            raise WalletError(
+                f"{spend.lacks} more of {len(spend.way.keys)} must sign with `pychain wallet sign`. "
+                "If members signed separate copies, name all of the files"
+            )
+        # Merged copies may have more signatures than a transfer is allowed to carry.
+        signed = sorted((spend.way.keys.index(key), signature) for key, signature in spend.signatures.items())
+        numbers = dict(signed[: spend.way.needed])
         try:
             return new_shared_transfer(self._body(spend), numbers, spend.preimage)
         except DecodeError as error:

@@ -51,6 +51,13 @@ class SharedAccount:
         """The keys of the members that have not answered yet."""
         return [key for key in self.condition.keys if key not in self.confirmed]
 
+    def merged(self, copy: SharedAccount | None) -> SharedAccount:
+        """Returns the account with the confirmations of a copy of it, too."""
+        if copy is None:
+            return self
+        assert copy.condition.account == self.condition.account
+        return replace(self, confirmed={**copy.confirmed, **self.confirmed})
+
     def confirmed_by(self, signers: Sequence[Signer]) -> SharedAccount:
         """With the answers of these members."""
         message = _MEMBER_DOMAIN + self.condition.account
@@ -91,6 +98,10 @@ def decode_shared_account(data: bytes) -> SharedAccount:
 
 def _answers(condition: Condition, members: Mapping[str, str]) -> Iterator[tuple[bytes, bytes]]:
     message = _MEMBER_DOMAIN + condition.account
+    member_keys = {key.hex() for key in condition.keys}
+    for listed in members:
+        if listed not in member_keys:
+            raise WalletError(f"{listed[:16]} is listed as a member, but is not in the condition: the file was changed")
     for key in condition.keys:
         signature = bytes.fromhex(members.get(key.hex(), ""))
         if not signature:

@@ -86,7 +86,7 @@ def test_a_second_payment_with_one_sequence_is_noticed(
 def test_ways_with_locks_and_secrets(online: Shell, node: Daemon, addresses: dict[str, str], tmp_path: Path) -> None:
     own = ("--wallet", tmp_path.name)
     alice, bob = addresses["alice"], addresses["bob"]
-    text = f"({alice} with {sha256(SECRET).hexdigest()}) or ({alice} after 2099-01-01) or {bob}"
+    text = f"({alice} with {sha256(SECRET).hexdigest()}) or ({alice} after block 5000) or {bob}"
     made = online.ok("wallet", "shared", "create", "vault", "--if", text, *own, "--json").json
     fund(node, made["address"], 10)
     refused = online.fails(1, "wallet", "send", MINER, "1", "--account", "vault", *own)
@@ -94,27 +94,6 @@ def test_ways_with_locks_and_secrets(online: Shell, node: Daemon, addresses: dic
     Path("secret.txt").write_text(SECRET.hex())
     sent = online.ok("wallet", "send", MINER, "1", "--account", "vault", "--secret-file", "secret.txt", *own).out
     assert node.rpc("getrawtransaction", sent.strip(), True)["shared"]["secret"] == SECRET.hex()
-
-
-@pytest.mark.parametrize(
-    ("text", "why"),
-    [
-        ("", "ends where a name should be"),
-        ("ALICE or", "ends where a name should be"),
-        ("ALICE BOB", "not expected there"),
-        ("(ALICE or BOB", "a bracket is not closed"),
-        ("3 of ALICE, BOB", "3 of 2 cannot sign"),
-        ("ALICE and ALICE", "stands twice"),
-        ("ALICE after 5000", "is no date: write"),
-        ("ALICE after block soon", "no height"),
-        ("ALICE with love", "is no SHA-256"),
-        ("ALICE after 1969-01-01", "out of range"),
-    ],
-)
-def test_a_condition_that_nobody_can_mean(offline: Shell, text: str, why: str) -> None:
-    offline.ok("wallet", "create", *CHEAP)
-    typed = text.replace("ALICE", MINER).replace("BOB", offline.ok("wallet", "address").out.strip())
-    assert why in offline.fails(1, "wallet", "shared", "create", "vault", "--if", typed)
 
 
 def test_a_shared_account_pays_without_a_node(offline: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,7 @@
 """`pychain wallet`: wallets of the data directory, and payments from them through its node.
 
-`making` creates wallets and accounts, `accounts` shows them, `paying` moves coins, `transfers` does it
-through files, `keeping` protects the secrets.
+`making` creates wallets and accounts, `restoring` brings them back, `accounts` shows them, `paying` and `bumping` move
+coins, `transfers` does it through files, `shared` has multisig accounts, and `keeping` protects the secrets.
 """
 
 from __future__ import annotations
@@ -12,10 +12,12 @@ import click
 
 from pychain.cli.context import common_options
 from pychain.cli.wallet.accounts import address, balance, history, list_
+from pychain.cli.wallet.bumping import bump
 from pychain.cli.wallet.contacts import contacts
 from pychain.cli.wallet.keeping import backup, export, lock, password, unlock
-from pychain.cli.wallet.making import create, import_, restore, watch
-from pychain.cli.wallet.paying import bump, send
+from pychain.cli.wallet.making import create, import_, watch
+from pychain.cli.wallet.paying import send
+from pychain.cli.wallet.restoring import restore
 from pychain.cli.wallet.shared import shared
 from pychain.cli.wallet.transfers import broadcast, sign
 from pychain.system.changes import told

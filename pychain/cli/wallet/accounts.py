@@ -7,14 +7,19 @@ from collections.abc import Mapping, Sequence
 import click
 
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins, complain, memo_text, print_json, print_table, screen_width, table_moment
+from pychain.cli.output import coins, complain, memo_text, print_json, print_table, screen_width, table_moment, warn
 from pychain.cli.recipients import names_by_address
 from pychain.cli.secret import password_of, password_option
+from pychain.cli.unused import warn_unused
 from pychain.cli.wallet.common import account_option, add_account, address_of, described, show_account, wallet_option
+from pychain.cli.wallet.spendable import Chain
 from pychain.client import Client
 from pychain.client.results import Account, HistoryEntry
-from pychain.keystore import KeystoreError
+from pychain.keystore import AccountName, KeystoreError
 from pychain.keystore.unlocked import unlocked_until
+
+INCOMING_SUMMED, INCOMING_LISTED = 10_000, 1_000
+"""The most pending payments to one account that a node adds up, and that it lists in a history."""
 
 
 @click.command("list")
@@ -64,6 +69,7 @@ def address(context: Context, name: str, label: str | None, new_label: str | Non
     if new_label is None:
         account = keystore.load(name).account(label)
     else:
+        warn_unused("with --new, which makes another account", "label")
         password = password_of(keystore.load(name), password_file)
         account = add_account(context, name, password, lambda wallet: wallet.with_derived(new_label))
     if context.json:
@@ -94,9 +100,16 @@ def balance(context: Context, name: str) -> None:
     names = context.keystore.load(name).accounts
 
     async def ask(node: Client) -> list[Account]:
-        return [await node.call("getaccount", address_of(context, each), result=_Balance) for each in names]
+        accounts: list[Account] = [
+            await node.call("getaccount", address_of(context, each), result=_Balance) for each in names
+        ]
+        await _warn_of_more_incoming(node, names, accounts)
+        return accounts
 
     accounts = context.ask(ask)
+    held = [each.label for each, account in zip(names, accounts, strict=True) if each.condition and account.balance]
+    if held and (doubt := Chain.of(context).doubt_about_activation()):
+        warn(f"the coins of {', '.join(held)} cannot be spent now, because {doubt}")
     if context.json:
         print_json([{"label": each.label, **_amounts(account)} for each, account in zip(names, accounts, strict=True)])
         return
@@ -105,6 +118,21 @@ def balance(context: Context, name: str) -> None:
         rows.append(("all", *_row(accounts)))
     numbers = ["balance", "available", "immature", "incoming", "pending"]
     print_table(["account", *numbers], rows, right=numbers)
+
+
+async def _warn_of_more_incoming(node: Client, names: Sequence[AccountName], accounts: Sequence[Account]) -> None:
+    """Warns where an account has so many pending payments that the node may not have added them all up."""
+    if (await node.mempool_info()).size <= INCOMING_SUMMED:
+        return
+    for name, account in zip(names, accounts, strict=True):
+        entries = await node.account_history(account.address, 1, include_pending=True)
+        if _has_unlisted_incoming(entries):
+            counted = f"the node adds up only the newest {INCOMING_SUMMED:,} pending payments to an account"
+            warn(f"more may be incoming to '{name.label}' than is shown, because {counted}")
+
+
+def _has_unlisted_incoming(entries: Sequence[HistoryEntry]) -> bool:
+    return sum(not entry.confirmations and entry.direction != "out" for entry in entries) >= INCOMING_LISTED
 
 
 @click.command()
@@ -149,6 +177,8 @@ def history(context: Context, name: str, label: str | None, limit: int, before: 
         click.echo("Nothing yet.")
     if left := sum(not entry.confirmations for entry in entries[limit:]):
         click.echo(f"{left} more are pending; a higher --limit shows them.", err=True)
+    if _has_unlisted_incoming(entries):
+        click.echo(f"The node lists only the newest {INCOMING_LISTED:,} pending payments to an account.", err=True)
     if pruned:
         click.echo(f"This node has pruned the blocks below {pruned}: what they had is not shown.", err=True)
 

@@ -11,7 +11,7 @@ import click
 from pychain.chain.address import encode_address
 from pychain.cli.context import Context
 from pychain.cli.output import print_facts, print_json
-from pychain.keystore import COSTS, DEFAULT_WALLET, AccountName, KeystoreError, OpenWallet
+from pychain.keystore import COSTS, DEFAULT_WALLET, AccountName, KeystoreError, OpenWallet, SealedWallet
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -69,13 +69,20 @@ def described(context: Context, name: str, account: AccountName) -> dict[str, An
 
 
 def add_account(context: Context, name: str, password: str, change: Callable[[OpenWallet], OpenWallet]) -> AccountName:
-    """Change a wallet by one account, which is given. If the wallet is unlocked, payments from it need no password."""
+    """Adds one account to a wallet, and returns it."""
+    return change_accounts(context, name, password, change).accounts[-1]
+
+
+def change_accounts(
+    context: Context, name: str, password: str, change: Callable[[OpenWallet], OpenWallet]
+) -> SealedWallet:
+    """Changes a wallet's accounts. If the wallet is unlocked, payments from the new ones need no password either."""
     from pychain.keystore.unlocked import renew
 
     changed = context.keystore.change(name, password, change)
     with suppress(KeystoreError, OSError):  # the account is there; at worst a payment asks for the password
         renew(context.keystore.directory, name, lambda: changed.unlock(password).keys().values())
-    return changed.accounts[-1]
+    return changed
 
 
 def show_account(context: Context, name: str, account: AccountName, **more: str) -> None:

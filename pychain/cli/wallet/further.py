@@ -1,68 +1,113 @@
-"""Accounts of a mnemonic that a restored wallet lacks: later ones, and shared ones whose condition is on the chain."""
+"""Searches the chain for the accounts of a recovery phrase: those that were used, and published shared accounts.
+
+Anybody can lengthen an account's history, so every history is read to its end. A search that could not see the whole
+chain says so.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
 
 from pychain.base.errors import DecodeError, PychainError
-from pychain.base.units import format_coins
 from pychain.chain.address import encode_address
 from pychain.chain.condition import Condition, decode_condition
+from pychain.chain.hashes import hash_hex
 from pychain.cli.context import Context
-from pychain.client import Client
-from pychain.keystore import OpenWallet
-from pychain.wallet.derivation import account_key
-from pychain.wallet.mnemonic import seed_of
+from pychain.client import Call, Client, ClientError, RefusedError, UnreachableError
 
-MAX_LOOKED_AT = 1_000
-"""Payments of each account in which conditions are looked for, the newest."""
-GAP = 20
-"""Unused accounts in a row after which no more are looked for, as BIP 44 has it."""
+PAGE = 1_000
+"""The most entries of a history that a node returns at once."""
+_BATCH = 250
+_TRIES = 3
+"""A reorganisation can remove the entry at which a page begins. The history is then read again from its start."""
 
 
-def more_accounts(context: Context, name: str, wallet: OpenWallet) -> str:
-    """A line about coins on further accounts; where no node can tell, how to look for them."""
-    assert wallet.mnemonic is not None
-    seed = seed_of(wallet.mnemonic, wallet.passphrase)
-    first = len(wallet.accounts)
+@dataclass(slots=True)
+class Found:
+    """The result of a search.
 
-    async def ask(node: Client) -> tuple[int, int]:
-        """The number of accounts up to the last that was used, and their coins."""
-        number = coins = checked = 0
-        while checked - number < GAP:
-            address = encode_address(context.spec.hrp, account_key(seed, first + checked).public_key)
-            account = await node.account(address)
-            checked += 1
-            if account.balance or account.immature or account.incoming or account.pending_sequence:
-                number = checked
-                coins += account.balance + account.immature
-        return number, coins
+    used: the number of accounts up to the last one that was used.
+    shared: the published conditions that one of the keys is a member of, those with the most coins first.
+    gaps: the reasons why the search may have missed something.
+    """
 
-    more = f"`pychain wallet address --new LABEL --wallet {name}` adds the next one"
+    used: int = 0
+    shared: list[Condition] = field(default_factory=list)
+    gaps: list[str] = field(default_factory=list)
+    has_node: bool = True
+
+    @property
+    def is_complete(self) -> bool:
+        return self.has_node and not self.gaps
+
+
+def search_accounts(context: Context, keys: Sequence[bytes]) -> Found:
+    """Searches the node's chain for these public keys. It raises nothing, because a wallet needs no node."""
+    found = Found()
     try:
-        number, coins = context.ask(ask)
-    except (PychainError, OSError):  # it is no condition for the wallet
-        return f"If these words had more accounts: {more}; a node that runs shows the balances."
-    if not number:
-        return f"No further account of these words has been used, as far as the node knows; {more}."
-    return f"These words have {number} more account{'s' * (number > 1)}, with {format_coins(coins)} coins: {more}."
-
-
-def published_accounts(context: Context, wallet: OpenWallet) -> list[Condition]:
-    """The shared accounts of this wallet's keys whose condition is in the memo of a payment; none without a node."""
-
-    async def ask(node: Client) -> list[Condition]:
-        found: dict[bytes, Condition] = {}
-        for account in wallet.accounts:
-            entries = await node.account_history(encode_address(context.spec.hrp, account.public_key), MAX_LOOKED_AT)
-            for memo in [bytes.fromhex(entry.memo) for entry in entries]:
-                with suppress(DecodeError):
-                    condition = decode_condition(memo)
-                    if account.public_key in condition.keys:
-                        found[condition.account] = condition
-        return list(found.values())
-
+        context.endpoint()
+    except UnreachableError:
+        return Found(has_node=False)
+    except (PychainError, OSError):
+        pass  # the question below fails in the same way, and is reported
     try:
-        return context.ask(ask)
-    except (PychainError, OSError):  # it is no condition for the wallet
-        return []
+        context.ask(lambda node: _search(node, context, keys, found))
+    except (PychainError, OSError) as error:
+        found.gaps.append(f"the node did not answer everything ({error})")
+    return found
+
+
+async def _search(node: Client, context: Context, keys: Sequence[bytes], found: Found) -> None:
+    """Fills `found` step by step, so that it keeps what was found before an error."""
+    spec, info = context.spec, await node.chain_info()
+    if info.genesis != hash_hex(spec.genesis_hash):
+        found.gaps.append(f"the node is on another chain than '{spec.name}'")
+        return
+    if info.initialblockdownload or info.headers > info.blocks:
+        found.gaps.append(f"the node is still syncing, at block {info.blocks} of {info.headers}")
+    if info.pruneheight:
+        found.gaps.append(f"the node has pruned the blocks below {info.pruneheight}")
+    addresses = [encode_address(spec.hrp, key) for key in keys]
+    accounts = await _batch(node, [Call("getaccount", [address]) for address in addresses])
+    # An account that only received a published condition has no coins, so its history is the only sign of use.
+    newest = await _batch(node, [Call("getaccounthistory", [address, 1, None, True]) for address in addresses])
+    members = frozenset(keys)
+    for number, (address, account, entries) in enumerate(zip(addresses, accounts, newest, strict=True), 1):
+        if entries or account["balance"] or account["immature"] or account["pending_sequence"]:
+            found.used = number
+        if entries:
+            found.shared += await _published(node, address, members)
+    found.shared = list({condition.account: condition for condition in found.shared}.values())
+    states = await _batch(node, [Call("getaccount", [encode_address(spec.hrp, each.account)]) for each in found.shared])
+    coins = {
+        each.account: state["balance"] + state["incoming"] for each, state in zip(found.shared, states, strict=True)
+    }
+    found.shared.sort(key=lambda condition: -coins[condition.account])
+
+
+async def _batch(node: Client, calls: Sequence[Call]) -> list[Any]:
+    results = [each for at in range(0, len(calls), _BATCH) for each in await node.batch(calls[at : at + _BATCH])]
+    for result in results:
+        if isinstance(result, RefusedError):
+            raise result
+    return results
+
+
+async def _published(node: Client, address: str, members: frozenset[bytes]) -> list[Condition]:
+    """Returns the conditions with one of these members in the memos of an account's whole history, oldest first."""
+    for _ in range(_TRIES):
+        conditions: list[Condition] = []
+        before = None
+        with suppress(RefusedError):
+            while True:
+                entries = await node.account_history(address, PAGE, before, include_pending=before is None)
+                for memo in [entry.memo for entry in entries if entry.memo]:
+                    with suppress(DecodeError):
+                        conditions.append(decode_condition(bytes.fromhex(memo)))
+                if sum(entry.confirmations > 0 for entry in entries) < PAGE:
+                    return [each for each in reversed(conditions) if members.intersection(each.keys)]
+                before = entries[-1].txid
+    raise ClientError(f"the history of {address} could not be read to its end")

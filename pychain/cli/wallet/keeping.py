@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
+import msgspec
 
 from pychain.base.text import readable
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import moment, print_facts, print_json
+from pychain.cli.output import moment, print_facts, print_json, warn
 from pychain.cli.secret import get_new_password, new_password_option, opened, password_option
 from pychain.cli.wallet.common import address_of, complete_wallets, wallet_option
 from pychain.keystore import COSTS, DEFAULT_WALLET, Keystore, KeystoreError, SealedWallet
@@ -68,7 +70,7 @@ def export(context: Context, name: str, label: str | None, output: str | None, p
     \b
         pychain wallet export
         pychain wallet export --account rent --output rent.key
-    Anyone who sees it can take the coins.
+    Anyone who sees it can take the coins. A BIP 39 passphrase is exported with the mnemonic, also by --output.
     """
     wallet = context.keystore.load(name)
     account = None if label is None else wallet.account(label)
@@ -88,11 +90,35 @@ def export(context: Context, name: str, label: str | None, output: str | None, p
         if secrets.passphrase:
             facts |= {"passphrase": secrets.passphrase}
     if output is not None:
-        _write_new(Path(output), f"{secret}\n".encode())
+        _write_new(Path(output), _exported(context, wallet, facts, secret))
+        if account is None:
+            _warn_of_other_accounts(context, name, wallet)
+        if context.json and not is_standard_output(Path(output)):
+            print_json({"wallet": name, "file": output})
     elif context.json:
         print_json(facts)
     else:
         print_facts(facts.items())
+        if account is None and readable(secrets.passphrase.strip()) != secrets.passphrase:
+            warn("the passphrase has characters that this output does not show exactly: use --output or --json")
+
+
+def _exported(context: Context, wallet: SealedWallet, facts: Mapping[str, str], secret: str) -> bytes:
+    """Returns the file of an export: the bare secret, or JSON if it has a passphrase.
+
+    JSON keeps every character of the passphrase, and the address lets `restore` check the result.
+    """
+    if "passphrase" not in facts:
+        return f"{secret}\n".encode()
+    first = next(account for account in wallet.accounts if account.path is not None)
+    return msgspec.json.format(msgspec.json.encode({**facts, "address": address_of(context, first)})) + b"\n"
+
+
+def _warn_of_other_accounts(context: Context, name: str, wallet: SealedWallet) -> None:
+    others = [f"'{account.label}' ({account.kind})" for account in wallet.accounts if account.path is None]
+    if others:
+        advice = context.hint(f"`pychain wallet backup --wallet {name}` copies all accounts")
+        warn(f"the recovery phrase does not cover {', '.join(others)}. {advice}")
 
 
 @click.command()

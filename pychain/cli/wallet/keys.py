@@ -6,9 +6,10 @@ from __future__ import annotations
 import re
 import sys
 import termios
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from io import BytesIO, TextIOWrapper
+from pathlib import Path
 from select import select
 from string import hexdigits
 from typing import BinaryIO, Generic, TypeVar
@@ -16,8 +17,12 @@ from typing import BinaryIO, Generic, TypeVar
 import click
 import msgspec
 
-from pychain.base.input import visible
-from pychain.cli.secret import STANDARD_INPUT, checked, is_empty, is_terminal, read_line, secret_input
+from pychain.base.errors import DecodeError
+from pychain.base.formats import refuse_repeated_keys
+from pychain.base.input import pasted, visible
+from pychain.chain.address import decode_address
+from pychain.cli.output import warn
+from pychain.cli.secret import STANDARD_INPUT, checked, get_passphrase, is_empty, is_terminal, read_line, secret_input
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import SEED_BYTES, PrivateKey
 from pychain.wallet.mnemonic import WORD_COUNTS, parse_mnemonic
@@ -45,47 +50,114 @@ class Kind(Generic[T]):
     is_longest: Callable[[T], bool]
 
 
-def mnemonic_kind(*, has_passphrase: bool) -> Kind[str]:
-    """A mnemonic. One that was exported with a passphrase is another wallet without it."""
+class Phrase(str):
+    """The words of a recovery phrase, with what its file says besides them, such as `address` and `passphrase`."""
 
-    def parse(text: str) -> str:
+    facts: Mapping[str, str]
+
+
+def mnemonic_kind(*, has_passphrase: bool) -> Kind[Phrase]:
+    """A mnemonic. A passphrase in the same file is used only if the file has an address by which to check it."""
+
+    def parse(text: str) -> Phrase:
         facts = _facts_in(text)
-        if "passphrase" in facts and not has_passphrase:
-            raise WalletError("a passphrase belongs to these words: write it into a file, for --passphrase-file")
-        return parse_mnemonic(facts.get("mnemonic", text))
+        if facts.get("passphrase") and "address" not in facts and not has_passphrase:
+            raise WalletError("a passphrase belongs to these words: name this file as --passphrase-file, too")
+        phrase = Phrase(parse_mnemonic(facts.get("mnemonic", text)))
+        phrase.facts = facts
+        return phrase
 
-    return Kind("mnemonic", parse, lambda words: len(words.split()) == WORD_COUNTS[-1])
+    return Kind("mnemonic", parse, lambda words: not words.facts and len(words.split()) == WORD_COUNTS[-1])
+
+
+def passphrase_in(file: str | None) -> str:
+    """Returns the BIP 39 passphrase in a file: its first line, or the passphrase in what `wallet export` wrote."""
+    if file is None or file in STANDARD_INPUT or not Path(file).is_file():
+        return get_passphrase(file)
+    with secret_input(file, "passphrase") as source:
+        text = source.read(_MAX_FILE_BYTES).decode("utf-8", "replace").removeprefix("\ufeff")
+    if facts := _facts_in(text):
+        if "passphrase" not in facts:
+            raise WalletError("the passphrase file holds a recovery phrase or a key, and no passphrase")
+        return facts["passphrase"]
+    passphrase = get_passphrase(file)
+    if sum(bool(line.strip()) for line in text.split("\n")) > 1:
+        warn("only the first line of the passphrase file is the passphrase")
+    if (found := _FACT.fullmatch(passphrase)) and found[1].lower() == "passphrase":
+        warn("the word 'passphrase' in the passphrase file counts as a part of the passphrase")
+    return passphrase
+
+
+def stated_key(facts: Mapping[str, str]) -> bytes | None:
+    """Returns the public key of the address that a file states, of whichever network. Keys are the same on all."""
+    if "address" not in facts:
+        return None
+    address = pasted(facts["address"])
+    try:
+        return decode_address(address.lower().rpartition("1")[0], address)
+    except DecodeError as error:
+        raise WalletError(f"the address in the file is invalid ({error}): correct or remove that line") from None
+
+
+def _hex_secret(text: str, what: str) -> bytes:
+    digits = _BETWEEN_DIGITS.sub("", visible(text).lower())
+    if len(digits) != 2 * SEED_BYTES or any(each not in hexdigits for each in digits):
+        raise WalletError(f"a {what} is {2 * SEED_BYTES} hex digits")
+    return bytes.fromhex(digits)
 
 
 def _parse_key(text: str) -> PrivateKey:
-    digits = _BETWEEN_DIGITS.sub("", _facts_in(text).get("private_key", visible(text)))
-    if len(digits) != 2 * SEED_BYTES or any(each not in hexdigits for each in digits):
-        raise WalletError(f"a private key is {2 * SEED_BYTES} hex digits")
-    return PrivateKey(bytes.fromhex(digits))
+    facts = _facts_in(text)
+    key = PrivateKey(_hex_secret(facts.get("private_key", text), "private key"))
+    if stated_key(facts) not in (None, key.public_key):
+        raise WalletError("the private key does not belong to the address in the same file: one of them is mistyped")
+    return key
 
 
 KEY = Kind("private key", _parse_key, lambda key: True)
+SECRET = Kind("secret", lambda text: _hex_secret(text, "secret"), lambda secret: True)
+"""The preimage of a hash lock."""
 
 
 def _facts_in(text: str) -> dict[str, str]:
-    """The lines that `wallet export` or `wallet create` printed, by name; nothing if the text has anything else."""
-    text = visible(text).strip()
-    if text.startswith("{"):
-        try:
-            return msgspec.json.decode(text, type=dict[str, str])
-        except msgspec.MsgspecError:
-            return {}
+    """The lines that `wallet export` or `wallet create` printed, by name; nothing if the text has anything else.
+
+    The passphrase is returned exactly as it is written, because each of its characters counts.
+    """
+    if visible(text).lstrip().startswith("{"):
+        return _facts_in_json(text)
     facts: dict[str, str] = {}
-    for line in text.splitlines():
+    repeated = None
+    for written in text.lstrip().splitlines():
+        line = visible(written)
         found = _FACT.fullmatch(line.rstrip())
-        name = found[1].lower().replace(" ", "_") if found else ""
-        if found and name not in facts:
-            facts[name] = found[2]
-        elif facts and line[:1].isspace():  # a long value on a narrow terminal
+        if found:
+            name = found[1].lower().replace(" ", "_")
+            repeated = name if name in facts else repeated
+            facts[name] = ((name == "passphrase" and _FACT.fullmatch(written)) or found)[2]
+        elif facts and line.strip() and line[0].isspace():  # a long value on a narrow terminal
             facts[list(facts)[-1]] += f" {line.strip()}"
         elif line.strip():
             return {}
-    return facts if facts.keys() & {"mnemonic", "private_key"} else {}
+    if not facts.keys() & {"mnemonic", "private_key"}:
+        return {}
+    if repeated:
+        raise WalletError(f"the file has the line '{repeated}' twice; remove one of the two")
+    return facts
+
+
+def _facts_in_json(text: str) -> dict[str, str]:
+    for data in (text.encode(), visible(text).encode()):
+        try:
+            facts = msgspec.json.decode(data, type=dict[str, str])
+        except msgspec.MsgspecError:
+            continue
+        try:
+            refuse_repeated_keys(data, "an exported wallet")
+        except DecodeError as error:
+            raise WalletError(str(error)) from None
+        return facts if facts.keys() & {"mnemonic", "private_key"} else {}
+    return {}
 
 
 def get_secret(kind: Kind[T], file: str | None, *later: str | None) -> T:

@@ -1,45 +1,38 @@
-"""`pychain wallet create`, `restore`, `import` and `watch`: creating wallets and accounts."""
+"""`pychain wallet create`, `import` and `watch`: creating wallets and accounts."""
 
 from __future__ import annotations
 
 import sys
-from codecs import BOM_UTF8
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 
 import click
 
-from pychain.base.errors import ConfigError, PychainError, fault_line
+from pychain.base.errors import PychainError, fault_line
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts
 from pychain.cli.recipients import parse_address
-from pychain.cli.secret import get_passphrase, get_password, passphrase_option, password_of, password_option
-from pychain.cli.wallet.common import add_account, cost_option, show_account, show_accounts, wallet_option
-from pychain.cli.wallet.further import more_accounts, published_accounts
-from pychain.cli.wallet.keys import KEY, get_secret, mnemonic_kind
+from pychain.cli.secret import get_password, passphrase_option, password_of, password_option
+from pychain.cli.unused import warn_unused
+from pychain.cli.wallet.common import add_account, cost_option, show_account, wallet_option
+from pychain.cli.wallet.keys import KEY, get_secret, passphrase_in
 from pychain.keystore import (
     COSTS,
     DEFAULT_LABEL,
     DEFAULT_WALLET,
     Keystore,
-    KeystoreError,
     OpenWallet,
-    SealedWallet,
     wallet_of,
 )
-from pychain.keystore.format import MAX_FILE_BYTES, decode
 from pychain.system.entropy import SystemEntropy
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import DEV_KEYS, dev_key
-from pychain.wallet.mnemonic import DEFAULT_WORDS, WORD_COUNTS, new_mnemonic, parse_mnemonic
+from pychain.wallet.mnemonic import DEFAULT_WORDS, WORD_COUNTS, new_mnemonic
 from pychain.wallet.payment import check_recipient
 
 CONFIRMED_WORDS = 2
 """Words of a new mnemonic that have to be typed back."""
-MAX_RESTORED = 100
-"""Accounts that one `restore` makes; more are made by `address --new`."""
 
 first_account_option = click.option(
     "--account", "label", default=DEFAULT_LABEL, show_default=True, metavar="LABEL", help="Name of the first account."
@@ -79,11 +72,11 @@ def create(
     Write the mnemonic down: it is enough to restore the wallet, and enough to empty it. The password protects only the
     file; if the password is lost, only the mnemonic brings the wallet back.
     """
-    _refuse_existing(context.keystore, name)
+    refuse_existing(context.keystore, name)
     if sys.stdout is None:
         raise WalletError("standard output is closed, so nobody would see the mnemonic")
     mnemonic = new_mnemonic(SystemEntropy(), int(words))
-    wallet = wallet_of(mnemonic, get_passphrase(passphrase_file), [label])
+    wallet = wallet_of(mnemonic, passphrase_in(passphrase_file), [label])
     password = get_password(password_file)
     if sys.stdin.isatty() and not context.json and not context.spec.dev:  # nobody writes down words for play money
         with _words_shown():
@@ -97,104 +90,6 @@ def create(
     except OSError as error:
         line = f"wallet '{name}' is made, but its mnemonic could not be shown ({error.strerror})"
         raise WalletError(f"{line}: `pychain wallet export --wallet {name}` shows it") from error
-
-
-@click.command()
-@click.argument("names", metavar="[FILE] [NAME]", nargs=-1)
-@first_account_option
-@click.option(
-    "--accounts",
-    type=click.IntRange(1, MAX_RESTORED),
-    help="Number of accounts (default: 1); those after the first are called account-2, account-3, ...",
-)
-@click.option(
-    "--mnemonic-file", type=FilePath(), metavar="FILE", help="Read the mnemonic from FILE ('-': standard input)."
-)
-@passphrase_option
-@cost_option
-@password_option
-@common_options
-@pass_context
-def restore(
-    context: Context,
-    names: tuple[str, ...],
-    label: str,
-    accounts: int | None,
-    mnemonic_file: str | None,
-    passphrase_file: str | None,
-    cost: str,
-    password_file: str | None,
-) -> None:
-    """Restore a wallet from its backup, or from its mnemonic.
-
-    \b
-    From the FILE that `wallet backup` wrote, with all its accounts and its password:
-        pychain wallet restore /media/stick/savings.json savings
-
-    \b
-    From the words, which are asked for, or read as one line:
-        pychain wallet restore
-        pychain wallet restore savings --accounts 3
-        pychain wallet restore --mnemonic-file words.txt --password-file secret.txt
-    The accounts are the same, in the same order, as in any earlier wallet of these words, on every network. A node that
-    runs is asked for coins on further ones.
-    """
-    keystore = context.keystore
-    copy = _backup_in(names[0]) if names else None
-    if len(names) > (1 if copy is None else 2):
-        raise click.UsageError(f"'{names[0]}' is not the file of a backup" if len(names) == 2 else "too many arguments")
-    name = (*names, DEFAULT_WALLET)[0 if copy is None else 1]
-    if copy is not None or mnemonic_file is None:
-        _refuse_existing(keystore, name)
-    if copy is not None:
-        show_accounts(context, name, keystore.restore(name, copy).accounts)
-        return
-    kind = mnemonic_kind(has_passphrase=passphrase_file is not None)
-    mnemonic = get_secret(kind, mnemonic_file, passphrase_file, password_file)
-    labels = [label, *(f"account-{number}" for number in range(2, (accounts or 1) + 1))]
-    wallet = wallet_of(mnemonic, get_passphrase(passphrase_file), labels)
-    password = get_password(password_file)
-    _refuse_more_words(mnemonic, password)
-    if (there := _restored(keystore, name, wallet, password)) is not None:
-        show_accounts(context, name, there.accounts)
-        return
-    _refuse_existing(keystore, name)
-    more = more_accounts(context, name, wallet) if accounts is None and not context.json else None
-    for number, condition in enumerate(published_accounts(context, wallet), 1):
-        wallet = wallet.with_shared(f"shared-{number}", condition, agreed=False)
-    made = keystore.create(name, password, wallet, COSTS[cost])
-    show_accounts(context, name, made.accounts)
-    if more is not None:
-        click.echo(context.hint(more))
-        click.echo("Shared accounts are not in the words: add those that are missing with `pychain wallet shared add`.")
-
-
-def _restored(keystore: Keystore, name: str, wallet: OpenWallet, password: str) -> SealedWallet | None:
-    """The wallet of that name, if it has this password and all these accounts: a script that restores it ran before."""
-    if name not in keystore.names():
-        return None
-    there = keystore.load(name)
-    with suppress(KeystoreError):
-        seeds = {key.seed for key in there.unlock(password).keys().values()}
-        return there if {key.seed for key in wallet.keys().values()} <= seeds else None
-    return None
-
-
-def _backup_in(word: str) -> bytes | None:
-    """The wallet file that a word of the command line names, None if it can only be the name of a new wallet."""
-    path = Path(word)
-    is_name = path.name == word and path.suffix != ".json"
-    if is_name and not path.is_file():
-        return None
-    with path.open("rb") as file:
-        data = file.read(MAX_FILE_BYTES + 1)
-    try:
-        decode(data)
-    except KeystoreError as error:
-        if is_name:
-            return None
-        raise KeystoreError(f"{word}: {error}") from None
-    return data.removeprefix(BOM_UTF8)  # which earlier versions cannot read
 
 
 @click.command("import")
@@ -266,6 +161,7 @@ def watch(context: Context, label: str, address: str, name: str, password_file: 
     check_recipient(public_key)
     keystore = context.keystore
     if name not in keystore.names():
+        warn_unused("on a watch-only wallet, which has no password", "password_file")
         made = keystore.create(name, "", OpenWallet().with_watched(label, public_key))
         show_account(context, name, made.accounts[0])
         return
@@ -274,14 +170,7 @@ def watch(context: Context, label: str, address: str, name: str, password_file: 
     show_account(context, name, added)
 
 
-def _refuse_more_words(mnemonic: str, password: str) -> None:
-    """Some rows of a mnemonic may be one by themselves, and the next row then be taken for the password."""
-    with suppress(WalletError):
-        parse_mnemonic(f"{mnemonic} {password}")
-        raise ConfigError("the password is the end of the mnemonic: give all words together, and then the password")
-
-
-def _refuse_existing(keystore: Keystore, name: str) -> None:
+def refuse_existing(keystore: Keystore, name: str) -> None:
     """Checked before a secret is asked for or shown."""
     keystore.path(name)
     if name in keystore.names():

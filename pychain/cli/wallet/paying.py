@@ -1,44 +1,51 @@
-"""`pychain wallet send` and `bump`: moving coins."""
+"""`pychain wallet send`: moving coins, from any kind of account."""
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import click
 
 from pychain.chain.address import encode_address
-from pychain.chain.condition import decode_condition
-from pychain.chain.transaction import SharedTransfer, Transfer, decode_transaction
-from pychain.cli.arguments import FilePath, to_base_units, to_bytes, to_hash, to_utf8
+from pychain.chain.transaction import Transfer
+from pychain.cli.arguments import FilePath, to_base_units, to_bytes, to_utf8
 from pychain.cli.confirming import confirm, doubts_about, payment_facts, yes_option
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins
+from pychain.cli.output import warn
 from pychain.cli.payments import (
     FeeChoice,
-    Sent,
     fee_option,
-    holding,
     max_fee_option,
-    pay,
+    pay_next,
     quote,
-    require_funds,
     require_key,
-    require_same_chain,
     show_sent,
     signer_for,
-    submit,
     target_option,
 )
 from pychain.cli.recipients import complete_recipients, parse_recipient
 from pychain.cli.secret import password_option
 from pychain.cli.wallet.common import account_option, wallet_option
-from pychain.cli.wallet.spending import Choice, chosen, doubts_about_members, secret_in, shared_draft
-from pychain.cli.wallet.transfers import confirm_draft, deliver, output_option, write_transfer
+from pychain.cli.wallet.keys import SECRET, get_secret
+from pychain.cli.wallet.spendable import doubts_about_recipient, doubts_about_sender
+from pychain.cli.wallet.spending import (
+    Choice,
+    chosen,
+    doubts_about_fee,
+    doubts_about_signed,
+    members_to_sign,
+    payment_digest,
+    shared_draft,
+    signed_by,
+    signers_of,
+)
+from pychain.cli.wallet.transfer_files import TransferOutput
+from pychain.cli.wallet.transfers import confirm_draft, output_option, signing_doubts
 from pychain.client import Client
 from pychain.keystore import AccountName
-from pychain.wallet.document import Draft, Spend
-from pychain.wallet.errors import WalletError
-from pychain.wallet.payment import Payment, replacement_fee, sign_transfer
+from pychain.keystore.sweeps import Sweeps
+from pychain.wallet.document import Draft
+from pychain.wallet.payment import Payment, sign_transfer
 
 ALL = "all"
 """Instead of an amount: everything that the account has, less the fee."""
@@ -84,10 +91,16 @@ class _Send(click.Command):
 )
 @output_option
 @click.option(
-    "--way", type=click.IntRange(1), metavar="N", help="Shared accounts: the way to take (default: one that is open)."
+    "--way",
+    type=click.IntRange(1),
+    metavar="N",
+    help="Shared accounts: the spending path to use (default: an unlocked one).",
 )
 @click.option(
-    "--secret-file", type=FilePath(), metavar="FILE", help="Shared accounts: read the secret of the way from FILE."
+    "--secret-file",
+    type=FilePath(),
+    metavar="FILE",
+    help="Shared accounts: read the preimage of a hash lock from FILE.",
 )
 @yes_option
 @password_option
@@ -132,154 +145,130 @@ def send(
     """
     if memo is not None and memo_hex is not None:
         raise click.UsageError("give --memo or --memo-hex, not both")
-    draft = Payment(parse_recipient(context, recipient), amount or 0, fee or 0, memo or memo_hex or b"")
+    payment = Payment(parse_recipient(context, recipient), amount or 0, fee or 0, memo or memo_hex or b"")
     sender = context.keystore.load(name).account(label)
-    choice = FeeChoice(fee, target, max_fee)
     if not offline and (sequence is not None or (output is not None and not sender.condition)):
         raise click.UsageError("--sequence and --output are for --offline")
-    if sender.condition:
-        taken = Choice(way, secret_in(secret_file))
-        whole, before = _complete_shared(
-            context, name, sender, draft, choice, taken, sequence, everything=amount is None
-        )
-        deliver(context, name, sender, whole, before, output, password_file, yes=yes, keep=offline)
-        return
-    if way is not None or secret_file is not None:
+    if not sender.condition and (way is not None or secret_file is not None):
         raise click.UsageError("--way and --secret-file are for shared accounts")
-    if offline:
-        whole = _complete(context, sender, draft, choice, sequence, everything=amount is None)
-        if not sender.watched:
-            confirm_draft(context, "Sign this payment?", whole, yes=yes, typed=recipient.strip())
-        write_transfer(context, name, sender, whole, output, password_file)
-        return
-    require_key(sender)
-    payment, available = context.ask(  # before asking for a password
-        lambda node: quote(node, context.spec, sender, draft, choice, everything=amount is None)
-    )
-    doubts = [*doubts_about(payment, sender.public_key), *doubts_about_members(context, payment.recipient)]
-    facts = payment_facts(context, payment, available, recipient.strip())
-    confirm("Send this payment?", facts, yes=yes, doubts=doubts)
-    signer = signer_for(context, name, sender, password_file)
-    show_sent(context, sender.public_key, pay(context, sender, signer, payment))
+    fee_choice = FeeChoice.from_options(fee, target, max_fee)
+    order = _Order(context, name, sender, payment, fee_choice, amount is None, recipient.strip(), password_file, yes)
+    if sender.condition:
+        secret = b"" if secret_file is None else get_secret(SECRET, secret_file, password_file)
+        order.pay_shared(Choice(way, secret), sequence, output, offline=offline)
+    elif offline:
+        order.write_plain(sequence, output)
+    else:
+        order.send_plain()
 
 
-def _complete_shared(
-    context: Context,
-    name: str,
-    sender: AccountName,
-    draft: Payment,
-    fee: FeeChoice,
-    choice: Choice,
-    sequence: int | None,
-    *,
-    everything: bool,
-) -> tuple[Draft, int | None]:
-    """As `_complete`, for an account that several people hold; and what it can spend before, where a node was asked."""
-    wallet = context.keystore.load(name)
-    if sequence is not None and fee.fee is not None and not everything:
-        spend = chosen(context, wallet, sender, choice, None)
-        payment = replace(draft, frame_bytes=spend.frame_bytes)
-        fee.check(payment)
-        return Draft(sender.public_key, sequence, payment, None, spend), None
-    whole, available = context.ask(
-        lambda node: shared_draft(node, context, wallet, sender, draft, fee, choice, everything=everything)
-    )
-    return whole if sequence is None else replace(whole, sequence=sequence), available
+@dataclass(frozen=True, slots=True)
+class _Order:
+    """The arguments of `send`.
 
-
-def _complete(
-    context: Context, sender: AccountName, draft: Payment, fee: FeeChoice, sequence: int | None, *, everything: bool
-) -> Draft:
-    """The unsigned transfer. The node supplies what was not given; if all was given, no node is needed."""
-    if sequence is not None and fee.fee is not None and not everything:
-        fee.check(draft)
-        return Draft(sender.public_key, sequence, draft)
-
-    async def ask(node: Client) -> Draft:
-        payment, _ = await quote(node, context.spec, sender, draft, fee, everything=everything)
-        account = await node.account(encode_address(context.spec.hrp, sender.public_key))
-        return Draft(sender.public_key, account.pending_sequence if sequence is None else sequence, payment)
-
-    return context.ask(ask)
-
-
-@click.command()
-@click.argument("txid", metavar="TXID", callback=to_hash)
-@wallet_option
-@fee_option
-@max_fee_option
-@yes_option
-@password_option
-@common_options
-@pass_context
-def bump(
-    context: Context,
-    txid: str,
-    name: str,
-    fee: int | None,
-    max_fee: int | None,
-    yes: bool,
-    password_file: str | None,
-) -> None:
-    """Raise the fee of a pending payment.
-
-    \b
-        pychain wallet bump 5f1c...
-        pychain wallet bump 5f1c... --fee 0.001
-    The payment is signed again with the same sequence, so only one of the two can ever be mined. Without --fee it pays
-    the fee for the next block, and at least what nodes require for a replacement.
+    is_all: the amount is all that the account has, less the fee.
+    typed: the recipient as it was given.
     """
-    wallet = context.keystore.load(name)
-    old, payment = context.ask(lambda node: _replacement(node, txid, fee))
-    sender = wallet.account_of(old.sender)
-    if sender is None:
-        raise WalletError(f"the payment is not from an account of wallet '{name}'")
-    if isinstance(old, SharedTransfer):
-        FeeChoice(fee, most=max_fee).check(payment)
-        spend = Spend(decode_condition(old.condition), old.way, {}, old.preimage)
-        draft = Draft(old.sender, old.sequence, payment, None, spend)
-        deliver(context, name, sender, draft, None, None, password_file, yes=yes)
-        return
-    require_key(sender)
-    FeeChoice(fee, most=max_fee).check(payment)
-    facts = [*payment_facts(context, payment), ("old fee", f"{coins(old.fee)} coins")]
-    confirm("Replace the payment?", facts, yes=yes)
-    signer = signer_for(context, name, sender, password_file)
 
-    async def replace_it(node: Client) -> Sent:
-        await require_same_chain(node, context.spec)
-        account = await node.account(encode_address(context.spec.hrp, sender.public_key))
-        require_funds(sender, account, payment.fee - old.fee)
-        transfer = sign_transfer(signer, context.spec.genesis_hash, old.sequence, payment)
-        return Sent(await submit(node, transfer), old.sequence, payment)
+    context: Context
+    name: str
+    sender: AccountName
+    payment: Payment
+    fee: FeeChoice
+    is_all: bool
+    typed: str
+    password_file: str | None
+    yes: bool
 
-    show_sent(context, sender.public_key, holding(context, sender, replace_it), replaces=txid)
+    def send_plain(self) -> None:
+        """Pays from an account that has one key."""
+        context, sender = self.context, self.sender
+        require_key(sender)
+        payment, available = context.ask(  # before asking for a password
+            lambda node: quote(node, context.spec, sender, self.payment, self.fee, everything=self.is_all)
+        )
+        doubts = [*doubts_about(payment, sender.public_key), *doubts_about_recipient(context, payment.recipient)]
+        facts = payment_facts(context, payment, available, self.typed)
+        confirm("Send this payment?", facts, yes=self.yes, doubts=doubts)
+        signer = signer_for(context, self.name, sender, self.password_file)
 
+        def sign(sequence: int) -> Transfer:
+            self._record(Draft(sender.public_key, sequence, payment))
+            return sign_transfer(signer, context.spec.genesis_hash, sequence, payment)
 
-async def _replacement(node: Client, txid: str, fee: int | None) -> tuple[Transfer, Payment]:
-    """A transfer of the mempool, and the payment that replaces it."""
-    old = await _pending_transfer(node, txid)
-    return old, await _raised(node, old, fee)
+        show_sent(context, sender.public_key, pay_next(context, sender, payment, sign))
 
+    def write_plain(self, sequence: int | None, output: str | None) -> None:
+        """Writes the payment of an account that has one key to a file, signed if the key is here."""
+        context, draft = self.context, self._plain_draft(sequence)
+        out = TransferOutput(context, context.keystore.load(self.name), output)
+        draft = out.merged(draft)
+        yes = self.yes or self.sender.watched  # nothing is signed, so there is nothing to ask
+        confirm_draft(context, "Sign this payment?", draft, signing_doubts(context, draft), yes=yes, typed=self.typed)
+        if not self.sender.watched:
+            signer = signer_for(context, self.name, self.sender, self.password_file)
+            draft = draft.signed(signer, context.spec.genesis_hash)
+        self._record(draft)
+        out.write(draft)
 
-async def _pending_transfer(node: Client, txid: str) -> Transfer:
-    """A transfer of the mempool."""
-    found = await node.transaction(txid)
-    if found.confirmations:
-        raise WalletError("the payment is mined already")
-    transaction = decode_transaction(bytes.fromhex(found.hex))
-    if not isinstance(transaction, Transfer):
-        raise WalletError("this is no payment")
-    return transaction
+    def pay_shared(self, choice: Choice, sequence: int | None, output: str | None, *, offline: bool) -> None:
+        """Pays from a shared account if this wallet's keys are enough. Otherwise it writes a file for the members."""
+        context, wallet = self.context, self.context.keystore.load(self.name)
+        doubts = doubts_about_sender(context)
+        draft, available = self._shared_draft(choice, sequence)
+        assert draft.spend is not None
+        members = members_to_sign(wallet, draft.spend)
+        is_sent = len(members) == draft.spend.lacks and not offline and output is None
+        out = TransferOutput(context, wallet, output, self.sender.label)
+        out.merged(draft)  # a file that must not be replaced is reported before anything is signed
+        doubts += doubts_about_fee(context, draft) if is_sent else signing_doubts(context, draft)
+        yes = self.yes or not members
+        confirm_draft(context, "Sign this payment?", draft, doubts, yes=yes, typed=self.typed, available=available)
+        signers = signers_of(context, self.name, members, self.password_file)
 
+        def sign(sequence: int) -> Transfer:
+            final = replace(draft, sequence=sequence)
+            for doubt in doubts_about_signed(context, final):
+                warn(doubt)
+            self._record(final)
+            return signed_by(context, final, signers).transfer(context.spec.genesis_hash)
 
-async def _raised(node: Client, old: Transfer, fee: int | None) -> Payment:
-    """The same payment with the chosen fee, or with the fee for the next block."""
-    payment = Payment(old.recipient, old.amount, old.fee, old.memo, len(old.raw) - len(old.memo))
-    least = replacement_fee(old.fee, payment.size, (await node.mempool_info()).minrelaytxfee)
-    if fee is not None:
-        if fee < least:
-            raise WalletError(f"a replacement must pay at least {coins(least)} coins")
-        return replace(payment, fee=fee)
-    wanted = await FeeChoice(None, 1).apply(node, payment)
-    return replace(payment, fee=max(least, wanted.fee))
+        if is_sent:
+            show_sent(context, draft.sender, pay_next(context, self.sender, draft.payment, sign))
+        else:
+            self._record(draft)
+            out.pass_on(signed_by(context, draft, signers))
+
+    def _plain_draft(self, sequence: int | None) -> Draft:
+        """Returns the unsigned transfer. A node is asked only for what was not given."""
+        spec, key = self.context.spec, self.sender.public_key
+        if sequence is not None and self.fee.fee is not None and not self.is_all:
+            self.fee.check(self.payment)
+            return Draft(key, sequence, self.payment)
+
+        async def ask(node: Client) -> Draft:
+            payment, _ = await quote(node, spec, self.sender, self.payment, self.fee, everything=self.is_all)
+            account = await node.account(encode_address(spec.hrp, key))
+            return Draft(key, account.pending_sequence if sequence is None else sequence, payment)
+
+        return self.context.ask(ask)
+
+    def _shared_draft(self, choice: Choice, sequence: int | None) -> tuple[Draft, int | None]:
+        """Like `_plain_draft`, for a shared account. Also returns what the account can spend, if a node was asked."""
+        context, sender, wallet = self.context, self.sender, self.context.keystore.load(self.name)
+        if sequence is not None and self.fee.fee is not None and not self.is_all:
+            spend = chosen(context, wallet, sender, choice, None)
+            payment = replace(self.payment, frame_bytes=spend.frame_bytes)
+            self.fee.check(payment)
+            return Draft(sender.public_key, sequence, payment, None, spend), None
+        draft, available = context.ask(
+            lambda node: shared_draft(
+                node, context, wallet, sender, self.payment, self.fee, choice, everything=self.is_all
+            )
+        )
+        return draft if sequence is None else replace(draft, sequence=sequence), available
+
+    def _record(self, draft: Draft) -> None:
+        """Records for `bump` whether the payment's amount was `all`."""
+        digest = payment_digest(draft.payment)
+        Sweeps(self.context.datadir).record(draft.sender, draft.sequence, digest, is_sweep=self.is_all)

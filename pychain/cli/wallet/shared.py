@@ -3,28 +3,37 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
+from pychain.base.errors import PychainError
+from pychain.base.text import shell_path
 from pychain.chain.address import encode_address
-from pychain.chain.condition import Condition, Way
+from pychain.chain.condition import MAX_KEYS, Condition, Way
 from pychain.chain.transaction import MAX_MEMO_BYTES
 from pychain.cli.arguments import FilePath
 from pychain.cli.confirming import confirm, yes_option
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import print_facts, print_json
-from pychain.cli.payments import FeeChoice, pay, quote, signer_for
-from pychain.cli.recipients import complete_recipients, parse_recipient
+from pychain.cli.output import coins, note, print_facts, print_json, warn
+from pychain.cli.payments import FeeChoice, pay, quote, require_funds, signer_for
+from pychain.cli.recipients import complete_recipients, named_accounts, parse_recipient
 from pychain.cli.secret import password_of, password_option
+from pychain.cli.unused import refuse_unused
 from pychain.cli.wallet.common import wallet_option
 from pychain.cli.wallet.conditions import condition_text, read_condition
+from pychain.cli.wallet.outputs import default_path, directory_locked
+from pychain.cli.wallet.spendable import Chain, known_shared_accounts
 from pychain.cli.wallet.spending import condition_of, name_of
-from pychain.keystore import AccountName, OpenWallet
-from pychain.system.files import open_input, write_whole
+from pychain.client import Client
+from pychain.keystore import AccountName, KeystoreError, OpenWallet
+from pychain.keystore.confirmations import Confirmations
+from pychain.system.files import is_standard_output, open_input, write_whole
 from pychain.system.reading import naming
 from pychain.wallet.errors import WalletError
+from pychain.wallet.keys import PrivateKey
 from pychain.wallet.payment import Payment, check_recipient
 from pychain.wallet.shared import (
     MAX_DOCUMENT_BYTES,
@@ -42,13 +51,13 @@ output_option = click.option("--output", type=FilePath(), metavar="FILE", help="
 @click.group()
 @common_options
 def shared() -> None:
-    """Accounts that several people hold.
+    """Multisig accounts, which several people hold.
 
     \b
         pychain wallet shared create treasury --of 2 alice bob carol
         pychain wallet shared add treasury.json
         pychain wallet send landlord 25 --account treasury
-    Everybody can pay to such an account. To pay from it, members sign one after the other.
+    Everybody can pay to such an account. To pay from it, members sign one file, or a copy each.
     """
 
 
@@ -57,7 +66,7 @@ def shared() -> None:
 @click.argument("members", nargs=-1, metavar="[MEMBER]...", shell_complete=complete_recipients)
 @click.option("--of", "needed", type=click.IntRange(1), metavar="N", help="How many members sign (default: all).")
 @click.option("--if", "text", metavar="TEXT", help="The condition in words, instead of members.")
-@click.option("--publish", is_flag=True, help="Also write the condition to the chain, where the 24 words find it.")
+@click.option("--publish", is_flag=True, help="Store the condition on the chain, where `wallet restore` finds it.")
 @wallet_option
 @output_option
 @yes_option
@@ -83,25 +92,37 @@ def create(
         pychain wallet shared create vault --if 'alice or (bob after 2027-06-01)'
         pychain wallet shared create swap --if '(bob with 9f86...) or (alice after block 5000)'
     A member is a contact, an address or a public key. Send the file to the others: each runs `shared add` on it and
-    sends it back. Pay to the account only when all have answered: an address does not tell whether its owner can sign.
+    sends it back. Pay to the account only when all have confirmed, because an address may have no key that can sign.
     """
     if (text is None) == (not members):
         raise click.UsageError("name the members, or give --if")
+    condition = _condition(context, members, needed, text)
+    if output is not None and _would_replace(Path(output), condition):
+        raise WalletError(f"{output} exists already: choose another --output")
+    chain = Chain.of(context)
+    chain.require_shared_accounts()
+    doubts = chain.doubts_about(condition)
+    facts = [("condition", condition_text(condition, name_of(context)))]
+    sender, payments = _publication(context, name, condition) if publish else (None, [])
+    if payments:
+        facts.append(("fees to publish it", f"{coins(sum(payment.fee for payment in payments))} coins"))
+    if doubts or payments:
+        confirm("Create this account?", facts, yes=yes, doubts=doubts, declined="no account was made")
+    account, file, known = _join(context, name, label, SharedAccount(label, condition), output, password_file)
+    if sender is not None:
+        _publish(context, name, sender, payments, password_file)
+    _show(context, known, account, file, is_published=publish)
+
+
+def _condition(context: Context, members: Sequence[str], needed: int | None, text: str | None) -> Condition:
     if text is not None:
-        condition = read_condition(text, lambda member: _key_of(context, member))
-    else:
-        keys = tuple(_key_of(context, member) for member in members)
-        condition = new_condition([Way(needed or len(keys), keys)])
-    if publish and len(condition.raw) > MAX_MEMO_BYTES:
-        raise WalletError(f"the condition has {len(condition.raw)} bytes, and a memo {MAX_MEMO_BYTES} at most")
-    file = Path(output or f"{label}.json")
-    if file.exists():
-        raise WalletError(f"{file} exists already: choose another --output")
-    agreed = _joined(context, name, SharedAccount(label, condition), password_file)
-    write_whole(file.absolute(), encode_shared_account(agreed))
-    if publish:
-        _publish(context, name, condition, password_file, yes=yes)
-    _show(context, agreed, file, is_published=publish)
+        refuse_unused("with --if; write the number into the condition, as in '2 of alice, bob, carol'", "needed")
+        return read_condition(text, lambda member: _key_of(context, member))
+    if len(members) > MAX_KEYS:
+        raise WalletError(f"a shared account has at most {MAX_KEYS} members, not {len(members)}")
+    if needed is not None and needed > len(members):
+        raise WalletError(f"--of {needed} is more than the {len(members)} members")
+    return new_condition([Way(needed or len(members), tuple(_key_of(context, member) for member in members))])
 
 
 @shared.command()
@@ -113,24 +134,25 @@ def create(
 @common_options
 @pass_context
 def add(context: Context, file: str, label: str | None, name: str, yes: bool, password_file: str | None) -> None:
-    """Join a shared account, or take the answers of others.
+    """Join a shared account, or collect the confirmations of others.
 
     \b
         pychain wallet shared add treasury.json
-    The wallet gets the account, and the file the wallet's answer: that its key can sign. Then send the file back.
+    Adds the account to your wallet, and signs FILE to prove that you hold your key. Then send the file back. The
+    confirmations of all copies that you add are merged, and FILE gets them all.
     """
-    with open_input(Path(file)) as opened, naming(file):
-        found = decode_shared_account(opened.read(MAX_DOCUMENT_BYTES + 1))
-    named = name_of(context)
+    found = _read(Path(file))
     facts = [
         ("name", label or found.name),
         ("address", encode_address(context.spec.hrp, found.condition.account)),
-        ("condition", condition_text(found.condition, named)),
+        ("condition", condition_text(found.condition, name_of(context))),
     ]
-    confirm("Join this account?", facts, yes=yes)
-    agreed = _joined(context, name, SharedAccount(label or found.name, found.condition, found.confirmed), password_file)
-    write_whole(Path(file).absolute(), encode_shared_account(agreed), update=True)
-    _show(context, agreed, Path(file))
+    doubts = Chain.of(context).doubts_about(found.condition)
+    confirm("Join this account?", facts, yes=yes, doubts=doubts, declined="the account was not added")
+    there = context.keystore.load(name).account_of(found.condition.account)
+    label = label or (found.name if there is None else there.label)
+    account, path, known = _join(context, name, label, found, file, password_file)
+    _show(context, known, account, path)
 
 
 @shared.command()
@@ -148,86 +170,161 @@ def show(context: Context, label: str, name: str, output: str | None) -> None:
     """
     account = context.keystore.load(name).account(label)
     condition = condition_of(account)
+    stored = SharedAccount(account.label, condition).merged(Confirmations(context.datadir).load(condition))
+    for doubt in Chain.of(context).doubts_about(condition):
+        warn(doubt)
     if output is not None:
-        write_whole(Path(output).absolute(), encode_shared_account(SharedAccount(account.label, condition)))
+        stored = _write(stored, output)[0]
+        if is_standard_output(Path(output)):
+            return
+    named = name_of(context)
     facts = {
         "account": account.label,
         "address": encode_address(context.spec.hrp, account.public_key),
-        "condition": condition_text(condition, name_of(context)),
+        "condition": condition_text(condition, named),
         "agreed": account.agreed,
+        "waits_for": [] if account.agreed else [named(key) for key in stored.missing],
         "raw": condition.raw.hex(),
     }
-    if context.json:
-        print_json(facts)
-    else:
-        print_facts(facts.items())
+    _print(context, facts)
 
 
 def _key_of(context: Context, text: str) -> bytes:
-    """The key of a member; one that cannot sign is refused where this data directory knows it."""
-    key = bytes.fromhex(text) if _KEY.fullmatch(text) else parse_recipient(context, text, "MEMBER")
+    """Returns the key of a member. One that cannot sign is refused where this data directory knows that."""
+    if not _KEY.fullmatch(text):
+        key = parse_recipient(context, text, "MEMBER")
+    else:
+        key = bytes.fromhex(text)
+        address = encode_address(context.spec.hrp, PrivateKey(key).public_key)
+        for owner in [each.name for each in named_accounts(context) if each.address == address]:
+            raise WalletError(f"the private key of '{owner}' was given as a member: give its name or address instead")
     check_recipient(key)
-    for wallet in context.keystore.names():
-        account = context.keystore.load(wallet).account_of(key)
-        if account is not None and account.condition:
-            raise WalletError(f"'{text}' is a shared account: it cannot sign, so it cannot be a member")
+    if known_shared_accounts(context, key):
+        raise WalletError(f"'{text}' is a shared account: it cannot sign, so it cannot be a member")
     return key
 
 
-def _joined(context: Context, name: str, account: SharedAccount, password_file: str | None) -> SharedAccount:
-    """Put a shared account into a wallet, whose keys answer for their members."""
-    joined = account
+def _join(
+    context: Context, name: str, label: str, account: SharedAccount, output: str | None, password_file: str | None
+) -> tuple[SharedAccount, Path, AccountName]:
+    """Adds a shared account to a wallet, confirms it with the wallet's keys, and writes its file.
+
+    Returns the account with all known confirmations, the path of its file, and the account as the wallet has it.
+    """
+    condition, confirmations, path = account.condition, Confirmations(context.datadir), Path()
 
     def change(wallet: OpenWallet) -> OpenWallet:
-        nonlocal joined
-        keys = [key for key in wallet.keys().values() if key.public_key in account.condition.keys]
-        joined = account.confirmed_by(keys)
-        return wallet.with_shared(account.name, account.condition, agreed=not joined.missing)
+        nonlocal account, path
+        try:
+            wallet = wallet.with_shared(label, condition, agreed=False)
+        except KeystoreError as error:
+            raise KeystoreError(f"{error}. Choose another name (`shared add` has --label for that)") from None
+        keys = [key for key in wallet.keys().values() if key.public_key in condition.keys]
+        # The wallet is written last, so that a failure to write the file leaves it unchanged.
+        account, path = _write(account.merged(confirmations.load(condition)).confirmed_by(keys), output)
+        confirmations.add(account)
+        return wallet.with_shared(label, condition, agreed=not account.missing)
 
-    context.keystore.change(name, password_of(context.keystore.load(name), password_file), change)
-    return joined
+    changed = context.keystore.change(name, password_of(context.keystore.load(name), password_file), change)
+    known = changed.account_of(condition.account)
+    assert known is not None
+    if known.label != label:
+        warn(f"the wallet already has this account, under the name '{known.label}'; it keeps that name")
+    return account, path, known
 
 
-def _publish(context: Context, name: str, condition: Condition, password_file: str | None, *, yes: bool) -> None:
-    """Write the condition into the memo of a payment of nothing to each member, in whose history it is found again."""
+def _read(path: Path) -> SharedAccount:
+    with open_input(path) as opened, naming(path):
+        return decode_shared_account(opened.read(MAX_DOCUMENT_BYTES + 1))
+
+
+def _copy_in(path: Path, condition: Condition) -> SharedAccount | None:
+    """Returns the account in an existing file, if it has this condition."""
+    try:
+        found = _read(path) if path.is_file() and not is_standard_output(path) else None
+    except WalletError:
+        return None
+    return found if found is not None and found.condition.account == condition.account else None
+
+
+def _would_replace(path: Path, condition: Condition) -> bool:
+    return path.is_file() and not is_standard_output(path) and _copy_in(path, condition) is None
+
+
+def _write(account: SharedAccount, output: str | None) -> tuple[SharedAccount, Path]:
+    """Writes an account's file, and keeps the confirmations that are in it. Returns the merged account and the path."""
+    with directory_locked(Path(output or "file")):
+        if output is None:
+            path = default_path(account.name, lambda each: _copy_in(each, account.condition) is not None)
+        else:
+            path = Path(output)
+        copy = _copy_in(path, account.condition)
+        account = account.merged(copy)
+        if copy is None or replace(copy, name=account.name) != account:
+            write_whole(path, encode_shared_account(account), update=copy is not None)
+    return account, path
+
+
+def _publication(context: Context, name: str, condition: Condition) -> tuple[AccountName, list[Payment]]:
+    """Returns the account that publishes a condition, and its payments: one of no coins to each other member, with the
+    condition as the memo. `restore` finds these in each member's history."""
+    if len(condition.raw) > MAX_MEMO_BYTES:
+        raise WalletError(f"the condition has {len(condition.raw)} bytes, and a memo {MAX_MEMO_BYTES} at most")
     wallet = context.keystore.load(name)
     sender = next((each for each in wallet.accounts if each.public_key in condition.keys and not each.watched), None)
     if sender is None:
-        raise WalletError(f"the account is made, but not published: wallet '{name}' has no member's key")
-    others: Sequence[bytes] = [key for key in condition.keys if key != sender.public_key] or [sender.public_key]
-    payments = [_noted(context, sender, Payment(key, 0, 0, condition.raw)) for key in others]
-    total = sum(payment.fee for payment in payments)
-    confirm("Write the condition to the chain?", [("fees", f"{total} base units")], yes=yes)
-    signer = signer_for(context, name, sender, password_file)
-    for payment in payments:
-        pay(context, sender, signer, payment)
+        raise WalletError(f"--publish needs a member's key, and wallet '{name}' has none")
+    others = [key for key in condition.keys if key != sender.public_key] or [sender.public_key]
+
+    async def ask(node: Client) -> list[Payment]:
+        draft = Payment(others[0], 0, 0, condition.raw)
+        payment = (await quote(node, context.spec, sender, draft, FeeChoice(None))).payment
+        account = await node.account(encode_address(context.spec.hrp, sender.public_key))
+        require_funds(sender, account, payment.fee * len(others))
+        return [replace(payment, recipient=key) for key in others]
+
+    return sender, context.ask(ask)
 
 
-def _noted(context: Context, sender: AccountName, payment: Payment) -> Payment:
-    return context.ask(lambda node: quote(node, context.spec, sender, payment, FeeChoice(None))).payment
+def _publish(
+    context: Context, name: str, sender: AccountName, payments: Sequence[Payment], password_file: str | None
+) -> None:
+    try:
+        signer = signer_for(context, name, sender, password_file)
+        for payment in payments:
+            pay(context, sender, signer, payment)
+    except PychainError as error:
+        error.args = (f"the account is made, but not published to all members ({error}). Run the command again",)
+        raise
 
 
-def _show(context: Context, account: SharedAccount, file: Path, *, is_published: bool = False) -> None:
+def _show(
+    context: Context, known: AccountName, account: SharedAccount, file: Path, *, is_published: bool = False
+) -> None:
     named = name_of(context)
+    missing = [] if known.agreed else [named(key) for key in account.missing]
+    if is_standard_output(file):
+        return
     facts = {
-        "account": account.name,
-        "address": encode_address(context.spec.hrp, account.condition.account),
+        "account": known.label,
+        "address": encode_address(context.spec.hrp, known.public_key),
         "condition": condition_text(account.condition, named),
         "file": str(file),
-        "waits_for": [named(key) for key in account.missing],
+        "waits_for": missing,
     }
+    _print(context, facts)
+    if missing and not context.json:
+        note(
+            f"Send {file} to the members that have not confirmed, for `pychain wallet shared add "
+            f"{shell_path(file.name)}`. Do not pay to the account before all have, because a member that cannot sign "
+            "might lock the coins for ever."
+        )
+    if not is_published and not context.json:
+        note("The recovery phrase does not bring this account back: keep the file, or a `pychain wallet backup`.")
+
+
+def _print(context: Context, facts: Mapping[str, object]) -> None:
     if context.json:
         print_json(facts)
-        return
-    print_facts([(key, ", ".join(value) if isinstance(value, list) else value) for key, value in facts.items()])
-    if account.missing:
-        click.echo(
-            f"Send {file} to the members that have not answered. Do not pay to the account before all have: "
-            "one that cannot sign might lock the coins for ever.",
-            err=True,
-        )
-    if not is_published:
-        click.echo(
-            "The words of a wallet do not bring this account back: keep the file, or a `pychain wallet backup`.",
-            err=True,
-        )
+    else:
+        print_facts((key, ", ".join(value) if isinstance(value, list) else value) for key, value in facts.items())

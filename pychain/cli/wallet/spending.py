@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
 from typing import NamedTuple
 
-import click
-
-from pychain.base.errors import PychainError
 from pychain.chain.address import encode_address
 from pychain.chain.condition import Condition, Lock, Way, decode_condition
 from pychain.cli.context import Context
 from pychain.cli.output import coins
-from pychain.cli.payments import FeeChoice, quote, require_same_chain
+from pychain.cli.payments import (
+    FeeChoice,
+    ask_if_running,
+    is_same_payment,
+    pending_payment,
+    quote,
+    require_same_chain,
+)
 from pychain.cli.recipients import names_by_address
-from pychain.cli.secret import opened, read_line
-from pychain.cli.wallet.conditions import condition_text, way_text
+from pychain.cli.secret import opened
+from pychain.cli.wallet.conditions import condition_text, lock_text, time_text, way_text
 from pychain.client import Client
+from pychain.client.results import PendingPayment
 from pychain.keystore import AccountName, SealedWallet
 from pychain.keystore.signed import SignedPayments
 from pychain.keystore.unlocked import AgentKey, unlocked_until
@@ -41,19 +45,6 @@ class _Now(NamedTuple):
 
     height: int
     time: int
-
-
-def secret_in(file: str | None) -> bytes:
-    """The 32 bytes in a file, as hex; nothing without a file."""
-    if file is None:
-        return b""
-    try:
-        secret = bytes.fromhex(read_line(file, "secret"))
-    except ValueError:
-        secret = b""
-    if len(secret) != 32:
-        raise WalletError("a secret has 64 hex digits")
-    return secret
 
 
 def name_of(context: Context) -> Callable[[bytes], str]:
@@ -89,35 +80,43 @@ async def shared_draft(
 
 
 def chosen(context: Context, wallet: SealedWallet, sender: AccountName, choice: Choice, now: _Now | None) -> Spend:
-    """The way that was asked for, or the first that is open and that a key of this wallet can take. now: None where
-    nobody knows."""
+    """Returns the spending path that was asked for, or else the first open one for which this wallet has a key.
+
+    A wallet without any member's key drafts for the others, so it takes the first open path. `now` is None if no node
+    was asked.
+    """
     condition = decode_condition(sender.condition)
     if choice.way is not None and choice.way > len(condition.ways):
-        raise WalletError(f"account '{sender.label}' has {len(condition.ways)} ways, not {choice.way}")
+        raise WalletError(f"account '{sender.label}' has {len(condition.ways)} spending paths, not {choice.way}")
     numbers = range(len(condition.ways)) if choice.way is None else (choice.way - 1,)
-    own = {account.public_key for account in wallet.accounts if not account.watched}
+    own = own_keys(wallet).intersection(condition.keys)
     refusals = []
     for number in numbers:
-        why = _obstacle(condition.ways[number], choice, now, own)
-        if why is None or (choice.way is not None and why == _NO_KEY):
-            digest = condition.ways[number].digest
-            return Spend(condition, number, {}, choice.secret if digest else b"")
-        refusals.append(f"way {number + 1} ({way_text(condition.ways[number], name_of(context))}) {why}")
+        way = condition.ways[number]
+        why = _obstacle(way, choice, now)
+        if why is None and (choice.way is not None or not own or own.intersection(way.keys)):
+            return Spend(condition, number, {}, choice.secret)
+        why = why or f"needs keys that are not in this wallet (--way {number + 1} drafts it for them)"
+        refusals.append(f"way {number + 1} ({way_text(way, name_of(context))}) {why}")
     raise WalletError(f"account '{sender.label}' cannot pay now: {'; '.join(refusals)}")
 
 
-_NO_KEY = "needs keys that are not in this wallet"
-
-
-def _obstacle(way: Way, choice: Choice, now: _Now | None, own: set[bytes]) -> str | None:
-    """Why a way cannot be taken."""
+def _obstacle(way: Way, choice: Choice, now: _Now | None) -> str | None:
+    """Returns the reason why a spending path cannot be used, if there is one."""
     if now is not None and way.lock == Lock.HEIGHT and way.until > now.height:
-        return f"is locked: the next block is {now.height}"
+        return f"is locked until {lock_text(way)}, and the next block is {now.height}"
     if now is not None and way.lock == Lock.TIME and way.until > now.time:
-        return "is locked: the median time of the last blocks counts"
-    if way.digest and sha256(choice.secret).digest() != way.digest:
-        return "needs the secret behind its hash (--secret-file)"
-    return None if own.intersection(way.keys) else _NO_KEY
+        return f"is locked until {lock_text(way)}, and the chain's median time is {time_text(now.time)}"
+    if not choice.secret:
+        return "needs the secret behind its hash (--secret-file)" if way.digest else None
+    if not way.digest:
+        return "has no hash lock, so --secret-file cannot be used"
+    return None if sha256(choice.secret).digest() == way.digest else "needs the secret behind its hash, not this one"
+
+
+def own_keys(wallet: SealedWallet) -> set[bytes]:
+    """Returns the public keys for which a wallet can sign."""
+    return {account.public_key for account in wallet.accounts if not account.watched}
 
 
 def spend_facts(context: Context, spend: Spend) -> list[tuple[str, str]]:
@@ -128,72 +127,72 @@ def spend_facts(context: Context, spend: Spend) -> list[tuple[str, str]]:
     return [("condition", whole), ("way", way_text(spend.way, named)), ("signed by", signed)]
 
 
-def signed_by_members(context: Context, name: str, draft: Draft, password_file: str | None) -> Draft:
-    """The draft with the signatures of this wallet's keys, as far as they are needed."""
-    assert draft.spend is not None
-    if draft.spend.lacks <= 0:
-        raise WalletError("everybody has signed who must: the payment can be sent")
-    wallet = context.keystore.load(name)
-    members = [
-        account
-        for account in wallet.accounts
-        if not account.watched and account.public_key in draft.spend.way.keys
-        if account.public_key not in draft.spend.signatures
-    ]
-    if not members:
-        who = "has signed already" if draft.spend.signatures else "has no key of the way that is taken"
-        raise WalletError(f"wallet '{name}' {who}")
-    for signer in _signers(context, name, wallet, members[: draft.spend.lacks], password_file):
-        draft = draft.signed(signer, context.spec.genesis_hash)
-    SignedPayments(context.datadir).add(draft.sender, draft.sequence, _digest(draft))
-    return draft
+def members_to_sign(wallet: SealedWallet, spend: Spend) -> list[AccountName]:
+    """Returns the accounts of this wallet whose signatures a payment still needs."""
+    unsigned = own_keys(wallet).intersection(spend.way.keys).difference(spend.signatures)
+    return [account for account in wallet.accounts if account.public_key in unsigned][: max(0, spend.lacks)]
 
 
-def _signers(
-    context: Context, name: str, wallet: SealedWallet, members: Sequence[AccountName], password_file: str | None
-) -> list[Signer]:
+def signers_of(context: Context, name: str, members: Sequence[AccountName], password_file: str | None) -> list[Signer]:
+    """Returns the signers of a wallet's accounts. It asks for the password unless the wallet is unlocked."""
     directory = context.keystore.directory
     if all(unlocked_until(directory, name, each.public_key) is not None for each in members):
         return [AgentKey(directory, name, each.public_key) for each in members]
-    keys = opened(wallet, password_file)[0].keys()
+    keys = opened(context.keystore.load(name), password_file)[0].keys()
     return [keys[each.label] for each in members]
 
 
-def doubts_of_member(context: Context, draft: Draft) -> list[str]:
-    """Reasons not to sign: another payment with this sequence, or what a node knows, if one runs."""
-    doubts = []
-    if SignedPayments(context.datadir).other(draft.sender, draft.sequence, _digest(draft)):
-        doubts.append(f"a key here has signed another payment with sequence {draft.sequence}: only one of them is made")
+def signed_by(context: Context, draft: Draft, signers: Sequence[Signer]) -> Draft:
+    """Returns a shared account's draft with these signatures, and records that they were given."""
+    for signer in signers:
+        draft = draft.signed(signer, context.spec.genesis_hash)
+    if signers:
+        SignedPayments(context.datadir).add(draft.sender, draft.sequence, payment_digest(draft.payment))
+    return draft
 
-    async def ask(node: Client) -> None:
+
+def doubts_about_signed(context: Context, draft: Draft) -> list[str]:
+    """Returns a warning if this data directory has signed another payment of the shared account with this sequence."""
+    if not SignedPayments(context.datadir).other(draft.sender, draft.sequence, payment_digest(draft.payment)):
+        return []
+    return [f"a key here has signed another payment with sequence {draft.sequence}: only one of them is made"]
+
+
+def doubts_about_sequence(context: Context, draft: Draft) -> list[str]:
+    """Returns a warning if a running node has another payment with the draft's sequence, mined or pending."""
+
+    async def ask(node: Client) -> list[str]:
         await require_same_chain(node, context.spec)
         account = await node.account(encode_address(context.spec.hrp, draft.sender))
         if draft.sequence < account.next_sequence:
-            doubts.append(f"sequence {draft.sequence} is used: the account is at {account.next_sequence}")
-        today = await FeeChoice(None).apply(node, draft.payment)
-        if draft.payment.fee < today.fee:
-            doubts.append(f"the fee is below today's, {coins(today.fee)} coins: the payment may wait for long")
+            return [f"sequence {draft.sequence} is used: the account is at {account.next_sequence}"]
+        pending = await pending_payment(node, context.spec, draft.sender, draft.sequence)
+        if pending is None or is_same_payment(context.spec, pending, draft.payment):
+            return []
+        return [f"this would replace {pending_text(pending)}. Only one of the two can be made"]
 
-    with suppress(PychainError, OSError, click.ClickException):  # a machine with keys may have no node
-        context.ask(ask)
-    return doubts
+    return ask_if_running(context, ask) or []
 
 
-def _digest(draft: Draft) -> bytes:
+def doubts_about_fee(context: Context, draft: Draft) -> list[str]:
+    """Returns a warning if a shared account's payment offers a low fee, because raising it needs all signers again."""
+    if draft.spend is None:
+        return []
+    today = ask_if_running(context, lambda node: FeeChoice(None).apply(node, draft.payment))
+    if today is None or draft.payment.fee >= today.fee:
+        return []
+    return [f"the fee is below today's, {coins(today.fee)} coins: the payment may wait for long"]
+
+
+def pending_text(pending: PendingPayment) -> str:
+    """Describes a pending payment whose sequence another payment has too."""
+    payment = f"{coins(pending.amount)} coins to {pending.recipient}"
+    return f"the pending payment {pending.txid} ({payment}), which also has sequence {pending.sequence}"
+
+
+def payment_digest(payment: Payment) -> bytes:
     """A digest that tells two payments apart which use the same sequence."""
-    pay = draft.payment
-    return sha256(b"%s/%d/%d/%s" % (pay.recipient, pay.amount, pay.fee, pay.memo)).digest()
-
-
-def doubts_about_members(context: Context, recipient: bytes) -> list[str]:
-    """A warning where coins go to a shared account whose members have not all confirmed that they can sign."""
-    for name in context.keystore.names():
-        with suppress(PychainError):
-            account = context.keystore.load(name).account_of(recipient)
-            if account is not None and account.condition and not account.agreed:
-                who = f"not all members of '{account.label}' have confirmed that they can sign"
-                return [f"{who}: the coins might be locked for ever"]
-    return []
+    return sha256(b"%s/%d/%d/%s" % (payment.recipient, payment.amount, payment.fee, payment.memo)).digest()
 
 
 def condition_of(account: AccountName) -> Condition:

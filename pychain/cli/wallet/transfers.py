@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-from typing import Any
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
 
 import click
 
 from pychain.chain.address import encode_address
-from pychain.chain.hashes import hash_hex
 from pychain.cli.arguments import FilePath
 from pychain.cli.confirming import confirm, doubts_about, has_someone_to_ask, payment_facts, yes_option
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins, memo_text, print_facts, print_json
+from pychain.cli.output import note, warn
 from pychain.cli.payments import (
     FeeChoice,
     Sent,
-    holding,
+    is_same_payment,
     max_fee_option,
+    pending_payment,
     require_same_chain,
     show_sent,
     signer_for,
@@ -25,21 +26,35 @@ from pychain.cli.payments import (
 )
 from pychain.cli.secret import password_option
 from pychain.cli.wallet.common import wallet_option
-from pychain.cli.wallet.spending import doubts_about_members, doubts_of_member, signed_by_members, spend_facts
-from pychain.client import Client
+from pychain.cli.wallet.spendable import doubts_about_recipient
+from pychain.cli.wallet.spending import (
+    doubts_about_fee,
+    doubts_about_sequence,
+    doubts_about_signed,
+    members_to_sign,
+    own_keys,
+    pending_text,
+    signed_by,
+    signers_of,
+    spend_facts,
+)
+from pychain.cli.wallet.transfer_files import TransferOutput, read_copies
+from pychain.client import Client, RefusedError
+from pychain.client.results import PendingPayment
 from pychain.keystore import AccountName, SealedWallet
-from pychain.system.files import is_standard_output, open_input, write_whole
-from pychain.system.reading import naming
-from pychain.wallet.document import MAX_DOCUMENT_BYTES, Draft, decode_draft, encode_draft
+from pychain.wallet.document import Draft
 from pychain.wallet.errors import WalletError
 
 output_option = click.option(
     "--output", type=FilePath(), metavar="FILE", help="File for the transfer ('-': standard output)."
 )
+file_argument = click.argument("file", metavar="FILE", type=FilePath(allow_dash=True))
+copies_argument = click.argument("copies", metavar="[COPY]...", nargs=-1, type=FilePath())
 
 
 @click.command()
-@click.argument("file", metavar="FILE", type=FilePath(allow_dash=True))
+@file_argument
+@copies_argument
 @wallet_option
 @output_option
 @max_fee_option
@@ -50,6 +65,7 @@ output_option = click.option(
 def sign(
     context: Context,
     file: str,
+    copies: tuple[str, ...],
     name: str,
     output: str | None,
     max_fee: int | None,
@@ -61,139 +77,124 @@ def sign(
     \b
         pychain wallet sign transfer-7.json
         pychain wallet sign transfer-7.json --output signed.json
+        pychain wallet sign from-bob.json from-carol.json
     Without --output the file itself is signed. Others may have written it: without a terminal to confirm on, --yes is
-    needed. If a shared account pays, the keys of this wallet add their signatures.
+    needed. If a shared account pays, the signatures in each COPY are merged into the file, and the keys of this wallet
+    add theirs if more are needed.
     """
-    draft = _read_draft(context, file)
-    sender = None if draft.spend is not None else _sender_in(context.keystore.load(name), name, draft)
+    draft = read_copies(context, file, copies)
+    wallet = context.keystore.load(name)
+    out = TransferOutput(context, wallet, output or file)
+    is_merging = bool(copies) or (output not in (None, file) and out.has_copy_of(draft))
+    draft = out.merged(draft)
+    members = _signing_accounts(wallet, name, draft, may_be_none=is_merging)
     FeeChoice(None, most=max_fee).check(draft.payment)
-    if not yes and not has_someone_to_ask():  # somebody else may have written the file
-        raise click.UsageError("no terminal to confirm on: --yes signs without asking")
-    confirm_draft(context, "Sign this?", draft, yes=yes)
-    if sender is None:
-        _put(context, signed_by_members(context, name, draft, password_file), output or file)
-        return
-    signed = draft.signed(signer_for(context, name, sender, password_file), context.spec.genesis_hash)
-    _put(context, signed, output or file)
+    if members:
+        if not yes and not has_someone_to_ask():  # somebody else may have written the file
+            raise click.UsageError("no terminal to confirm on: --yes signs without asking")
+        confirm_draft(context, "Sign this?", draft, signing_doubts(context, draft), yes=yes)
+    if draft.spend is None:
+        out.write(draft.signed(signer_for(context, name, members[0], password_file), context.spec.genesis_hash))
+    else:
+        out.write(signed_by(context, draft, signers_of(context, name, members, password_file)))
+
+
+def _signing_accounts(wallet: SealedWallet, name: str, draft: Draft, *, may_be_none: bool) -> list[AccountName]:
+    """Returns the wallet's accounts that sign a draft. Raises WalletError if there is none, and one is needed."""
+    if draft.spend is None:
+        sender = wallet.account_of(draft.sender)
+        if sender is None:
+            raise WalletError(f"the paying account is not in wallet '{name}'")
+        return [sender]
+    members = members_to_sign(wallet, draft.spend)
+    if members or may_be_none:
+        return members
+    if draft.is_signed:
+        raise WalletError("everybody has signed who must: the payment can be sent")
+    if own_keys(wallet).intersection(draft.spend.signatures):
+        raise WalletError(f"wallet '{name}' has signed already")
+    raise WalletError(f"wallet '{name}' has no key of this payment's spending path")
 
 
 @click.command()
-@click.argument("file", metavar="FILE", type=FilePath(allow_dash=True))
+@file_argument
+@copies_argument
 @max_fee_option
 @yes_option
 @common_options
 @pass_context
-def broadcast(context: Context, file: str, max_fee: int | None, yes: bool) -> None:
+def broadcast(context: Context, file: str, copies: tuple[str, ...], max_fee: int | None, yes: bool) -> None:
     """Send a signed transfer from a file. No wallet is needed.
 
     \b
         pychain wallet broadcast transfer-7.json
+        pychain wallet broadcast from-bob.json from-carol.json
+    If members signed separate copies of a payment, name them all, and their signatures add up. A warning names the
+    pending payment that this one would replace.
     """
-    draft = _read_draft(context, file)
-    transfer = draft.transfer(context.spec.genesis_hash)
+    draft = read_copies(context, file, copies)
+    draft.transfer(context.spec.genesis_hash)  # a file that is not ready is reported even without a node
     FeeChoice(None, most=max_fee).check(draft.payment)
-    confirm_draft(context, "Send this?", draft, yes=yes)
-
-    async def send_it(node: Client) -> Sent:
-        await require_same_chain(node, context.spec)
-        return Sent(await submit(node, transfer), draft.sequence, draft.payment)
-
-    show_sent(context, draft.sender, context.ask(send_it))
-
-
-def deliver(
-    context: Context,
-    name: str,
-    sender: AccountName,
-    draft: Draft,
-    available: int | None,
-    output: str | None,
-    password_file: str | None,
-    *,
-    yes: bool,
-    keep: bool = False,
-) -> None:
-    """Sign a payment of a shared account with the keys at hand. Send it if that is enough, or else write it to a file
-    for the other members. keep: write it anyway."""
-    confirm_draft(context, "Sign this payment?", draft, yes=yes, available=available)
-    draft = signed_by_members(context, name, draft, password_file)
-    if draft.is_signed and not keep and output is None:
-        transfer = draft.transfer(context.spec.genesis_hash)
-
-        async def send_it(node: Client) -> Sent:
-            return Sent(await submit(node, transfer), draft.sequence, draft.payment)
-
-        show_sent(context, sender.public_key, holding(context, sender, send_it))
-        return
-    file = output or f"{sender.label}-{draft.sequence}.json"
-    _put(context, draft, file)
-    if not draft.is_signed:
-        click.echo(f"More members have to sign: send them {file}, for `pychain wallet sign {file}`.", err=True)
+    pending = context.ask(partial(_pending_at, context, draft))
+    doubts = [*_replacement_doubts(draft, pending), *doubts_about_fee(context, draft)]
+    confirm_draft(context, "Send this?", draft, doubts, yes=yes)
+    with ExitStack() as lock:
+        with suppress(OSError):  # whoever cannot write to the data directory has no other payments under way there
+            lock.enter_context(context.keystore.sequence_locked(draft.sender))
+        txid = context.ask(partial(_submit, context, draft, pending))
+    show_sent(context, draft.sender, Sent(txid, draft.sequence, draft.payment))
 
 
-def write_transfer(
-    context: Context, name: str, sender: AccountName, draft: Draft, output: str | None, password_file: str | None
-) -> None:
-    if not sender.watched:
-        draft = draft.signed(signer_for(context, name, sender, password_file), context.spec.genesis_hash)
-    _put(context, draft, output or f"transfer-{draft.sequence}.json")
+async def _pending_at(context: Context, draft: Draft, node: Client) -> PendingPayment | None:
+    await require_same_chain(node, context.spec)
+    return await pending_payment(node, context.spec, draft.sender, draft.sequence)
+
+
+def _replacement_doubts(draft: Draft, pending: PendingPayment | None) -> list[str]:
+    if pending is None or draft.payment.fee <= pending.fee:  # only a higher fee can replace a payment
+        return []
+    return [f"this replaces {pending_text(pending)}. Only one of the two can be made"]
+
+
+async def _submit(context: Context, draft: Draft, known: PendingPayment | None, node: Client) -> str:
+    """Sends a signed draft, and returns its txid. `known`: the pending payment that the user was warned about."""
+    transfer = draft.transfer(context.spec.genesis_hash)
+    pending = await _pending_at(context, draft, node)
+    if pending is not None and (known is None or known.txid != pending.txid):
+        for doubt in _replacement_doubts(draft, pending):
+            warn(doubt)
+    try:
+        return await submit(node, transfer)
+    except RefusedError as error:
+        if pending is None:
+            raise
+        if not is_same_payment(context.spec, pending, draft.payment):
+            raise RefusedError(error.code, f"{error.message}. This would replace {pending_text(pending)}") from None
+        note("This payment is already pending, with the signatures of other members.")
+        return pending.txid
+
+
+def signing_doubts(context: Context, draft: Draft) -> list[str]:
+    """Returns the warnings for someone who signs a draft whose sequence is fixed."""
+    signed = [] if draft.spend is None else doubts_about_signed(context, draft)
+    return [*signed, *doubts_about_sequence(context, draft), *doubts_about_fee(context, draft)]
 
 
 def confirm_draft(
-    context: Context, question: str, draft: Draft, *, yes: bool, typed: str = "", available: int | None = None
+    context: Context,
+    question: str,
+    draft: Draft,
+    doubts: Sequence[str],
+    *,
+    yes: bool,
+    typed: str = "",
+    available: int | None = None,
 ) -> None:
-    """Ask about a transfer of which no node is known; `typed` and `available` as for `payment_facts`."""
+    """Asks about a draft, with these warnings and those about its recipient. `typed` and `available` are as for
+    `payment_facts`."""
     sender = encode_address(context.spec.hrp, draft.sender)
     facts = [("from", sender), *payment_facts(context, draft.payment, available, typed)]
-    doubts = [*doubts_about(draft.payment, draft.sender), *doubts_about_members(context, draft.payment.recipient)]
     if draft.spend is not None:
         facts += spend_facts(context, draft.spend)
-        doubts += doubts_of_member(context, draft)
-    confirm(question, facts, yes=yes, doubts=doubts)
-
-
-def _read_draft(context: Context, file: str) -> Draft:
-    with open_input(Path(file)) as opened, naming(file):
-        draft = decode_draft(context.spec, opened.read(MAX_DOCUMENT_BYTES + 1))
-        draft.check_signatures(context.spec.genesis_hash)
-    return draft
-
-
-def _put(context: Context, draft: Draft, output: str) -> None:
-    """Write a transfer's file and say what is in it."""
-    data = encode_draft(context.spec, draft)
-    if is_standard_output(Path(output)):
-        click.echo(data.decode(), nl=False)
-        return
-    write_whole(Path(output).absolute(), data, update=draft.spend is not None)
-    facts = {"file": output, **_facts(context, draft)}
-    if context.json:
-        print_json(facts)
-    else:
-        print_facts(facts.items())
-
-
-def _sender_in(wallet: SealedWallet, name: str, draft: Draft) -> AccountName:
-    sender = wallet.account_of(draft.sender)
-    if sender is None:
-        raise WalletError(f"the paying account is not in wallet '{name}'")
-    return sender
-
-
-def _facts(context: Context, draft: Draft) -> dict[str, Any]:
-    payment, spec = draft.payment, context.spec
-    facts: dict[str, Any] = {
-        "network": spec.name,
-        "from": encode_address(spec.hrp, draft.sender),
-        "to": encode_address(spec.hrp, payment.recipient),
-        "amount": payment.amount if context.json else f"{coins(payment.amount)} coins",
-        "fee": payment.fee if context.json else f"{coins(payment.fee)} coins",
-        "sequence": draft.sequence,
-        "memo": payment.memo.hex() if context.json else memo_text(payment.memo.hex()),
-        "signed": draft.is_signed,
-    }
-    if draft.spend is not None:
-        facts |= dict(spend_facts(context, draft.spend))
-    if draft.is_signed:
-        facts["txid"] = hash_hex(draft.transfer(spec.genesis_hash).txid)
-    return facts
+    usual = [*doubts_about(draft.payment, draft.sender), *doubts_about_recipient(context, draft.payment.recipient)]
+    confirm(question, facts, yes=yes, doubts=[*usual, *doubts])

@@ -1,0 +1,141 @@
+"""`pychain wallet bump`: replacing a pending payment by one with a higher fee."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import click
+
+from pychain.chain.address import encode_address
+from pychain.chain.condition import decode_condition
+from pychain.chain.transaction import SharedTransfer, Transfer, decode_transaction
+from pychain.cli.arguments import to_hash
+from pychain.cli.confirming import confirm, payment_facts, yes_option
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.output import coins, note
+from pychain.cli.payments import (
+    FeeChoice,
+    Sent,
+    fee_option,
+    holding,
+    max_fee_option,
+    pending_payment,
+    require_funds,
+    require_key,
+    require_same_chain,
+    show_sent,
+    signer_for,
+    submit,
+)
+from pychain.cli.secret import password_option
+from pychain.cli.wallet.common import wallet_option
+from pychain.cli.wallet.spending import members_to_sign, payment_digest, signed_by, signers_of, spend_facts
+from pychain.cli.wallet.transfer_files import TransferOutput
+from pychain.client import Client
+from pychain.keystore import AccountName
+from pychain.keystore.sweeps import Sweeps
+from pychain.wallet.document import Draft, Spend
+from pychain.wallet.errors import WalletError
+from pychain.wallet.payment import Payment, replacement_fee
+
+
+@click.command()
+@click.argument("txid", metavar="TXID", callback=to_hash)
+@wallet_option
+@fee_option
+@max_fee_option
+@yes_option
+@password_option
+@common_options
+@pass_context
+def bump(
+    context: Context,
+    txid: str,
+    name: str,
+    fee: int | None,
+    max_fee: int | None,
+    yes: bool,
+    password_file: str | None,
+) -> None:
+    """Raise the fee of a pending payment.
+
+    \b
+        pychain wallet bump 5f1c...
+        pychain wallet bump 5f1c... --fee 0.001
+    The payment is signed again with the same sequence, so only one of the two can ever be mined. Without --fee it pays
+    the fee for the next block, and at least what nodes require for a replacement. If you sent it as `all`, the higher
+    fee is taken from the amount. No other amount is ever lowered.
+    """
+    wallet, sweeps = context.keystore.load(name), Sweeps(context.datadir)
+    old = context.ask(lambda node: _pending_draft(node, txid))
+    sender = wallet.account_of(old.sender)
+    if sender is None:
+        raise WalletError(f"the payment is not from an account of wallet '{name}'")
+    if old.spend is None:
+        require_key(sender)
+    is_sweep = sweeps.has(old.sender, old.sequence, payment_digest(old.payment))
+    new = replace(old, payment=context.ask(lambda node: _raised(node, old.payment, fee, is_sweep=is_sweep)))
+    FeeChoice(fee, most=max_fee).check(new.payment)
+    context.ask(lambda node: _require_replaceable(node, context, sender, txid, old, new))
+    facts = [*payment_facts(context, new.payment), ("old fee", f"{coins(old.payment.fee)} coins")]
+    confirm("Replace the payment?", facts + (spend_facts(context, new.spend) if new.spend else []), yes=yes)
+    if new.spend is None:
+        new = new.signed(signer_for(context, name, sender, password_file), context.spec.genesis_hash)
+    else:
+        new = signed_by(context, new, signers_of(context, name, members_to_sign(wallet, new.spend), password_file))
+    sweeps.record(new.sender, new.sequence, payment_digest(new.payment), is_sweep=is_sweep)
+
+    async def send(node: Client) -> Sent:
+        await _require_replaceable(node, context, sender, txid, old, new)
+        return Sent(await submit(node, new.transfer(context.spec.genesis_hash)), new.sequence, new.payment)
+
+    if new.is_signed:
+        show_sent(context, sender.public_key, holding(context, sender, send), replaces=txid)
+    else:
+        TransferOutput(context, wallet, None, sender.label).pass_on(new)
+    if is_sweep and not context.json:
+        amount = coins(new.payment.amount)
+        note(f"The payment was of `all`, so the higher fee comes out of it. The new amount is {amount} coins.")
+
+
+async def _pending_draft(node: Client, txid: str) -> Draft:
+    """Returns a transfer of the mempool without its signatures."""
+    found = await node.transaction(txid)
+    if found.confirmations:
+        raise WalletError("the payment is mined already")
+    old = decode_transaction(bytes.fromhex(found.hex))
+    if not isinstance(old, Transfer):
+        raise WalletError("this is no payment")
+    payment = Payment(old.recipient, old.amount, old.fee, old.memo, len(old.raw) - len(old.memo))
+    if not isinstance(old, SharedTransfer):
+        return Draft(old.sender, old.sequence, payment)
+    return Draft(
+        old.sender, old.sequence, payment, None, Spend(decode_condition(old.condition), old.way, {}, old.preimage)
+    )
+
+
+async def _raised(node: Client, old: Payment, fee: int | None, *, is_sweep: bool) -> Payment:
+    """Returns the payment with the chosen fee, or with the fee for the next block."""
+    least = replacement_fee(old.fee, old.size, (await node.mempool_info()).minrelaytxfee)
+    if fee is None:
+        fee = max(least, (await FeeChoice(None, 1).apply(node, old)).fee)
+    elif fee < least:
+        raise WalletError(f"a replacement must pay at least {coins(least)} coins")
+    total = old.amount + old.fee
+    if is_sweep and fee >= total:
+        raise WalletError(f"a fee of {coins(fee)} coins would leave nothing of the payment's {coins(total)} coins")
+    return replace(old, amount=total - fee if is_sweep else old.amount, fee=fee)
+
+
+async def _require_replaceable(
+    node: Client, context: Context, sender: AccountName, txid: str, old: Draft, new: Draft
+) -> None:
+    """Raises WalletError if the account cannot afford the replacement, or another payment has the sequence by now."""
+    await require_same_chain(node, context.spec)
+    pending = await pending_payment(node, context.spec, old.sender, old.sequence)
+    if pending is not None and pending.txid != txid:
+        raise WalletError(f"the payment was replaced in the meantime, by {pending.txid}")
+    account = await node.account(encode_address(context.spec.hrp, sender.public_key))
+    if old.sequence < account.next_sequence:
+        raise WalletError("the payment is mined already, or another one with its sequence")
+    require_funds(sender, account, new.payment.amount + new.payment.fee - old.payment.amount - old.payment.fee)

@@ -1,0 +1,58 @@
+"""Default names for the files that wallet commands write, chosen so that they never replace another file."""
+
+from __future__ import annotations
+
+import fcntl
+import itertools
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from pychain.base.text import file_stem
+from pychain.cli.output import warn
+
+_LOCK_WAIT_S = 10.0
+_POLL_S = 0.02
+
+
+def default_path(name: str, holds_the_same: Callable[[Path], bool], suffix: str = "") -> Path:
+    """Returns `NAME.json` in the working directory, or `NAME-2.json` and so on if that is taken.
+
+    name: any text, also from another person's file.
+    holds_the_same: whether an existing file is a copy of what will be written, so that it can be updated.
+    suffix: harmless text that follows the name, even if the name is shortened.
+    """
+    stem = file_stem(name) + suffix
+    first = Path(f"{stem}.json")
+    paths = itertools.chain([first], (Path(f"{stem}-{number}.json") for number in itertools.count(2)))
+    path = next(each for each in paths if not os.path.lexists(each) or holds_the_same(each))
+    if path != first:
+        warn(f"{first} exists and holds something else, so this is written to {path}")
+    return path
+
+
+@contextmanager
+def directory_locked(file: Path) -> Iterator[None]:
+    """Keeps other wallet commands out of a file's directory while the file is chosen, read and written.
+
+    The lock is on the directory itself, so it leaves no file behind. Where a directory cannot be locked, the command
+    goes on without the lock, because the lock only matters to commands that run at the same moment.
+    """
+    with ExitStack() as stack:
+        with suppress(OSError):
+            descriptor = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            stack.callback(os.close, descriptor)
+            give_up = time.monotonic() + _LOCK_WAIT_S
+            while not _try_lock(descriptor) and time.monotonic() < give_up:
+                time.sleep(_POLL_S)
+        yield
+
+
+def _try_lock(descriptor: int) -> bool:
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True

@@ -1,0 +1,215 @@
+"""`pychain wallet restore`: brings a wallet back from its backup or from its recovery phrase."""
+
+from __future__ import annotations
+
+import unicodedata
+from codecs import BOM_UTF8
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import click
+
+from pychain.base.errors import ConfigError
+from pychain.base.input import same_name
+from pychain.base.text import readable
+from pychain.cli.arguments import FilePath
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.output import print_json, warn
+from pychain.cli.secret import get_password, opened, passphrase_option, password_option
+from pychain.cli.unused import refuse_unused, warn_unused
+from pychain.cli.wallet.common import change_accounts, cost_option, described, show_accounts
+from pychain.cli.wallet.further import Found, search_accounts
+from pychain.cli.wallet.keys import Phrase, get_secret, mnemonic_kind, passphrase_in, stated_key
+from pychain.cli.wallet.making import first_account_option, refuse_existing
+from pychain.keystore import COSTS, DEFAULT_WALLET, KeystoreError, OpenWallet, SealedWallet, wallet_of
+from pychain.keystore.accounts import MAX_ACCOUNTS, free_label
+from pychain.keystore.errors import WrongPasswordError
+from pychain.keystore.format import MAX_FILE_BYTES, decode
+from pychain.wallet.derivation import account_key
+from pychain.wallet.errors import WalletError
+from pychain.wallet.mnemonic import parse_mnemonic, seed_of
+
+MAX_SHARED_ADDED = 100
+"""Shared accounts that one run adds. Anybody can publish conditions with our keys, and must not fill the wallet."""
+
+
+@click.command()
+@click.argument("names", metavar="[FILE] [NAME]", nargs=-1)
+@first_account_option
+@click.option(
+    "--accounts",
+    type=click.IntRange(1, MAX_ACCOUNTS),
+    help="Number of accounts (default: up to the last one used); they are called account-2, account-3, ...",
+)
+@click.option(
+    "--mnemonic-file", type=FilePath(), metavar="FILE", help="Read the mnemonic from FILE ('-': standard input)."
+)
+@passphrase_option
+@cost_option
+@password_option
+@common_options
+@pass_context
+def restore(
+    context: Context,
+    names: tuple[str, ...],
+    label: str,
+    accounts: int | None,
+    mnemonic_file: str | None,
+    passphrase_file: str | None,
+    cost: str,
+    password_file: str | None,
+) -> None:
+    """Restore a wallet from its backup, or from its mnemonic.
+
+    \b
+    From the FILE that `wallet backup` wrote, with all its accounts and its password:
+        pychain wallet restore /media/stick/savings.json savings
+
+    \b
+    From the words, which are asked for, or read as one line:
+        pychain wallet restore
+        pychain wallet restore savings --accounts 3
+        pychain wallet restore --mnemonic-file words.txt --password-file secret.txt
+    The accounts are the same, in the same order, as in any earlier wallet of these words, on every network. If a node
+    runs, its chain is searched for used accounts and for published shared accounts. If the search is incomplete, the
+    command says so. Run it again later, and it adds what it finds.
+    """
+    keystore = context.keystore
+    copy = _backup_in(names[0]) if names else None
+    if len(names) > (1 if copy is None else 2):
+        raise click.UsageError(f"'{names[0]}' is not the file of a backup" if len(names) == 2 else "too many arguments")
+    name = (*names, DEFAULT_WALLET)[0 if copy is None else 1]
+    if copy is not None:
+        refuse_unused("with a backup, which has its accounts", "label", "accounts", "mnemonic_file", "passphrase_file")
+        warn_unused("with a backup, which keeps its password", "cost", "password_file")
+        refuse_existing(keystore, name)
+        show_accounts(context, name, keystore.restore(name, copy).accounts)
+        return
+    there = keystore.load(name) if keystore.path(name).exists() else None
+    if there is not None and not any(account.path for account in there.accounts):
+        refuse_existing(keystore, name)
+    kind = mnemonic_kind(has_passphrase=passphrase_file is not None)
+    phrase = get_secret(kind, mnemonic_file, passphrase_file, password_file)
+    passphrase, keys = _checked_keys(phrase, None if passphrase_file is None else passphrase_in(passphrase_file))
+    if there is None:
+        wallet, password = wallet_of(str(phrase), passphrase, [label]), get_password(password_file)
+        _refuse_more_words(phrase, password)
+    else:
+        wallet, password = _same_wallet(there, name, keys[0], password_file)
+    found = search_accounts(context, keys)
+
+    def complete(wallet: OpenWallet) -> OpenWallet:
+        return _with_shared(wallet.with_derived_up_to(accounts or found.used), found)
+
+    if there is None:
+        restored = keystore.create(name, password, complete(wallet), COSTS[cost])
+    else:
+        restored = there if complete(wallet) == wallet else change_accounts(context, name, password, complete)
+    _show(context, name, restored, found, is_one=(accounts or 1) == 1)
+    _report_search(context, name, restored, found, keys)
+
+
+def _checked_keys(phrase: Phrase, given: str | None) -> tuple[str, list[bytes]]:
+    """Returns the passphrase, and the public keys of all accounts that a wallet of the phrase can have.
+
+    given: the passphrase of --passphrase-file.
+    Raises WalletError if the passphrase or the address in the phrase's own file contradicts them.
+    """
+    stated = phrase.facts.get("passphrase")
+    if given is not None and stated is not None:
+        # A printed passphrase has escapes, and its leading blanks cannot be told from the gap before it.
+        forms = {unicodedata.normalize("NFKD", each) for each in (given, readable(given.lstrip()))}
+        if not forms & {unicodedata.normalize("NFKD", each) for each in (stated, stated.rstrip())}:
+            raise WalletError("the passphrase file has another passphrase than the file with the recovery phrase")
+    passphrase = (stated or "") if given is None else given
+    seed = seed_of(phrase, passphrase)
+    keys = [account_key(seed, index).public_key for index in range(MAX_ACCOUNTS)]
+    if stated_key(phrase.facts) not in (None, *keys):
+        cause = (
+            "the passphrase is wrong" if passphrase else "the wallet has a passphrase: give it with --passphrase-file"
+        )
+        raise WalletError(f"these words do not lead to the address in their file. Most likely {cause}")
+    return passphrase, keys
+
+
+def _same_wallet(there: SealedWallet, name: str, first_key: bytes, password_file: str | None) -> tuple[OpenWallet, str]:
+    """Opens an existing wallet that an earlier run restored. Raises WalletError if it is another one."""
+    first = there.account_of(first_key)
+    if first is None or first.path is None:
+        raise WalletError(
+            f"wallet '{name}' already exists, with other words or another passphrase: choose another name"
+        )
+    try:
+        return opened(there, password_file)
+    except WrongPasswordError:
+        raise WalletError(f"wallet '{name}' already exists, with another password") from None
+
+
+def _with_shared(wallet: OpenWallet, found: Found) -> OpenWallet:
+    """Adds the shared accounts that the search found and the wallet lacks, as far as there is room."""
+    known = {account.public_key for account in wallet.accounts if account.condition}
+    room = min(MAX_SHARED_ADDED, MAX_ACCOUNTS - len(wallet.accounts))
+    for condition in [each for each in found.shared if each.account not in known][:room]:
+        label = free_label("shared", {same_name(account.label) for account in wallet.accounts})
+        wallet = wallet.with_shared(label, condition, agreed=False)
+    return wallet
+
+
+def _show(context: Context, name: str, wallet: SealedWallet, found: Found, *, is_one: bool) -> None:
+    """Prints the accounts. `is_one`: no more than one was asked for."""
+    if not context.json:
+        show_accounts(context, name, wallet.accounts)
+        return
+    rows = [described(context, name, each) | {"search_complete": found.is_complete} for each in wallet.accounts]
+    if not is_one or not all(account.path for account in wallet.accounts):
+        print_json(rows)
+    else:  # a script that restores one account expects an object, whatever the search adds
+        print_json(rows[0] | {"further_accounts": rows[1:]} if rows[1:] else rows[0])
+
+
+def _report_search(context: Context, name: str, wallet: SealedWallet, found: Found, keys: Sequence[bytes]) -> None:
+    """Says what was searched, and names whatever the wallet may still lack."""
+    have = {account.public_key for account in wallet.accounts}
+    for gap in found.gaps:
+        again = "Run this command again with a node that has the whole chain, and it adds what it finds"
+        warn(f"the search for used and shared accounts is incomplete, because {gap}. {again}")
+    if found.used and keys[found.used - 1] not in have:
+        warn(f"account {found.used} of these words was used, too. Restore them with --accounts {found.used} to get it")
+    if left := sum(condition.account not in have for condition in found.shared):
+        warn(f"{left} more shared accounts were published, with the fewest coins. Run this command again to add them")
+    if context.json:
+        return
+    if not found.has_node:
+        line = (
+            "No node runs, so the chain was not searched for used and shared accounts. Run this command again when one "
+            f"runs. Without a node, `pychain wallet address --new LABEL --wallet {name}` adds the next account."
+        )
+        click.echo(context.hint(line))
+    elif found.is_complete:
+        click.echo(f"All {MAX_ACCOUNTS:,} accounts of these words were searched, with their whole histories.")
+    click.echo("Add a shared account that was not published from its file, with `pychain wallet shared add`.")
+
+
+def _backup_in(word: str) -> bytes | None:
+    """The wallet file that a word of the command line names, None if it can only be the name of a new wallet."""
+    path = Path(word)
+    is_name = path.name == word and path.suffix != ".json"
+    if is_name and not path.is_file():
+        return None
+    with path.open("rb") as file:
+        data = file.read(MAX_FILE_BYTES + 1)
+    try:
+        decode(data)
+    except KeystoreError as error:
+        if is_name:
+            return None
+        raise KeystoreError(f"{word}: {error}") from None
+    return data.removeprefix(BOM_UTF8)  # which earlier versions cannot read
+
+
+def _refuse_more_words(mnemonic: str, password: str) -> None:
+    """Some rows of a mnemonic may be one by themselves, and the next row then be taken for the password."""
+    with suppress(WalletError):
+        parse_mnemonic(f"{mnemonic} {password}")
+        raise ConfigError("the password is the end of the mnemonic: give all words together, and then the password")

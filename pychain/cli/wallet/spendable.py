@@ -1,0 +1,122 @@
+"""Checks that coins in a shared account could be spent on this chain, and that its timelocks are plausible."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+
+from pychain.chain.condition import Condition, Lock, Way, decode_condition
+from pychain.chain.hashes import hash_hex
+from pychain.chain.spec import ChainSpec
+from pychain.cli.context import Context
+from pychain.cli.payments import ask_if_running
+from pychain.cli.wallet.conditions import lock_text
+from pychain.client import Client
+from pychain.keystore import AccountName, KeystoreError
+from pychain.wallet.errors import WalletError
+
+PLAUSIBLE_YEARS = 10
+"""A later timelock is more likely a mistyped year, or a Unix time given as a height."""
+_YEAR_S = 365.25 * 86_400
+
+
+@dataclass(frozen=True, slots=True)
+class Chain:
+    """The facts about a chain that a condition is checked against.
+
+    activation: the first height at which shared accounts can pay, or None if they never can.
+    next_height: the height of the next block, or None if no node runs.
+    now_s: the later one of the clock and the chain's median time.
+    """
+
+    spec: ChainSpec
+    activation: int | None
+    next_height: int | None
+    now_s: int
+
+    @classmethod
+    def of(cls, context: Context) -> Chain:
+        """Asks the node if one runs, because it may run with another spec than the file has now."""
+        spec = context.spec
+        offline = cls(spec, spec.upgrades.shared_accounts, None, int(time.time()))
+
+        async def ask(node: Client) -> Chain:
+            info, upgrades = await node.chain_info(), (await node.chain_spec()).upgrades
+            if info.genesis != hash_hex(spec.genesis_hash):
+                return offline
+            activation = offline.activation if upgrades is None else upgrades["shared_accounts"]
+            return cls(spec, activation, max(info.blocks, info.headers) + 1, max(offline.now_s, info.mediantime))
+
+        return ask_if_running(context, ask) or offline
+
+    def require_shared_accounts(self) -> None:
+        """Raises WalletError if shared accounts can never pay on this chain."""
+        if self.activation is None:
+            raise WalletError(str(self.doubt_about_activation()))
+
+    def doubt_about_activation(self) -> str | None:
+        """Returns the reason why no shared account can pay in the next block, if there is one."""
+        if self.activation is None:
+            height = "that the chain has not reached" + (f" (above {self.next_height})" if self.next_height else "")
+            return (
+                f"the chain '{self.spec.name}' has no shared accounts, so coins in one cannot be spent. To enable "
+                'them, add the line "shared_accounts = HEIGHT" under [upgrades] in its chain spec, with a height '
+                f"{height}, and restart every node with that spec"
+            )
+        if self.activation <= (self.next_height or 1):
+            return None
+        now = f", and the next block is {self.next_height}" if self.next_height else ""
+        return f"shared accounts cannot pay before block {self.activation} on '{self.spec.name}'{now}"
+
+    def doubts_about(self, condition: Condition) -> list[str]:
+        """Returns the warnings for someone who is about to put coins behind a condition."""
+        doubts = [self.doubt_about_activation(), *map(self._doubt_about_lock, condition.ways)]
+        return [doubt for doubt in dict.fromkeys(doubts) if doubt is not None]
+
+    def _doubt_about_lock(self, way: Way) -> str | None:
+        if way.lock == Lock.NONE:
+            return None
+        if way.lock == Lock.TIME:
+            left_s = way.until - self.now_s
+        else:
+            left_s = (way.until - (self.next_height or 1)) * self.spec.spacing_s
+        lock = f"the timelock 'after {lock_text(way)}'"
+        if left_s <= 0:
+            return f"{lock} has already passed, so it no longer holds back its spending path"
+        if left_s > PLAUSIBLE_YEARS * _YEAR_S:
+            return f"{lock} is about {left_s / _YEAR_S:,.0f} years ahead; its spending path cannot be used before then"
+        return None
+
+
+def known_shared_accounts(context: Context, key: bytes) -> list[AccountName]:
+    """Returns the shared account with this key from each wallet of the data directory that has it."""
+    found = []
+    for name in context.keystore.names():
+        with suppress(KeystoreError):  # a damaged wallet is reported by the command that uses it
+            account = context.keystore.load(name).account_of(key)
+            if account is not None and account.condition:
+                found.append(account)
+    return found
+
+
+def doubts_about_recipient(context: Context, recipient: bytes) -> list[str]:
+    """Returns the warnings about a payment to a known shared account. Raises WalletError if it could never pay."""
+    known = known_shared_accounts(context, recipient)
+    if not known:
+        return []
+    chain = Chain.of(context)
+    chain.require_shared_accounts()
+    doubts = chain.doubts_about(decode_condition(known[0].condition))
+    if not any(account.agreed for account in known):
+        who = f"not all members of '{known[0].label}' have confirmed that they can sign"
+        doubts.append(f"{who}: the coins might be locked for ever")
+    return doubts
+
+
+def doubts_about_sender(context: Context) -> list[str]:
+    """Returns a warning if shared accounts cannot pay yet. Raises WalletError if they never can."""
+    chain = Chain.of(context)
+    chain.require_shared_accounts()
+    doubt = chain.doubt_about_activation()
+    return [] if doubt is None else [doubt]

@@ -1,0 +1,151 @@
+"""Reading, merging and writing transfer files, so that no member's signature is lost."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+
+from pychain.base.text import shell_path
+from pychain.chain.address import encode_address
+from pychain.chain.hashes import hash_hex
+from pychain.cli.context import Context
+from pychain.cli.output import coins, memo_text, note, print_facts, print_json
+from pychain.cli.payments import ask_if_running, is_same_payment, pending_payment, require_same_chain
+from pychain.cli.wallet.outputs import default_path, directory_locked
+from pychain.cli.wallet.spending import own_keys, spend_facts
+from pychain.client import Client
+from pychain.keystore import SealedWallet
+from pychain.system.files import is_standard_output, open_input, write_whole
+from pychain.system.irreplaceable import refuse_irreplaceable
+from pychain.system.reading import naming
+from pychain.wallet.document import MAX_DOCUMENT_BYTES, Draft, decode_draft, encode_draft
+from pychain.wallet.errors import WalletError
+
+
+def read_copies(context: Context, file: str, copies: Sequence[str]) -> Draft:
+    """Returns the draft in a file, with the signatures of its copies.
+
+    Raises WalletError if a file is invalid, was changed after a member signed, or is another payment.
+    """
+    merged = _read(context, file)
+    for other in copies:
+        copy = _read(context, other)
+        if not merged.is_copy_of(copy):
+            raise WalletError(f"{file} and {other} are different payments, so their signatures do not add up")
+        merged = merged.merged(copy)
+    return merged
+
+
+@dataclass(frozen=True, slots=True)
+class TransferOutput:
+    """The file that a command writes a transfer to.
+
+    file: the path that the user named, or None for a default name, which is made of `name` and the sequence.
+    wallet: signatures by its keys may be overwritten, because it can make them again.
+    """
+
+    context: Context
+    wallet: SealedWallet
+    file: str | None
+    name: str = "transfer"
+
+    def has_copy_of(self, draft: Draft) -> bool:
+        """Whether the named file holds the same payment."""
+        return self.file is not None and self._holds(draft, Path(self.file))
+
+    def merged(self, draft: Draft) -> Draft:
+        """Returns the draft with the signatures that the named file has for it. Raises FileExistsError if the file
+        holds something else that cannot be made again."""
+        if self.file is None or is_standard_output(Path(self.file)):
+            return draft
+        return self._merged_with(Path(self.file), draft)
+
+    def write(self, draft: Draft) -> tuple[Draft, Path | None]:
+        """Writes the file and prints what is in it. Returns the merged draft, and the path unless it was printed."""
+        spec = self.context.spec
+        if self.file is not None and is_standard_output(Path(self.file)):
+            click.echo(encode_draft(spec, draft).decode(), nl=False)
+            return draft, None
+        with directory_locked(Path(self.file or "file")):
+            if self.file:
+                path = Path(self.file)
+            else:
+                path = default_path(self.name, partial(self._holds, draft), f"-{draft.sequence}")
+            draft = self._merged_with(path, draft)
+            write_whole(path.absolute(), encode_draft(spec, draft), update=True)
+        facts = {"file": self.file or str(path), **_facts(self.context, draft)}
+        if self.context.json:
+            print_json(facts)
+        else:
+            print_facts(facts.items())
+        return draft, path
+
+    def pass_on(self, draft: Draft) -> None:
+        """Writes a shared account's payment, and says how the members who still have to sign go on."""
+        draft, path = self.write(draft)
+        if path is not None and not draft.is_signed:
+            note(f"More members have to sign: send them {path}, for `pychain wallet sign {shell_path(str(path))}`.")
+
+    def _holds(self, draft: Draft, path: Path) -> bool:
+        there = self._draft_in(path)
+        return there is not None and there.is_copy_of(draft)
+
+    def _merged_with(self, path: Path, draft: Draft) -> Draft:
+        there = self._draft_in(path)
+        if there is not None and there.is_copy_of(draft):
+            return draft if draft.spend is None else draft.merged(there)
+        if there is None or self._has_needed_signatures(there):
+            refuse_irreplaceable(path)
+        return draft
+
+    def _draft_in(self, path: Path) -> Draft | None:
+        try:
+            return _read(self.context, str(path)) if path.is_file() else None
+        except WalletError:
+            return None
+
+    def _has_needed_signatures(self, draft: Draft) -> bool:
+        """Whether a draft has signatures of other members, and is neither sent nor made obsolete by the chain."""
+        if draft.spend is None or own_keys(self.wallet).issuperset(draft.spend.signatures):
+            return False
+        spec = self.context.spec
+
+        async def is_done(node: Client) -> bool:
+            await require_same_chain(node, spec)
+            pending = await pending_payment(node, spec, draft.sender, draft.sequence)
+            if pending is not None:
+                return is_same_payment(spec, pending, draft.payment)
+            return draft.sequence < (await node.account(encode_address(spec.hrp, draft.sender))).next_sequence
+
+        return not ask_if_running(self.context, is_done)
+
+
+def _read(context: Context, file: str) -> Draft:
+    with open_input(Path(file)) as opened, naming(file):
+        draft = decode_draft(context.spec, opened.read(MAX_DOCUMENT_BYTES + 1))
+        draft.check_signatures(context.spec.genesis_hash)
+    return draft
+
+
+def _facts(context: Context, draft: Draft) -> dict[str, Any]:
+    payment, spec = draft.payment, context.spec
+    facts: dict[str, Any] = {
+        "network": spec.name,
+        "from": encode_address(spec.hrp, draft.sender),
+        "to": encode_address(spec.hrp, payment.recipient),
+        "amount": payment.amount if context.json else f"{coins(payment.amount)} coins",
+        "fee": payment.fee if context.json else f"{coins(payment.fee)} coins",
+        "sequence": draft.sequence,
+        "memo": payment.memo.hex() if context.json else memo_text(payment.memo.hex()),
+        "signed": draft.is_signed,
+    }
+    if draft.spend is not None:
+        facts |= dict(spend_facts(context, draft.spend))
+    if draft.is_signed:
+        facts["txid"] = hash_hex(draft.transfer(spec.genesis_hash).txid)
+    return facts
