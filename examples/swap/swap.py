@@ -1,27 +1,41 @@
-"""Two people exchange coins of two chains, or nothing happens: an atomic swap, as BIP 199 has it.
+"""An atomic swap between two chains, as in BIP 199: two people exchange coins, or both keep their own.
 
-Alice pays on chain 1 to an account that opens for Bob with Alice's secret, or for Alice after some time. When that
+Alice pays on chain 1 to an account that opens for Bob with Alice's secret, or for Alice after a timelock. When that
 payment is deep in the chain, Bob pays on chain 2 to an account that opens for Alice with the same secret, or for Bob
-after a shorter time. Alice takes those coins, which shows the secret, and Bob takes the others.
+after a shorter timelock. Alice takes those coins, which reveals the secret, and Bob uses it to take the others.
 
     python swap.py terms.json key.txt URL1 USER:PASSWORD chain1.toml URL2 USER:PASSWORD chain2.toml
 
-Each runs this with own nodes of both chains until it says "done". Everything is read from the chains, so the program
-may be killed and started again at any moment.
+Each person runs this with their own nodes of both chains until it prints "done". Everything is read from the chains,
+so the program may be killed and started again at any moment.
+
+Time is counted in windows. A window is long enough to confirm a payment, even if its fee must be raised first. Alice's
+timelock ends after 5 windows and Bob's after 3, so Bob has two windows to use the secret.
+
+Neither side trusts the other:
+
+- The terms may come from the other side, so `Swap.refusal` checks them before anything is paid. Only you can judge the
+  two amounts: read them before you start.
+- Anybody can pay to any account, and so push an entry off a page of its history. `History` reads all pages.
+
+The two chains must have different genesis blocks, because a transfer could otherwise be replayed on the other chain.
 """
 
 from __future__ import annotations
 
 import base64
+import http.client
 import json
+import re
 import sys
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from pychain.chain import (
     ChainSpec,
@@ -29,7 +43,6 @@ from pychain.chain import (
     Lock,
     Transfer,
     Way,
-    decode_address,
     encode_address,
     parse_spec,
     payable_condition,
@@ -38,13 +51,21 @@ from pychain.wallet import Payment, PrivateKey, fee_for, sign_shared_transfer, s
 
 CONFIRMATIONS = 6
 """A payment counts from here on: who could replace so many blocks could cheat."""
+LEAST_CONFIRMATIONS = 3
+"""Terms with fewer are refused. Raise this if the coins are worth more than the work of so many blocks."""
 WINDOW_BLOCKS = 30
 """In the time of so many blocks a payment gets its confirmations, even if its fee has to be raised first, or a
 reorganisation of one block less takes it back once."""
+MOST_WINDOWS = 10
+"""Terms that could lock our coins for longer are refused."""
+PAGE = 1_000
+"""The most entries of a history that a node returns at once."""
 LEAST_FEE = 1_000
 """Where nobody else pays: doubling it takes few blocks."""
 MOST_FEE_SHARE = 4
 """A fee may be a quarter of the amount: later the coins may be gone."""
+LEAST_AMOUNT = 100 * LEAST_FEE
+"""A smaller deposit leaves no room to raise the fee for taking it."""
 FEE_REFUSALS = ("min-relay-fee-not-met", "insufficient-fee", "mempool-full")
 
 
@@ -89,18 +110,55 @@ def _either(payee: bytes, digest: bytes, payer: bytes, until: int) -> Condition:
 
 
 def secret_of(alice: PrivateKey, bob: bytes) -> bytes:
-    """Alice's secret follows from the key, so it cannot be lost. Another swap with Bob needs another key."""
+    """Returns Alice's secret. It follows from the key, so it cannot be lost. Another swap with Bob needs another key,
+    and `Swap` refuses to use a secret twice."""
     return sha256(b"swap" + alice.seed + bob).digest()
+
+
+def window_of(specs: tuple[ChainSpec, ChainSpec]) -> int:
+    """Returns the seconds of a window. It includes the time by which a miner may set a block's time ahead."""
+    return WINDOW_BLOCKS * max(spec.spacing_s for spec in specs) + max(spec.max_future_s for spec in specs)
 
 
 def offer(
     alice: PrivateKey, bob: bytes, amount_1: int, amount_2: int, specs: tuple[ChainSpec, ChainSpec], now_s: int
 ) -> Terms:
     """Alice's terms. Each step may take a window: both pay, Alice takes, Bob takes, and one is to spare."""
-    slower = max(spec.spacing_s for spec in specs)
-    window = WINDOW_BLOCKS * slower + max(spec.max_future_s for spec in specs)
+    window = window_of(specs)
     digest = sha256(secret_of(alice, bob)).digest()
     return Terms(alice.public_key, bob, digest, amount_1, amount_2, now_s + 5 * window, now_s + 3 * window, window)
+
+
+class History:
+    """All mined transactions of an account, newest first. An update reads only the pages that are new."""
+
+    def __init__(self, node: Node, address: str) -> None:
+        self._node, self._address = node, address
+        self.entries: list[dict[str, Any]] = []
+
+    def update(self) -> None:
+        known = {(entry["txid"], entry["blockhash"]): at for at, entry in enumerate(self.entries)}
+        new = []
+        for entry in self._read():
+            at = known.get((entry["txid"], entry["blockhash"]))
+            if at is not None:  # its block is still in the chain, and so are all blocks below it
+                new += self.entries[at:]
+                break
+            new.append(entry)
+        self.entries = new
+
+    def _read(self) -> Iterator[dict[str, Any]]:
+        before = None
+        while page := self._node.call("getaccounthistory", self._address, PAGE, before, False):
+            yield from page
+            before = page[-1]["txid"]
+
+
+class Taking(NamedTuple):
+    """A payment from a deposit. `secret` is None if it used the timelock."""
+
+    confirmations: int
+    secret: bytes | None
 
 
 class Deposit:
@@ -110,69 +168,120 @@ class Deposit:
         self._node, self._key, self.condition = node, key, condition
         self.amount, self.until = amount, until
         self.address = encode_address(node.spec.hrp, condition.account)
+        self._own_address = encode_address(node.spec.hrp, key.public_key)
+        self._digest = next(way.digest for way in condition.ways if way.digest)
+        self._history, self._own_history = History(node, self.address), History(node, self._own_address)
+        self._secrets: dict[str, bytes | None] = {}
 
     def look(self) -> None:
-        """Read the chain: what came, what left, and what time it is there."""
-        self._entries = self._node.call("getaccounthistory", self.address, 100, None, True)
-        self._takings = [self._taking(each) for each in self._entries if each["direction"] == "out"]
-        info = self._node.call("getblockchaininfo")
-        self.time, self._median = info["time"], info["mediantime"]
+        """Reads the chain: what came, what left, and what time it is there."""
+        call = self._node.call
+        while True:
+            self._info = call("getblockchaininfo")
+            self._own_account, self._account = call("getaccount", self._own_address), call("getaccount", self.address)
+            # Pending payments are listed by their sender, because a flood of others could hide them from the recipient.
+            self._own_pending = call("getaccountpending", self._own_address)
+            self._pending = call("getaccountpending", self.address)
+            self._history.update()
+            if call("getbestblockhash") == self._info["bestblockhash"]:  # or else the answers may not fit together
+                break
+        self.time: int = self._info["time"]
+        # A payment from the account to itself reveals the secret too, and can give all coins to a miner as its fee.
+        mined = [entry for entry in self._history.entries if entry["direction"] in ("out", "self")]
+        self._takings = [self._taking(entry["txid"], self._depth(entry)) for entry in mined]
+        self._takings += [self._taking(pending["txid"], 0) for pending in self._pending]
 
     def paid(self, confirmations: int) -> bool:
-        """Whether the amount has come, and is so deep in the chain."""
-        came = [each for each in self._entries if each["direction"] == "in" and each["confirmations"] >= confirmations]
-        return sum(each["amount"] for each in came) >= self.amount
+        """Whether the amount has come, and is so deep in the chain. With 0, pending payments count too."""
+        came = [each for each in self._history.entries if each["direction"] == "in"]
+        total = sum(each["amount"] for each in came if self._depth(each) >= confirmations)
+        if confirmations == 0:
+            total += self.amount if self.is_being_paid else self._account["incoming"]
+        return bool(total >= self.amount)
 
     def taken(self, confirmations: int, *, by_secret: bool | None = None) -> bool:
-        """Whether the coins have left, and so many blocks confirm it; by_secret: in that way."""
-        return any(deep >= confirmations and by_secret in (None, secret is not None) for deep, secret in self._takings)
+        """Whether a payment from the account has so many confirmations; by_secret: one by that spending path."""
+        return any(
+            each.confirmations >= confirmations and by_secret in (None, each.secret is not None)
+            for each in self._takings
+        )
+
+    @property
+    def is_being_paid(self) -> bool:
+        """Whether our own payment into it is pending."""
+        return self._own_payment() is not None
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the whole amount is in it."""
+        return bool(self._account["balance"] >= self.amount)
+
+    @property
+    def has_coins(self) -> bool:
+        """Whether it holds more than the highest fee. The other side may take a part and leave the rest."""
+        return bool(self._account["balance"] > self.amount // MOST_FEE_SHARE)
 
     @property
     def is_open(self) -> bool:
         """Whether the payer can have the coins back."""
-        return bool(self._median >= self.until)
+        return bool(self._info["mediantime"] >= self.until)
 
     @property
     def secret(self) -> bytes | None:
-        """The secret, once somebody has shown it here; the payment with it may still be pending."""
-        return next((secret for _, secret in self._takings if secret is not None), None)
+        """The secret, once anybody has revealed it here, even in a payment that was never mined."""
+        return next((secret for secret in self._secrets.values() if secret is not None), None)
 
-    def _taking(self, entry: dict[str, Any]) -> tuple[int, bytes | None]:
-        """The confirmations of a payment from here, and the secret in it."""
-        shared = self._node.call("getrawtransaction", entry["txid"], True)["shared"]
-        return entry["confirmations"], bytes.fromhex(shared["secret"]) if shared.get("secret") else None
+    def obstacle(self) -> str | None:
+        """Returns the reason why a swap cannot use this chain or this node, if there is one."""
+        name, activation = self._node.spec.name, self._node.spec.upgrades.shared_accounts
+        if activation is None or activation > self._info["blocks"] + 1:
+            return f"shared accounts cannot pay on '{name}' now"
+        if self._info["pruneheight"]:
+            return f"the node of '{name}' is pruned, so it may not show the secret"
+        return None
+
+    def was_digest_used(self) -> bool:
+        """Whether our key has paid to another deposit with the same secret. Deposits have the digest as their memo."""
+        self._own_history.update()
+        sent = [
+            (each["counterparty"], each["memo"]) for each in self._own_history.entries if each["direction"] == "out"
+        ]
+        sent += [(each["recipient"], each["memo"]) for each in self._own_pending]
+        return any(memo == self._digest.hex() and recipient != self.address for recipient, memo in sent)
 
     def pay(self) -> None:
-        """Pay the amount into it, once; raise the fee where it waits."""
-        own = encode_address(self._node.spec.hrp, self._key.public_key)
-        self._send("in", own, self.condition.account, self.amount)
+        """Pays the amount into it, or raises the fee if our payment is pending."""
+        pending = self._own_payment()
+        sequence = self._own_account["pending_sequence"] if pending is None else pending["sequence"]
+
+        def sign(fee: int) -> Transfer:
+            payment = Payment(self.condition.account, self.amount, fee, self._digest)
+            return sign_transfer(self._key, self._node.spec.genesis_hash, sequence, payment)
+
+        self._send(sign, pending, self._own_account["balance"])
 
     def take(self, secret: bytes = b"") -> None:
-        """Take everything out, by the secret or, without one, by the time that has passed."""
-        self._send("out", self.address, self._key.public_key, None, secret)
+        """Takes everything out, by the secret or, without one, by the timelock. Raises the fee if that is pending."""
+        sequence, balance = self._account["next_sequence"], self._account["balance"]
+        way = next(number for number, way in enumerate(self.condition.ways) if bool(way.digest) == bool(secret))
+        ours = (each for each in self._pending[:1] if bool(self._secrets[each["txid"]]) == bool(secret))
 
-    def _send(self, direction: str, payer: str, recipient: bytes, amount: int | None, secret: bytes = b"") -> None:
-        waiting = [each for each in self._entries if each["direction"] == direction and not each["confirmations"]]
-        account, genesis, fee = self._node.call("getaccount", payer), self._node.spec.genesis_hash, 0
-        sequence = account["next_sequence"] if direction == "out" else account["pending_sequence"]
-        for each in waiting:
-            sent = self._node.call("getrawtransaction", each["txid"], True)
-            if sent["sender"] != payer or decode_address(self._node.spec.hrp, sent["recipient"]) != recipient:
-                continue
-            if self._node.call("getmempoolentry", each["txid"])["time"] >= self.time:
-                return  # no block has come since
-            sequence, fee = sent["sequence"], 2 * sent["fee"]
-        fee = max(fee, fee_for(500, self._node.call("estimatesmartfee", 1)["feerate"]), LEAST_FEE)
-        while fee <= min(self.amount // MOST_FEE_SHARE, account["balance"]):
-            payment = Payment(recipient, account["balance"] - fee if amount is None else amount, fee)
-            transfer: Transfer
-            if direction == "in":
-                transfer = sign_transfer(self._key, genesis, sequence, payment)
-            else:
-                way = next(n for n, way in enumerate(self.condition.ways) if bool(way.digest) == bool(secret))
-                transfer = sign_shared_transfer([self._key], genesis, sequence, payment, self.condition, way, secret)
+        def sign(fee: int) -> Transfer:
+            payment, genesis = Payment(self._key.public_key, balance - fee, fee), self._node.spec.genesis_hash
+            return sign_shared_transfer([self._key], genesis, sequence, payment, self.condition, way, secret)
+
+        self._send(sign, next(ours, None), balance)
+
+    def _send(self, sign: Callable[[int], Transfer], pending: dict[str, Any] | None, balance: int) -> None:
+        """Sends a transfer with the fee for the next block. The fee doubles with each block that comes without it."""
+        if pending is not None and pending["time"] >= self.time:
+            return  # no block has come since
+        fee = max(fee_for(500, self._node.call("estimatesmartfee", 1)["feerate"]), LEAST_FEE)
+        if pending is not None:
+            fee = max(fee, 2 * pending["fee"])
+        while fee <= min(self.amount // MOST_FEE_SHARE, balance):
             try:
-                self._node.call("sendrawtransaction", transfer.raw.hex(), 0)
+                self._node.call("sendrawtransaction", sign(fee).raw.hex(), 0)
             except Exception as refused:  # of whatever class the node's client raises
                 if not any(reason in str(refused) for reason in FEE_REFUSALS):
                     raise
@@ -180,60 +289,115 @@ class Deposit:
             else:
                 return
 
+    def _own_payment(self) -> dict[str, Any] | None:
+        ours = (
+            each for each in self._own_pending if (each["recipient"], each["amount"]) == (self.address, self.amount)
+        )
+        return next(ours, None)
+
+    def _depth(self, entry: dict[str, Any]) -> int:
+        return int(self._info["blocks"] - entry["height"] + 1)
+
+    def _taking(self, txid: str, confirmations: int) -> Taking:
+        if txid not in self._secrets:
+            secret = self._node.call("getrawtransaction", txid, True)["shared"].get("secret")
+            self._secrets[txid] = bytes.fromhex(secret) if secret else None
+        return Taking(confirmations, self._secrets[txid])
+
 
 class Swap:
-    """One person's part. Call `act` after each block; it does what is due and says how things stand."""
+    """One person's part. Call `act` after each block; it does what is due and returns how things stand."""
 
     def __init__(self, terms: Terms, key: PrivateKey, node_1: Node, node_2: Node) -> None:
         self._terms, self._key = terms, key
+        self._window_s = window_of((node_1.spec, node_2.spec))
+        self._depth = max(terms.confirmations, LEAST_CONFIRMATIONS)
         self._first = Deposit(node_1, key, terms.account_1, terms.amount_1, terms.until_1)
         self._second = Deposit(node_2, key, terms.account_2, terms.amount_2, terms.until_2)
+        self.refusal: str | None = None
+        """The reason why we pay nothing under these terms, once `act` has found one."""
 
     def act(self) -> str:
         self._first.look()
         self._second.look()
+        if self._key.public_key not in (self._terms.alice, self._terms.bob):
+            self.refusal = "our key is neither Alice's nor Bob's"
+            return "done"
         return self._alice() if self._key.public_key == self._terms.alice else self._bob()
 
     def _alice(self) -> str:
-        terms, own, other = self._terms, self._first, self._second
-        if other.taken(terms.confirmations, by_secret=True) or own.taken(terms.confirmations):
-            return "done"
-        in_time = other.time + terms.window_s <= other.until
-        is_gone = other.taken(1, by_secret=False)
-        if not is_gone and (other.secret or (other.paid(terms.confirmations) and in_time)):
-            if not other.taken(1):  # once the secret is shown, the payment must get into a block
-                other.take(secret_of(self._key, terms.bob))
-            return "taking"
-        if own.is_open and own.paid(1):
-            if not own.taken(1):
-                own.take()
-            return "taking back"
-        left = 3 if own.paid(0) else 4  # windows; one may pass until a payment that waits gets into a block
-        if not own.paid(1) and own.time + left * terms.window_s <= own.until:
+        own, other = self._first, self._second
+        secret = secret_of(self._key, self._terms.bob)
+        is_ours = sha256(secret).digest() == self._terms.digest
+        # Revealing the secret gives Bob our deposit, so there must be time to confirm the payment that takes Bob's.
+        is_safe = other.paid(self._depth) and other.is_full and self._has_time(other, 1)
+        reveals = is_ours and (is_safe or own.secret or other.secret)
+        if state := self._settle(own, other, secret if reveals else None):
+            return state
+        windows = 3 if own.is_being_paid else 4  # one may pass until a pending payment gets into a block
+        if not own.paid(1) and self._has_time(own, windows) and self._accepts(own, self._secret_refusal(is_ours)):
             own.pay()
             return "paying"
-        return "waiting" if own.paid(0) else "done"
+        return "waiting" if own.is_being_paid or own.paid(1) else "done"
 
     def _bob(self) -> str:
-        terms, own, other = self._terms, self._second, self._first
-        if other.taken(terms.confirmations) or own.taken(terms.confirmations, by_secret=False):
-            return "done"
-        if own.secret:
-            if not other.taken(1):
-                other.take(own.secret)
-            return "taking"
-        if own.is_open and own.paid(1):
-            if not own.taken(1):
-                own.take()
-            return "taking back"
-        left = 1 if own.paid(0) else 2
-        in_time = (
-            own.time + left * terms.window_s <= own.until and other.time + (left + 1) * terms.window_s <= other.until
-        )
-        if not own.paid(1) and other.paid(terms.confirmations) and in_time:
+        own, other = self._second, self._first
+        secret = own.secret or other.secret
+        if state := self._settle(own, other, secret):
+            return state
+        windows = 1 if own.is_being_paid else 2
+        may_pay = not own.paid(1) and not secret and self._has_time(own, windows) and self._accepts(own)
+        if may_pay and other.paid(self._depth) and other.is_full:
             own.pay()
             return "paying"
-        return "waiting" if own.paid(0) or in_time else "done"
+        return "waiting" if may_pay or own.is_being_paid or own.paid(1) else "done"
+
+    def _settle(self, own: Deposit, other: Deposit, secret: bytes | None) -> str | None:
+        """Takes the other deposit if `secret` is given, or else ours back. Returns None if neither is due."""
+        # Only we can use the secret on the other deposit and the timelock on ours, and we always take everything.
+        if other.taken(1, by_secret=True):
+            return "done" if other.taken(self._depth, by_secret=True) else "taking"
+        if secret and other.has_coins:
+            other.take(secret)
+            return "taking"
+        if own.is_open and own.has_coins:
+            own.take()
+            return "taking back"
+        if own.taken(1) and not own.has_coins and not own.is_being_paid:
+            return "done" if own.taken(self._depth) else "waiting" if secret else "taking back"
+        return None
+
+    def _has_time(self, deposit: Deposit, windows: int) -> bool:
+        """Whether so many windows are left of a timelock. A chain without new blocks is late, so the later counts."""
+        window_s = max(self._terms.window_s, self._window_s)
+        return max(self._first.time, self._second.time) + windows * window_s <= deposit.until
+
+    def _accepts(self, own: Deposit, refusal: str | None = None) -> bool:
+        self.refusal = refusal or self._first.obstacle() or self._second.obstacle() or self._terms_refusal(own)
+        return self.refusal is None
+
+    def _secret_refusal(self, is_ours: bool) -> str | None:
+        if not is_ours:
+            return "the digest is not that of our secret"
+        if self._first.was_digest_used() or self._second.was_digest_used():
+            return "this key has used its secret in another swap with Bob: use another key"
+        return None
+
+    def _terms_refusal(self, own: Deposit) -> str | None:
+        terms = self._terms
+        if terms.alice == terms.bob:
+            return "Alice and Bob have the same key"
+        if not LEAST_CONFIRMATIONS <= terms.confirmations <= WINDOW_BLOCKS // 2:
+            return f"confirmations must be from {LEAST_CONFIRMATIONS} to {WINDOW_BLOCKS // 2}"
+        if terms.window_s < self._window_s:
+            return f"window_s must be at least {self._window_s} on these chains"
+        if terms.until_1 - terms.until_2 < 2 * terms.window_s:
+            return "until_1 must be at least two windows after until_2"
+        if own.until > max(self._first.time, self._second.time) + MOST_WINDOWS * self._window_s:
+            return f"our coins could be locked for more than {MOST_WINDOWS} windows"
+        if min(terms.amount_1, terms.amount_2) < LEAST_AMOUNT:
+            return f"both amounts must be at least {LEAST_AMOUNT} base units"
+        return None
 
 
 # --- as a program
@@ -261,22 +425,47 @@ class Remote:
 
 
 def read_terms(path: Path) -> Terms:
-    """The file has the fields of `Terms`, bytes as hex."""
-    fields = json.loads(path.read_text())
-    return Terms(**{name: bytes.fromhex(each) if isinstance(each, str) else each for name, each in fields.items()})
+    """Reads a JSON file with the fields of `Terms`, bytes as hex. Raises ValueError if it is invalid."""
+    pairs = json.loads(path.read_text("utf-8-sig"), object_pairs_hook=tuple)
+    if not isinstance(pairs, tuple):
+        raise ValueError("the terms must be a JSON object")
+    fields: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in fields:  # a reader would see the first value, and a parser takes the last
+            raise ValueError(f"the key {name!r} appears twice")
+        is_hex = name in ("alice", "bob", "digest")
+        if is_hex and not (isinstance(value, str) and re.fullmatch("[0-9a-fA-F]{64}", value)):
+            raise ValueError(f"{name!r} must be 64 hex digits")
+        if not is_hex and (type(value) is not int or not 0 <= value < (2**32 if "until" in name else 2**63)):
+            raise ValueError(f"{name!r} must be a whole number in the range of the chain")
+        fields[name] = bytes.fromhex(value) if is_hex else value
+    try:
+        return Terms(**fields)
+    except TypeError as error:  # a field is missing or unknown
+        raise ValueError(str(error)) from None
 
 
 def main() -> None:
-    terms, key, *nodes = sys.argv[1:]
+    terms_file, key, *nodes = sys.argv[1:]
+    try:
+        terms = read_terms(Path(terms_file))
+    except ValueError as error:
+        sys.exit(f"{terms_file}: {error}")
     specs = [parse_spec(Path(file).read_text()) for file in nodes[2::3]]
     first, second = (Remote(nodes[3 * i], nodes[3 * i + 1], spec) for i, spec in enumerate(specs))
-    swap = Swap(read_terms(Path(terms)), PrivateKey(bytes.fromhex(Path(key).read_text())), first, second)
-    said = ""
-    while said != "done":
-        if (now := swap.act()) != said:
-            said = now
-            print(said, flush=True)
+    swap = Swap(terms, PrivateKey(bytes.fromhex(Path(key).read_text())), first, second)
+    state = ""
+    while state != "done":
+        before = state
+        try:
+            state = swap.act()
+        except (OSError, http.client.HTTPException, ValueError, RefusedError) as error:
+            state = f"trying again: {error}"  # giving up could lose the coins, because the timelocks go on
+        if state != before:
+            print(state, flush=True)
         time.sleep(1)
+    if swap.refusal:
+        sys.exit(f"These terms are refused: {swap.refusal}")
 
 
 if __name__ == "__main__":

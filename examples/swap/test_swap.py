@@ -1,17 +1,21 @@
-"""The swap with everybody leaving at every step, reorganisations, and payments that wait until their fee is raised."""
+"""The swap against a counterparty that leaves, cheats, floods the history or chooses the terms, and with
+reorganisations and payments that wait until their fee is raised."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
+from hashlib import sha256
+from pathlib import Path
 from typing import Any
 
 import pytest
-from swap import Swap, Terms, offer, secret_of
+import swap
+from swap import Swap, Terms, offer, read_terms, secret_of
 
 from pychain.testing import Network, Node, network
-from pychain.wallet import dev_key
+from pychain.wallet import Payment, dev_key, sign_shared_transfer
 
 ALICE, BOB = dev_key(1), dev_key(2)
 COINS_1, COINS_2 = 500_000_000, 300_000_000
@@ -149,3 +153,106 @@ def test_who_cheats_gains_nothing(play: Play, who: str, kind: type[Swap], shaken
     stays = "bob" if who == "alice" else "alice"
     play.run({who: play.person(who, kind), stays: play.person(stays)}, shaken)
     assert play.changes()[stays] in (DONE[stays], NOTHING[stays])
+
+
+class Flooder(Swap):
+    """Follows each of its steps with more payments of nothing to both deposits than a page of a history has."""
+
+    def act(self) -> str:
+        said = super().act()
+        if said in ("paying", "taking"):
+            for deposit in (self._first, self._second):
+                for _ in range(swap.PAGE + 1):
+                    deposit._node.wallet(3).send(deposit.address, 0, fee=200)
+        return said
+
+
+@pytest.mark.parametrize("who", ["alice", "bob"])
+def test_a_flood_hides_nothing(play: Play, monkeypatch: pytest.MonkeyPatch, who: str) -> None:
+    monkeypatch.setattr(swap, "PAGE", 3)
+    stays = "bob" if who == "alice" else "alice"
+    play.run({who: play.person(who, Flooder), stays: play.person(stays)})
+    assert play.changes() == DONE
+
+
+class Burner(Swap):
+    """Alice as a miner, who takes Bob's deposit as the fee of a payment from the deposit to itself."""
+
+    def act(self) -> str:
+        self._second.look()
+        if not self._second.is_full:
+            return "waiting" if self._second.taken(0) else super().act()
+        node, condition = self._second._node, self._second.condition
+        way = next(number for number, way in enumerate(condition.ways) if way.digest)
+        payment, secret = Payment(condition.account, 0, COINS_2), secret_of(ALICE, BOB.public_key)
+        transfer = sign_shared_transfer([ALICE], node.spec.genesis_hash, 0, payment, condition, way, secret)
+        node.mine(txs=[transfer.raw.hex()])
+        return "taking"
+
+
+def test_a_secret_in_a_payment_to_the_deposit_itself_is_seen(play: Play) -> None:
+    play.run({"alice": play.person("alice", Burner), "bob": play.person("bob")})
+    assert play.changes()["bob"] == DONE["bob"]
+
+
+def test_alice_goes_on_until_the_own_taking_is_mined(play: Play) -> None:
+    """Bob sees the secret in the mempool and takes first. That is no reason for Alice to stop raising the fee."""
+    alice, bob = play.person("alice"), play.person("bob")
+    while alice.act() != "taking":
+        bob.act()
+        play.tick(0)
+    assert bob.act() == "taking"
+    play.node_1.mine(DEPTH)
+    assert alice.act() == "taking"
+
+
+def test_bob_takes_the_deposit_back_even_if_alice_was_first(play: Play) -> None:
+    alice, bob = play.person("alice"), play.person("bob")
+    alice.act()
+    while bob.act() != "paying":
+        play.tick(0)
+    play.run({})
+    play.run({"alice": alice})
+    play.run({"bob": bob})
+    assert play.changes() == NOTHING
+
+
+OTHER = dev_key(3).public_key
+UNFAIR: dict[str, tuple[str, Callable[[Terms], dict[str, Any]], str]] = {
+    "locks in the wrong order": ("bob", lambda terms: {"until_2": terms.until_1 + 1}, "two windows after"),
+    "locks too close": ("bob", lambda terms: {"until_2": terms.until_1 - terms.window_s}, "two windows after"),
+    "a short window": ("bob", lambda terms: {"window_s": 1, "until_2": terms.until_1 - 2}, "window_s must be"),
+    "no confirmations": ("bob", lambda terms: {"confirmations": 0}, "confirmations must be"),
+    "locked for decades": ("bob", lambda terms: {"until_1": 2**32 - 1, "until_2": 4 * 10**9}, "could be locked"),
+    "a refund to somebody else": ("bob", lambda terms: {"bob": OTHER}, "neither Alice's nor Bob's"),
+    "too little to take": ("bob", lambda terms: {"amount_1": 1_000}, "both amounts"),
+    "a secret that Bob knows": ("alice", lambda terms: {"digest": sha256(bytes(32)).digest()}, "not that of our"),
+    "Alice locked for decades": ("alice", lambda terms: {"until_1": 2**32 - 1}, "could be locked"),
+}
+
+
+@pytest.mark.parametrize("case", UNFAIR)
+def test_unfair_terms_are_refused(play: Play, case: str) -> None:
+    who, change, why = UNFAIR[case]
+    play.terms = replace(play.terms, **change(play.terms))
+    if who == "bob":
+        play.node_1.wallet(1).send(play.person("alice")._first.address, play.terms.amount_1)
+        play.node_1.mine(DEPTH)
+    honest = play.person(who)
+    assert honest.act() == "done"
+    assert why in str(honest.refusal)
+    assert [net[0].call("getrawmempool") for net in play.nets] == [[], []]
+
+
+def test_a_secret_is_used_once(play: Play) -> None:
+    assert play.person("alice").act() == "paying"
+    play.tick(0)
+    play.terms = replace(play.terms, until_1=play.terms.until_1 + 1)
+    again = play.person("alice")
+    assert (again.act(), "another swap" in str(again.refusal)) == ("done", True)
+
+
+def test_terms_with_a_repeated_key_are_refused(tmp_path: Path) -> None:
+    (tmp_path / "terms.json").write_text('{"amount_1": 500000000, "amount_1": 5}')
+    with pytest.raises(ValueError, match="'amount_1' appears twice"):
+        read_terms(tmp_path / "terms.json")

@@ -10,13 +10,14 @@ import pytest
 from tests.testing.runtimes import run_pytest
 
 PROJECT = Path(__file__).parents[2] / "examples" / "swap"
+DISTRUST = "(flood and alice) or refused or used_once or goes_on"
 
 
 @pytest.mark.parametrize(
     ("chosen", "passed", "world"),
     [
-        ("agreed or (cheats and None) or (loses_nothing and None and 0 and not 5000)", 16, "virtual"),
-        pytest.param("", 106, "virtual", marks=pytest.mark.long),
+        (f"agreed or (cheats and None) or (loses_nothing and None and 0 and not 5000) or {DISTRUST}", 29, "virtual"),
+        pytest.param("", 122, "virtual", marks=pytest.mark.long),
         pytest.param("cheats and None or agreed and None", 5, "real", marks=pytest.mark.long),
     ],
 )
