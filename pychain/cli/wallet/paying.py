@@ -203,9 +203,12 @@ class _Order:
         context, draft = self.context, self._plain_draft(sequence)
         out = TransferOutput(context, context.keystore.load(self.name), output)
         draft = out.merged(draft)
-        yes = self.yes or self.sender.watched  # nothing is signed, so there is nothing to ask
-        confirm_draft(context, "Sign this payment?", draft, signing_doubts(context, draft), yes=yes, typed=self.typed)
-        if not self.sender.watched:
+        doubts = signing_doubts(context, draft)
+        if self.sender.watched:  # nothing is signed, so there is nothing to ask
+            for doubt in [*doubts_about_recipient(context, draft.payment.recipient), *doubts]:
+                warn(doubt)
+        else:
+            confirm_draft(context, "Sign this payment?", draft, doubts, yes=self.yes, typed=self.typed)
             signer = signer_for(context, self.name, self.sender, self.password_file)
             draft = draft.signed(signer, context.spec.genesis_hash)
         self._record(draft)
