@@ -86,7 +86,7 @@ class AddressManager(Manager):
         if address is not None and not self._defences.own_dials:
             self._answered(address, now)
         if self._relays:
-            self._relay.peer_ready(peer)
+            self._relay.peer_ready(peer, now)
         if not peer.inbound:
             self._answered(peer.address, now)
             talker.asked = True
@@ -237,14 +237,18 @@ class AddressRelay:
         self._wake = wake
         self._random = random
         self._peers: dict[int, Peer] = {}
+        self._allowed: dict[int, TokenBucket] = {}
+        """What each peer still accepts; it would drop further addresses."""
         self._waiting: dict[int, list[AddressEntry]] = {}
         self._timers: Timers[int] = Timers()
 
-    def peer_ready(self, peer: Peer) -> None:
+    def peer_ready(self, peer: Peer, now: Now) -> None:
         self._peers[peer.peer_id] = peer
+        self._allowed[peer.peer_id] = TokenBucket(limits.ADDRS_RATE, now.mono_ns, initial=1)
 
     def peer_closed(self, peer_id: int) -> None:
         self._peers.pop(peer_id, None)
+        self._allowed.pop(peer_id, None)
         self._waiting.pop(peer_id, None)
         self._timers.cancel(peer_id)
 
@@ -269,9 +273,16 @@ class AddressRelay:
                 count += 1
 
     def poll(self, now: Now) -> None:
-        """Send the batches that are due."""
+        """Send the batches that are due. Addresses beyond a peer's rate wait for the next batch."""
         for peer_id in self._timers.due(now.mono_ns):
-            self._wire.send(peer_id, Addrs(tuple(self._waiting.pop(peer_id))))
+            waiting, allowed = self._waiting.pop(peer_id), self._allowed[peer_id]
+            count = min(len(waiting), allowed.available(now.mono_ns))
+            if count:
+                allowed.spend(count, now.mono_ns)
+                self._wire.send(peer_id, Addrs(tuple(waiting[:count])))
+            if waiting[count:]:
+                self._waiting[peer_id] = waiting[count:]
+                self._timers.set(peer_id, now.mono_ns + spread(self._random, limits.ADDRESS_RELAY_DELAY_NS))
 
     def deadline(self) -> int | None:
         return self._timers.deadline()

@@ -320,7 +320,7 @@ def test_however_many_nodes_come_a_peer_is_told_little() -> None:
     for peer_id in (1, 2):
         messages = wire.sent_to(peer_id, Addrs)
         assert 1 <= len(messages) <= 4
-        assert all(len(message.entries) <= limits.MAX_RELAYED_ADDRS for message in messages)
+        assert sum(len(message.entries) for message in messages) <= 1 + 100 // 10, "the peer accepts one in 10 s"
 
 
 def test_who_is_gone_is_told_nothing() -> None:
