@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from nacl.signing import SigningKey
 
 from pychain.base.errors import ConfigError
+from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import LAST_TIME
 from pychain.chain.spec import MAX_SPEC_BYTES, PACKAGED_NETWORKS, packaged_spec, parse_spec
@@ -192,6 +193,14 @@ def test_advice_to_nodes_does_not() -> None:
     assert spec.min_chain_work == 77
 
 
+def test_an_allocation_may_name_its_account_by_address() -> None:
+    key = bytes(range(32))
+    by_key = replace(PLAIN, allocations=((key, 5),))
+    text = by_key.toml().replace(f'"key" = "{key.hex()}"', f'"address" = "{encode_address(PLAIN.hrp, key)}"')
+    assert key.hex() not in text
+    assert parse_spec(text).genesis_hash == read_network(text).genesis_hash == by_key.genesis_hash
+
+
 def test_allocations_keep_the_order_of_the_file() -> None:
     one, other = (b"\x01" * 32, 5), (b"\x02" * 32, 6)
     forth = spec_of(replace(PLAIN, allocations=(one, other)))
@@ -273,6 +282,10 @@ REFUSED: list[tuple[str, Any, str]] = [
     ),
     ("genesis.allocations", [{"key": "01" * 32, "amount": -1}], "at `$.genesis.allocations[0].amount`"),
     ("genesis.allocations", [{"key": "01" * 32, "amount": 2**63}], "at `$.genesis.allocations[0].amount`"),
+    ("genesis.allocations", [{"amount": 1}], "entry 1 of genesis.allocations needs either `address` or `key`"),
+    ("genesis.allocations", [{"key": "01" * 32, "address": "x", "amount": 1}], "and has both"),
+    ("genesis.allocations", [{"address": encode_address("tpyc", bytes(32)), "amount": 1}], "of another network"),
+    ("genesis.allocations", [{"address": "01" * 32, "amount": 1}], "this is not an address"),
     ("genesis.allocations", [{"key": "01" * 32}], "missing required field `amount`"),
     ("genesis.allocations", [{"key": "01" * 32, "amount": 1, "label": "x"}], "unknown field `label`"),
     ("spacing", 10, "unknown field `spacing`"),

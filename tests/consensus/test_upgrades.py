@@ -24,8 +24,10 @@ from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from pychain.testing.specification.network import read_network
 from tests.support.branches import bare_header, timed_branch
 from tests.support.builder import HeaderBranch, spec_of
+from tests.support.upgrades import funding_block, shared_payment, upgraded
 
 NETWORK = Network()
 SPEC = spec_of(NETWORK)
@@ -137,6 +139,8 @@ def test_a_spec_file_with_the_table() -> None:
         ("max_block_bytes = [{ height = 9, value = 5000 }, { height = 5, value = 5000 }]", "heights that rise"),
         ("max_block_bytes = { height = 0, value = 5000 }", "max_block_bytes"),
         ("shared_accounts = 0", "shared_accounts"),
+        ("shared_accounts_mark = 1", "shared_accounts_mark"),
+        ("shared_accounts_mark = 9\nshared_accounts = 9", "Remove one of the two lines"),
     ],
 )
 def test_tables_that_do_not_fit(table: str, why: str) -> None:
@@ -158,3 +162,34 @@ def test_nodes_tell_the_height_of_each_block(monkeypatch: pytest.MonkeyPatch) ->
         coinbase = decode_block(raw).coinbase
         assert coinbase is not None
         assert coinbase.height == height
+
+
+def test_without_heights_blocks_are_judged_at_the_heights_that_they_name() -> None:
+    """The run loop of 0.2 passes no heights."""
+    network = upgraded({"height": 2, "max_block_bytes": 500}, {"height": 2, "shared_accounts": True})
+    spec, first = spec_of(network), funding_block()
+    marked = forge(network, "marked", first)
+    paid = forge(network, "paid", marked, [shared_payment()])
+    unmarked = forge(network, "unmarked", first, extra=bytes(32))
+    large = forge(network, "large", marked, [shared_payment()] * 3)
+    results = verify_blocks(spec, [*[block.raw for block in (first, marked, paid, unmarked, large)], b"", RAW[:82]])
+    codes = [result.rule.code if isinstance(result, RuleError) else None for result in results]
+    assert codes == [None, None, None, "bad-cb-mark", "bad-blk-length", "bad-blk-encoding", "bad-blk-encoding"]
+
+
+@pytest.mark.parametrize(("name", "height"), [("main", 100_000), ("test", 380_000), ("race", 3_800_000)])
+def test_packaged_networks_have_shared_accounts_from_block_1_and_the_marks_of_0_3(name: str, height: int) -> None:
+    later = "max_block_bytes = { height = 5000000, value = 8000000 }\n"
+    text = (files("pychain.chain") / "networks" / f"{name}.toml").read_text("utf-8") + later
+    today = parse_spec(text)
+    of_0_3 = parse_spec(f"{read_packaged(name)}[upgrades]\nshared_accounts = {height}\n{later}")
+    assert today.upgrades.shared_accounts == 1
+    assert today.upgrades.adopted == of_0_3.upgrades.adopted
+    assert (list(today.upgrades.required_marks), list(of_0_3.upgrades.required_marks)) == (
+        [5_000_000],
+        [height, 5_000_000],
+    )
+    reference = read_network(text)
+    for at in (1, height - 1, height, height + 1, 5_000_000):
+        assert rules_at(today, at).mark == reference.rules_at(at).mark
+        assert (at in today.upgrades.required_marks) == reference.needs_mark(at)

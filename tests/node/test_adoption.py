@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -119,3 +120,67 @@ def test_templates_have_the_mark() -> None:
     )
     assert stage.ask(SubmitBlock(found.raw)) is None
     assert found.is_marked
+
+
+def test_a_node_that_lacks_an_upgrade_keeps_its_upgraded_peers() -> None:
+    """They decide when to part. Until then it can still fetch the blocks before the upgrade from them."""
+    stage = Stage(OLD)
+    peer = follower(stage)
+    for block in [*TRUNK, *OLD_BRANCH[:2]]:
+        assert stage.ask(SubmitBlock(block.raw)) is None
+    assert (peer.farewell, peer.closed) == (None, None)
+
+
+@pytest.mark.parametrize(("network", "theirs", "ours"), [(OLD, SAID, None), (NEW, None, SAID)], ids=["ahead", "behind"])
+def test_a_warning_ends_when_that_peer_returns_with_our_rules(network: Network, theirs: Any, ours: Any) -> None:
+    stage = Stage(network)
+    peer = stage.puppet(ready=False)
+    peer.greet(named=theirs, listen_port=4000)
+    peer.leave()
+    stage.puppet(ready=False).greet(named=ours, listen_port=4000)
+    stage.puppet(peer.address.host, ready=False).greet(named=ours, listen_port=4001)
+    assert len(stage.node.queries.warnings()) == 1, "those were other nodes"
+    stage.puppet(peer.address.host, ready=False).greet(named=ours, listen_port=4000)
+    assert stage.node.queries.warnings() == []
+
+
+def test_a_warning_ends_if_the_peer_is_back_before_its_old_connection_ends() -> None:
+    stage = Stage(OLD)
+    stale = follower(stage)
+    stage.puppet(stale.address.host)
+    stale.leave()
+    assert stage.node.queries.warnings() == []
+
+
+def test_a_warning_ends_a_day_after_the_peer_was_last_seen() -> None:
+    stage = Stage(OLD)
+    first = follower(stage)
+    first.leave()
+    stage.move_clock(stage.wall_s + 23 * 3600)
+    again = stage.puppet(first.address.host, ready=False)
+    again.greet(named=SAID)
+    again.leave()
+    stage.move_clock(stage.wall_s + 24 * 3600 - 1)
+    assert len(stage.node.queries.warnings()) == 1
+    stage.wait(1)
+    assert stage.node.queries.warnings() == []
+    follower(stage)
+    assert len(warned(stage)) == 2, "it is logged again when it comes back, and not for each connection"
+
+
+def test_a_peer_that_keeps_dialling_counts_once() -> None:
+    stage = Stage(NEW)
+    for block in TRUNK:
+        assert stage.ask(SubmitBlock(block.raw)) is None
+    for _ in range(3):
+        assert stage.puppet("203.0.113.9").closed is not None
+    assert stage.node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
+
+
+def test_neither_side_is_called_outdated_when_an_upgrade_was_moved() -> None:
+    postponed = replace(OLD, upgrades=({"height": 500, "max_block_bytes": 100_000},))
+    for ours, theirs in ((NEW, postponed), (postponed, NEW)):
+        stage, height = Stage(ours), theirs.upgrades[0]["height"]
+        stage.puppet(ready=False).greet(named={"upgrades": [[height, theirs.rules_at(height).mark]]})
+        (line,) = stage.node.queries.warnings()
+        assert line.startswith("peers with other rules than this node from block 5 on: 1. Compare [upgrades]")

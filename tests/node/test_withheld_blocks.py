@@ -1,12 +1,15 @@
-"""Headers of a longer chain whose blocks nobody gives: the node goes on with the chain that it has."""
+"""Headers of a longer chain whose blocks nobody gives: the node goes on with the best chain that it can get."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import pytest
 
-from pychain.testing.chainspec.forge import forge, genesis
+from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.network import Network
-from tests.support.puppet import ChainPuppet, Stage, grow
+from tests.support.puppet import BLOCK, MOST_WORK, ChainPuppet, Stage, grow
+from tests.support.upgrades import logged_warnings, submit, tip, warnings
 
 NETWORK = Network()
 ROOT = genesis(NETWORK)
@@ -47,3 +50,123 @@ def test_a_slow_sync_is_a_sync(stage: Stage) -> None:
         stage.wait(50)
         assert stage.node.queries.sync().behind
         slow.serve(block.hash)
+
+
+# --- a lighter branch that a peer delivers
+
+HEAVY = [*TRUNK, *grow(NETWORK, TRUNK[-1], 90, "heavy")]
+LIGHT = [*TRUNK, *grow(NETWORK, TRUNK[-1], 60, "light")]
+TIMEOUT_S = 20
+
+
+def withholder(stage: Stage, chain: Sequence[Forged] = HEAVY) -> ChainPuppet:
+    peer = stage.chain_puppet(chain, ready=False)
+    peer.silent = {"want"}
+    peer.greet()
+    return peer
+
+
+def test_headers_of_a_peer_that_left_hide_nothing(stage: Stage) -> None:
+    withholder(stage).leave()
+    stage.chain_puppet(LIGHT)
+    assert tip(stage) == LIGHT[-1].hash
+
+
+def test_headers_from_before_a_restart_hide_nothing(stage: Stage) -> None:
+    withholder(stage)
+    stage = Stage(NETWORK, store=stage.store)
+    assert stage.node.queries.best_header.hash == HEAVY[-1].hash
+    stage.chain_puppet(LIGHT)
+    assert tip(stage) == LIGHT[-1].hash
+
+
+def test_headers_of_a_pruned_peer_hide_nothing(stage: Stage) -> None:
+    pruned = stage.chain_puppet(HEAVY, ready=False)
+    pruned.lacks = {block.hash for block in HEAVY[:50]}
+    pruned.greet()
+    stage.chain_puppet(LIGHT)
+    assert tip(stage) == LIGHT[-1].hash
+    pruned.lacks.clear()
+    stage.wait(61)
+    assert tip(stage) == HEAVY[-1].hash, "the heavier branch is still asked for"
+
+
+def test_withholding_peers_that_keep_reconnecting_hide_nothing(stage: Stage) -> None:
+    submit(stage, TRUNK)
+    peers = [withholder(stage)]
+    stage.chain_puppet(LIGHT)
+    for _ in range(TIMEOUT_S + 2):
+        peers.append(withholder(stage))
+        peers.pop(0).leave()
+        stage.wait(1)
+    assert tip(stage) == LIGHT[-1].hash
+
+
+def test_several_heavier_branches_hide_nothing(stage: Stage) -> None:
+    submit(stage, TRUNK)
+    withholder(stage)
+    withholder(stage, [*TRUNK, *grow(NETWORK, TRUNK[-1], 80, "second")])
+    stage.chain_puppet(LIGHT)
+    stage.wait(2 * TIMEOUT_S + 1)
+    assert tip(stage) == LIGHT[-1].hash
+
+
+def test_a_pending_request_for_headers_does_not_keep_the_lighter_peer_from_being_asked(stage: Stage) -> None:
+    withholder(stage).leave()
+    stage.puppet(ready=False).greet(work=MOST_WORK)
+    stage.chain_puppet(LIGHT)
+    assert tip(stage) == LIGHT[-1].hash
+
+
+def test_a_peer_that_went_to_a_lighter_branch_is_followed(stage: Stage) -> None:
+    """Its operator has invalidated the heavier branch, whose blocks this node had not fetched yet."""
+    peer = withholder(stage)
+    peer.silent.clear()
+    peer.follow(LIGHT)
+    peer.announce(*LIGHT)
+    stage.wait(TIMEOUT_S + 1)
+    assert tip(stage) == LIGHT[-1].hash
+
+
+def test_the_lighter_branch_is_not_fetched_while_the_best_one_comes(stage: Stage) -> None:
+    submit(stage, TRUNK)
+    slow = withholder(stage)
+    light = stage.chain_puppet(LIGHT)
+    for block in HEAVY[3:6]:
+        stage.wait(TIMEOUT_S - 1)
+        slow.serve(block.hash)
+    assert light.served == []
+
+
+def test_the_node_warns_until_the_blocks_come(stage: Stage) -> None:
+    withholder(stage).leave()
+    stage.chain_puppet(LIGHT)
+    listener = stage.puppet()
+    stage.wait(59)
+    assert warnings(stage) == []
+    stage.wait(1)
+    (line,) = warnings(stage)
+    assert "up to block 93 have more work than this node's chain, but no peer delivers their block 4 (" in line
+    assert logged_warnings(stage) == [line]
+    assert not stage.node.queries.sync().behind
+    assert [BLOCK, [LIGHT[-1].hash]] in listener.all("inv"), "the tip is announced when the sync ends"
+    stage.chain_puppet(HEAVY)
+    assert (tip(stage), warnings(stage)) == (HEAVY[-1].hash, [])
+
+
+def test_a_restarted_node_without_peers_stops_waiting_too(stage: Stage) -> None:
+    withholder(stage)
+    stage = Stage(NETWORK, store=stage.store)
+    assert stage.node.queries.sync().behind
+    stage.wait(60)
+    assert not stage.node.queries.sync().behind
+    assert len(warnings(stage)) == 1
+
+
+def test_fetching_the_lighter_branch_counts_as_a_sync(stage: Stage) -> None:
+    submit(stage, TRUNK)
+    withholder(stage).leave()
+    stage.wait(60)
+    assert not stage.node.queries.sync().behind
+    withholder(stage, LIGHT)
+    assert stage.node.queries.sync().behind

@@ -1,0 +1,273 @@
+"""A node that starts with another chain spec refuses to start, or ends on a chain that this spec accepts."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from pychain.base.errors import ConfigError
+from pychain.chain.hashes import hash_hex
+from pychain.chain.header import decode_header
+from pychain.ledger.adoption import TABLE
+from pychain.ledger.store import Batch
+from pychain.ledger.template import BlockTemplate
+from pychain.node.effects import Commit, ReadBlocks
+from pychain.node.events import BlockRefused
+from pychain.node.requests import GetTemplate, InvalidateBlock, ReconsiderBlock, SubmitBlock, SubmitHeader
+from pychain.testing.chainspec.forge import Forged, forge
+from pychain.testing.chainspec.network import Network
+from tests.support.puppet import Stage, grow
+from tests.support.upgrades import (
+    PAYER,
+    PLAIN,
+    ROOT,
+    SHARED_FROM_THE_START,
+    funding_block,
+    logged_warnings,
+    restarted,
+    shared_payment,
+    submit,
+    tip,
+    upgraded,
+    warnings,
+)
+
+AT_5 = upgraded({"height": 5, "max_block_bytes": 100_000})
+AT_500 = upgraded({"height": 500, "max_block_bytes": 100_000})
+TRUNK = grow(PLAIN, ROOT, 4)
+UNMARKED = grow(PLAIN, TRUNK[-1], 6, "unmarked")
+MARKED = grow(AT_5, TRUNK[-1], 3, "marked")
+HARDER = 0x2000FFFF
+
+
+def retarget_at(height: int, rule: str = "fixed", bits: int = HARDER) -> Network:
+    return upgraded({"height": height, "retarget": {"bits": bits, "half_life_s": 7200, "params": {}, "rule": rule}})
+
+
+def node_with(network: Network, *blocks: Forged) -> Stage:
+    return submit(Stage(network), blocks)
+
+
+def as_written_by_0_3(stage: Stage) -> Stage:
+    """Drop the fields of the stored table that version 0.3 did not have."""
+    version, lines, *_ = msgspec.msgpack.decode(stage.store.table(TABLE) or b"")
+    stage.store.commit(Batch(tables={TABLE: msgspec.msgpack.encode([version, lines])}))
+    stage.store.advance()
+    return stage
+
+
+# --- the spec has a new upgrade
+
+
+def test_the_warning_says_how_many_blocks_were_disconnected_and_why() -> None:
+    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5)
+    assert tip(stage) == TRUNK[-1].hash
+    (line,) = warnings(stage)
+    assert "disconnected 6 blocks (5 to 10)" in line
+    assert "upgrade at block 5 (max_block_bytes)" in line
+    assert logged_warnings(stage) == [line]
+    assert warnings(restarted(stage, AT_5)) == [], "the next start disconnects nothing"
+
+
+def test_an_upgrade_in_the_future_disconnects_nothing() -> None:
+    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_500)
+    assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
+
+
+def test_the_warning_survives_a_crash_before_the_blocks_are_disconnected() -> None:
+    store = node_with(PLAIN, *TRUNK, *UNMARKED).store
+    crashed = Stage(AT_5, store=store, held_back=(ReadBlocks,))
+    assert tip(crashed) == UNMARKED[-1].hash
+    stage = restarted(crashed, AT_5)
+    assert tip(stage) == TRUNK[-1].hash
+    assert "disconnected 6 blocks" in warnings(stage)[0]
+
+
+def test_no_template_is_made_on_a_tip_that_is_being_disconnected() -> None:
+    stage = Stage(AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
+    request = stage.ask_later(GetTemplate())
+    stage.wait(5)
+    assert request not in stage.answers
+    stage.release()
+    template = stage.answers[request]
+    assert isinstance(template, BlockTemplate)
+    assert template.height == 5
+
+
+@pytest.mark.parametrize("old_table", [False, True])
+def test_the_right_spec_restores_what_a_mistyped_height_disconnected(old_table: bool) -> None:
+    mistyped = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5)
+    stage = restarted(as_written_by_0_3(mistyped) if old_table else mistyped, AT_500)
+    assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
+
+
+def test_a_mistyped_height_can_be_taken_back_after_mining_as_the_error_says() -> None:
+    mistyped = submit(restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5), MARKED)
+    with pytest.raises(ConfigError, match=f"invalidateblock {hash_hex(MARKED[0].hash)}"):
+        restarted(mistyped, AT_500)
+    assert mistyped.ask(InvalidateBlock(MARKED[0].hash)) is None
+    assert tip(restarted(mistyped, AT_500)) == UNMARKED[-1].hash
+
+
+@pytest.mark.parametrize("old_table", [False, True])
+def test_reconsiderblock_does_not_bring_back_a_chain_that_the_spec_refuses(old_table: bool) -> None:
+    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5)
+    stage = restarted(as_written_by_0_3(stage) if old_table else stage, AT_5)
+    assert stage.ask(ReconsiderBlock(UNMARKED[-1].hash)) is None
+    assert tip(stage) == TRUNK[-1].hash
+
+
+def test_a_stored_block_that_was_never_connected_is_refused_too() -> None:
+    other = forge(PLAIN, "other", TRUNK[-1])
+    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED, other), AT_5)
+    assert tip(stage) == stage.node.queries.best_header.hash == TRUNK[-1].hash
+    assert [event for event in stage.events if isinstance(event, BlockRefused)] == [], "it was not even tried"
+
+
+def test_a_pruned_node_that_cannot_go_back_does_not_start() -> None:
+    stage = node_with(PLAIN, *TRUNK, *UNMARKED)
+    assert stage.store.prune(below=7, keep_bytes=0)
+    with pytest.raises(ConfigError, match=r"rules change at block 5, but the blocks since then are pruned"):
+        restarted(stage, AT_5)
+
+
+def test_a_chain_that_an_older_version_extended_past_a_known_upgrade() -> None:
+    """Version 0.2 ignores the stored table, so the table is no proof that the block has the mark."""
+    table = node_with(AT_5, *TRUNK).store.table(TABLE)
+    stage = node_with(PLAIN, *TRUNK, *UNMARKED)
+    stage.store.commit(Batch(tables={TABLE: table or b""}))
+    stage.store.advance()
+    assert tip(restarted(stage, AT_5)) == TRUNK[-1].hash
+
+
+# --- headers
+
+
+def test_a_retarget_rule_from_block_1_refuses_the_whole_chain() -> None:
+    stage = restarted(node_with(PLAIN, *TRUNK), retarget_at(1))
+    assert tip(stage) == ROOT.hash
+    assert "disconnected 4 blocks (1 to 4)" in warnings(stage)[0]
+    assert stage.ask(ReconsiderBlock(TRUNK[0].hash)) is None
+    assert tip(stage) == ROOT.hash
+    assert tip(restarted(stage, PLAIN)) == TRUNK[-1].hash
+
+
+def test_the_first_header_that_a_new_rule_refuses_may_come_after_its_height() -> None:
+    """Under asert the bits stay the same while the blocks come on time."""
+    early = forge(PLAIN, "early", TRUNK[-1], time=TRUNK[-1].time + 1)
+    stage = restarted(node_with(PLAIN, *TRUNK, early, *grow(PLAIN, early, 2)), retarget_at(1, "asert", 0))
+    assert tip(stage) == early.hash
+    assert "block 6 does not follow its upgrade at block 1 (retarget)" in warnings(stage)[0]
+
+
+def test_stored_headers_without_bodies_are_judged_under_a_new_retarget_rule() -> None:
+    """They have the new mark and the old bits, so only their headers show that they are invalid."""
+    new = retarget_at(5)
+    wrong = grow(new, TRUNK[-1], 3, "old bits")
+    stage = node_with(PLAIN, *TRUNK)
+    stage.puppet().announce(*wrong)
+    assert stage.node.queries.best_header.hash == wrong[-1].hash
+    stage = restarted(stage, new)
+    assert stage.ask(SubmitBlock(wrong[0].raw)) == "duplicate-invalid"
+    assert stage.node.queries.best_header.hash == TRUNK[-1].hash
+    submit(stage, [forge(new, "new bits", TRUNK[-1], bits=HARDER)])
+    assert stage.node.queries.tip.height == 5
+
+
+def test_stored_headers_are_judged_when_a_retarget_rule_is_taken_back() -> None:
+    stage = node_with(retarget_at(5), *TRUNK)
+    harder = forge(PLAIN, "new bits and no mark", TRUNK[-1], bits=HARDER)
+    assert stage.ask(SubmitHeader(decode_header(harder.header))) is None
+    assert stage.node.queries.best_header.hash == harder.hash
+    assert restarted(stage, PLAIN).ask(SubmitBlock(harder.raw)) == "duplicate-invalid"
+
+
+# --- block sizes and shared accounts from block 1
+
+
+def test_a_smaller_size_from_block_1_refuses_the_first_block_that_is_too_large() -> None:
+    large = forge(PLAIN, "large", TRUNK[-1], [PAYER.transfer(PLAIN.genesis_hash, 0, ROOT.hash, 1, 0, bytes(500))])
+    stage = node_with(PLAIN, *TRUNK, large, *grow(PLAIN, large, 1))
+    assert restarted(stage, upgraded({"height": 1, "max_block_bytes": len(large.raw)})).node.queries.tip.height == 6
+    smaller = upgraded({"height": 1, "max_block_bytes": len(large.raw) - 1})
+    assert tip(restarted(stage, smaller)) == TRUNK[-1].hash
+    stage.store.prune(below=3, keep_bytes=0)
+    with pytest.raises(ConfigError, match="cannot check block 1, because it is pruned"):
+        restarted(stage, smaller)
+
+
+SHARED = upgraded(SHARED_FROM_THE_START)
+FUNDING = funding_block()
+PAID = forge(SHARED, "paid", FUNDING, [shared_payment()])
+
+
+@pytest.mark.parametrize("network", [PLAIN, upgraded({"height": 3, "shared_accounts": True})])
+def test_shared_accounts_that_have_paid_cannot_be_lost_or_moved(network: Network) -> None:
+    stage = node_with(SHARED, FUNDING, PAID)
+    with pytest.raises(ConfigError, match=r"a shared account has paid in block 2 .* `shared_accounts = 1`"):
+        restarted(stage, network)
+    stage.store.prune(below=3, keep_bytes=0)
+    with pytest.raises(ConfigError, match="block 1 is pruned"):
+        restarted(stage, network)
+
+
+def test_a_shared_payment_on_another_branch_is_refused_when_it_would_be_connected() -> None:
+    empty = grow(PLAIN, FUNDING, 2, "empty")
+    stage = restarted(node_with(SHARED, FUNDING, PAID, *empty), PLAIN)
+    assert stage.ask(InvalidateBlock(empty[0].hash)) is None
+    assert tip(stage) == FUNDING.hash
+    assert tip(restarted(stage, SHARED)) == PAID.hash
+
+
+# --- the spec lacks an upgrade
+
+
+def test_an_upgrade_has_passed_once_its_block_is_the_tip() -> None:
+    assert tip(restarted(node_with(AT_5, *TRUNK), PLAIN)) == TRUNK[-1].hash
+    with pytest.raises(ConfigError, match="changed its rules at block 5"):
+        restarted(node_with(AT_5, *TRUNK, MARKED[0]), PLAIN)
+
+
+def test_a_marked_branch_that_is_not_active_is_refused_when_it_would_be_connected() -> None:
+    longer = grow(PLAIN, TRUNK[1], 2, "longer")
+    stage = node_with(AT_5, *TRUNK, *MARKED)
+    assert stage.ask(InvalidateBlock(TRUNK[2].hash)) is None
+    stage = restarted(submit(stage, longer), PLAIN)
+    assert stage.ask(ReconsiderBlock(TRUNK[2].hash)) is None
+    assert stage.node.queries.tip.height == 4
+
+
+def test_a_block_that_a_peer_sent_without_the_mark_is_valid_once_the_upgrade_is_postponed() -> None:
+    stage = node_with(AT_5, *TRUNK)
+    assert stage.ask(SubmitBlock(UNMARKED[0].raw)) == "bad-cb-mark"
+    assert restarted(stage, AT_500).ask(SubmitBlock(UNMARKED[0].raw)) is None
+
+
+# --- the operator's marks
+
+
+@pytest.mark.parametrize("old_table", [False, True])
+def test_an_upgrade_is_taken_back_by_invalidateblock_and_the_earlier_spec(old_table: bool) -> None:
+    stage = node_with(AT_5, *TRUNK, *MARKED)
+    assert stage.ask(InvalidateBlock(MARKED[0].hash)) is None
+    stage = restarted(as_written_by_0_3(stage) if old_table else stage, PLAIN)
+    assert (tip(stage), warnings(stage)) == (TRUNK[-1].hash, [])
+
+
+@pytest.mark.parametrize("height", [2, 5, 8])
+@pytest.mark.parametrize("has_bodies", [True, False])
+def test_no_change_of_the_spec_undoes_invalidateblock(height: int, has_bodies: bool) -> None:
+    chain = [*TRUNK, *UNMARKED]
+    stage = node_with(PLAIN, *chain[: 10 if has_bodies else 1])
+    stage.puppet().announce(*chain)
+    assert stage.ask(InvalidateBlock(chain[height - 1].hash)) is None
+    for network in (SHARED, AT_5, AT_500, retarget_at(1), PLAIN):
+        stage = restarted(stage, network)
+    assert stage.node.queries.best_header.height == height - 1
+    assert stage.ask(ReconsiderBlock(chain[height - 1].hash)) is None
+    assert stage.node.queries.best_header.height == 10
+
+
+def test_a_start_with_the_same_spec_writes_nothing() -> None:
+    stage = node_with(AT_5, *TRUNK, *MARKED)
+    assert Stage(AT_5, store=stage.store, held_back=(Commit,)).held == []

@@ -1,0 +1,71 @@
+"""Rules that depend on a height are taken from the block's own place: in activation, templates and pushed blocks."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.ledger.template import BlockTemplate
+from pychain.node.requests import GetTemplate, InvalidateBlock, SubmitBlock
+from pychain.testing.chainspec.forge import forge
+from tests.support.puppet import Stage, grow
+from tests.support.upgrades import (
+    PAYER,
+    PLAIN,
+    ROOT,
+    SHARED_FROM_THE_START,
+    funding_block,
+    shared_payment,
+    submit,
+    tip,
+    upgraded,
+)
+
+SHARED = upgraded(SHARED_FROM_THE_START)
+
+
+def test_a_timelock_that_is_open_on_the_tip_is_closed_on_a_lower_branch() -> None:
+    funding = funding_block(locked_until=4)
+    active = grow(SHARED, funding, 5)
+    early = forge(SHARED, "early", funding, [shared_payment(locked_until=4)])
+    stage = submit(Stage(SHARED), [funding, *active, early])
+    assert stage.ask(InvalidateBlock(active[0].hash)) is None
+    assert tip(stage) == funding.hash
+
+
+def test_a_timelock_that_is_closed_on_the_tip_is_open_on_a_higher_branch() -> None:
+    funding = funding_block(locked_until=4)
+    active, other = grow(SHARED, funding, 1), grow(SHARED, funding, 2, "other")
+    paid = forge(SHARED, "paid", other[-1], [shared_payment(locked_until=4)])
+    stage = submit(Stage(SHARED), [funding, *active])
+    with stage.together():
+        for block in (*other, paid):
+            stage.ask_later(SubmitBlock(block.raw))
+    assert tip(stage) == paid.hash
+
+
+@pytest.mark.parametrize("limit", range(1_000, 1_160, 16))
+def test_the_template_at_an_upgrade_fits_the_new_size_together_with_the_mark(limit: int) -> None:
+    """The limits cover the length of one transfer, so for some of them the mark decides whether the last one fits."""
+    network = upgraded({"height": 2, "max_block_bytes": limit})
+    stage = submit(Stage(network), grow(network, ROOT, 1))
+    peer = stage.puppet(ready=False)
+    peer.greet(named={"upgrades": [[2, network.rules_at(2).mark]]})
+    peer.say("txs", [PAYER.transfer(PLAIN.genesis_hash, sequence, ROOT.hash, 1, 1000) for sequence in range(12)])
+    template = stage.ask(GetTemplate())
+    assert isinstance(template, BlockTemplate)
+    block = template.block(template.coinbase(bytes(32), bytes(100)), template.time, 0)
+    assert limit - 200 < len(block.raw) <= limit
+
+
+def test_blocks_are_pushed_under_the_rules_of_their_own_height() -> None:
+    """The block has the mark, a shared payment, and more bytes than block 1 may have."""
+    small = {"height": 1, "max_block_bytes": 350}
+    network = upgraded(small, {"height": 2, "max_block_bytes": 5_000}, {"height": 2, "shared_accounts": True})
+    stage = submit(Stage(network), [funding_block()])
+    listener = stage.puppet(ready=False)
+    listener.greet(named=stage.puppet(ready=False).all("hello")[0][-1])
+    listener.say("push_blocks", True)
+    block = forge(network, "marked", funding_block(), [shared_payment()])
+    assert len(block.raw) > 350
+    submit(stage, [block])
+    assert [fields[0] for fields in listener.all("compact_block")] == [block.header]

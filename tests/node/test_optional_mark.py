@@ -1,0 +1,149 @@
+"""Networks with `shared_accounts_mark`: the stored chains of 0.2 and 0.3, and peers that run these versions."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.base.errors import ConfigError
+from pychain.chain.hashes import hash_hex
+from pychain.ledger.template import BlockTemplate
+from pychain.node.requests import GetTemplate, InvalidateBlock, ReconsiderBlock, SubmitBlock
+from pychain.testing.chainspec.forge import Forged, forge
+from tests.support.puppet import Puppet, Stage, grow
+from tests.support.upgrades import (
+    PLAIN,
+    SHARED_FROM_THE_START,
+    funding_block,
+    restarted,
+    shared_payment,
+    submit,
+    tip,
+    upgraded,
+    warnings,
+)
+
+AT_5 = {"height": 5, "shared_accounts": True}
+OF_0_2, OF_0_3, TODAY = PLAIN, upgraded(AT_5), upgraded(SHARED_FROM_THE_START, AT_5)
+TRUNK = [funding_block(), *grow(PLAIN, funding_block(), 3)]
+UNMARKED = grow(OF_0_2, TRUNK[-1], 6, "0.2")
+MARKED = grow(OF_0_3, TRUNK[-1], 8, "0.3")
+EARLY_PAYMENT = forge(TODAY, "paid", TRUNK[1], [shared_payment()])
+LISTED = {"upgrades": [[5, OF_0_3.rules_at(5).mark]]}
+
+
+def cut_by_0_3(*mined_since: Forged) -> Stage:
+    stage = restarted(submit(Stage(OF_0_2), [*TRUNK, *UNMARKED]), OF_0_3)
+    assert tip(stage) == TRUNK[-1].hash
+    return submit(stage, mined_since)
+
+
+def peer_of_0_3(stage: Stage) -> Puppet:
+    peer = stage.puppet(ready=False)
+    peer.greet(named=LISTED)
+    return peer
+
+
+def test_new_nodes_write_the_mark_and_list_it() -> None:
+    stage = submit(Stage(TODAY), TRUNK)
+    template = stage.ask(GetTemplate())
+    assert isinstance(template, BlockTemplate)
+    assert template.mark == OF_0_3.rules_at(5).mark
+    assert stage.puppet().all("hello")[0][-1] == {**LISTED, "shared_accounts_mark": 5}
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+def test_the_chains_of_both_versions_open_whole(is_pruned: bool) -> None:
+    for network, branch in ((OF_0_2, UNMARKED), (OF_0_3, MARKED)):
+        old = submit(Stage(network), [*TRUNK, *branch])
+        old.store.prune(below=8 if is_pruned else 0, keep_bytes=0)
+        stage = restarted(restarted(old, TODAY), TODAY)
+        assert (tip(stage), warnings(stage)) == (branch[-1].hash, [])
+        peer_of_0_3(stage)
+        assert bool(warnings(stage)) == (network is OF_0_2), "a node of 0.3 cannot follow the unmarked chain"
+
+
+def test_a_chain_that_0_3_has_cut_is_restored() -> None:
+    stage = restarted(cut_by_0_3(), TODAY)
+    assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
+
+
+def test_a_cut_chain_is_not_restored_over_blocks_that_were_mined_since() -> None:
+    stage = cut_by_0_3(*MARKED[:2])
+    for _ in range(2):
+        stage = restarted(stage, TODAY)
+        assert tip(stage) == MARKED[1].hash
+        (line,) = warnings(stage)
+        assert "pychain 0.3 disconnected 6 blocks (5 to 10)" in line
+        assert f"reconsiderblock {hash_hex(UNMARKED[0].hash)}" in line
+    assert stage.ask(ReconsiderBlock(UNMARKED[0].hash)) is None
+    assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
+
+
+def test_a_cut_chain_with_less_work_is_an_ordinary_branch_after_one_warning() -> None:
+    stage = restarted(cut_by_0_3(*MARKED), TODAY)
+    assert tip(stage) == MARKED[-1].hash
+    assert "keeps its tip" in warnings(stage)[0]
+    stage = restarted(stage, TODAY)
+    assert warnings(stage) == []
+    more = grow(TODAY, UNMARKED[-1], 3)
+    assert tip(submit(stage, more)) == more[-1].hash
+
+
+def test_the_unmarked_block_of_a_peer_that_0_3_refused_is_valid_now() -> None:
+    old = submit(Stage(OF_0_3), TRUNK)
+    assert old.ask(SubmitBlock(UNMARKED[0].raw)) == "bad-cb-mark"
+    assert restarted(old, TODAY).ask(SubmitBlock(UNMARKED[0].raw)) is None
+
+
+def test_a_user_s_own_height_keeps_its_meaning() -> None:
+    assert tip(restarted(submit(Stage(TODAY), [*TRUNK, *UNMARKED]), OF_0_3)) == TRUNK[-1].hash
+    with pytest.raises(ConfigError, match="a shared account has paid in block 3"):
+        restarted(submit(Stage(TODAY), [*TRUNK[:2], EARLY_PAYMENT]), OF_0_3)
+
+
+def test_no_old_peer_is_disconnected_for_the_mark() -> None:
+    stage = Stage(TODAY)
+    peers = [stage.puppet(), peer_of_0_3(stage)]
+    submit(stage, [*TRUNK, *MARKED])
+    assert [(peer.farewell, peer.closed) for peer in peers] == [(None, None)] * 2
+    (line,) = warnings(stage)
+    assert line.startswith("peers with the rules of pychain 0.2 or older cannot follow this chain from block 5 on")
+
+
+def test_peers_of_0_2_follow_an_unmarked_chain_until_a_shared_account_pays() -> None:
+    stage = submit(Stage(TODAY), [*TRUNK, *UNMARKED])
+    stage.puppet()
+    assert warnings(stage) == []
+    submit(stage, [forge(TODAY, "paid", UNMARKED[-1], [shared_payment()])])
+    assert "0.2 or older cannot follow this chain from block 11 on, which has a payment" in warnings(stage)[0]
+
+
+def test_a_node_warns_about_0_3_once_the_chain_has_an_early_payment() -> None:
+    stage = submit(Stage(TODAY), TRUNK[:2])
+    peer_of_0_3(stage)
+    stage.puppet(ready=False).greet(named={**LISTED, "shared_accounts_mark": 5})
+    assert warnings(stage) == []
+    submit(stage, [EARLY_PAYMENT])
+    expected = (
+        "peers with the rules of pychain 0.3 cannot follow this chain from block 3 on, which has a payment from a "
+        "shared account: 1. Update them"
+    )
+    assert warnings(stage) == [expected]
+    stage = restarted(stage, TODAY)
+    peer_of_0_3(stage)
+    assert warnings(stage) == [expected]
+    assert stage.ask(InvalidateBlock(EARLY_PAYMENT.hash)) is None
+    assert warnings(stage) == []
+
+
+def test_a_payment_at_the_height_is_none_that_0_3_refuses() -> None:
+    stage = submit(Stage(TODAY), [*TRUNK, forge(TODAY, "paid", TRUNK[-1], [shared_payment()])])
+    peer_of_0_3(stage)
+    assert warnings(stage) == []
+
+
+def test_a_later_upgrade_disconnects_old_peers_at_its_own_height() -> None:
+    later = upgraded(SHARED_FROM_THE_START, AT_5, {"height": 2000, "max_block_bytes": 100_000})
+    stage = submit(Stage(later), [*TRUNK, *MARKED])
+    assert stage.puppet().closed is None
+    assert "peers that do not follow the new rules from block 2000 on: 1" in warnings(stage)

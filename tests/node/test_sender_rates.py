@@ -1,0 +1,171 @@
+"""An honest node stays within the rates of its peers, on a network that is not for development.
+
+Two real nodes run in virtual time, where nothing takes CPU time, so they send faster than any machine would.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from pychain.base.time import NS
+from pychain.consensus.rulebook import Rulebook
+from pychain.node.requests import LoadBlocks, PingPeers, SubmitBlock
+from pychain.p2p import limits
+from pychain.p2p.misbehaviour import Misbehaviour, Offence
+from pychain.sim.host import Host
+from pychain.sim.network import LinkModel
+from pychain.sim.world import World
+from pychain.testing.chainspec.forge import Forged, forge, genesis
+from pychain.testing.chainspec.keys import signer
+from pychain.testing.chainspec.network import Network
+from tests.node.test_compact_blocks import give_txs, push
+from tests.support.builder import spec_of
+from tests.support.puppet import BLOCK, Stage, grow
+from tests.support.upgrades import submit, tip
+
+PAYER = signer("payer")
+NETWORK = Network(allocations=((PAYER.key, 10**9),))
+ROOT = genesis(NETWORK)
+
+
+@pytest.fixture(scope="module")
+def chain() -> list[Forged]:
+    return grow(NETWORK, ROOT, 6_000)
+
+
+@pytest.fixture(autouse=True)
+def offences(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Fails the test if any node counts an offence."""
+    counted: list[tuple[Offence, str]] = []
+    offend = Misbehaviour.offend
+
+    def noted(self: Misbehaviour, *arguments: object) -> object:
+        counted.append(arguments[1:3])  # type: ignore[arg-type]
+        return offend(self, *arguments)  # type: ignore[arg-type, func-returns-value]
+
+    monkeypatch.setattr(Misbehaviour, "offend", noted)
+    yield
+    assert counted[:3] == []
+
+
+def pair(first: list[Forged]) -> tuple[World, Host, Host]:
+    """Returns a miner with some blocks and its peer, on a fast link."""
+    world = World(Rulebook(spec_of(NETWORK)), 1, LinkModel(latency_ns=50_000), start_wall_s=ROOT.time + 1_000_000)
+    miner = world.add("miner")
+    miner.start()
+    miner.ask(LoadBlocks(tuple([block.raw for block in first])))
+    world.run_until(lambda: miner.node.queries.tip.hash == first[-1].hash, 60)
+    peer = world.add("peer", connect=["miner"])
+    world.start()
+    world.run_until(world.agree, 60)
+    return world, miner, peer
+
+
+def mine(world: World, miner: Host, blocks: list[Forged], interval_s: float) -> None:
+    for block in blocks:
+        miner.ask(SubmitBlock(block.raw))
+        world.run_for(interval_s)
+
+
+def test_a_fast_sync(chain: list[Forged]) -> None:
+    _, _, peer = pair(chain)
+    assert peer.node.queries.tip.hash == chain[-1].hash
+
+
+@pytest.mark.parametrize("interval_s", [0.0005, pytest.param(0.02, marks=pytest.mark.wide)])
+def test_a_burst_of_blocks(chain: list[Forged], interval_s: float) -> None:
+    world, miner, _ = pair(chain[:1])
+    mine(world, miner, chain[1:5], 1)
+    mine(world, miner, chain[5:3000], interval_s)
+    world.run_until(world.agree, 2)
+
+
+def test_a_receiver_that_is_paused_during_a_burst_and_slower_blocks(chain: list[Forged]) -> None:
+    world, miner, peer = pair(chain[:1])
+    mine(world, miner, chain[1:5], 1)  # after which the peer has asked for pushed blocks
+    peer.pause()
+    mine(world, miner, chain[5:2500], 0.002)
+    mine(world, miner, chain[2500:2550], 0.5)
+    peer.resume()
+    world.run_until(world.agree, 5)
+    mine(world, miner, chain[2550:2552], 1)
+    assert world.agree()
+
+
+def test_blocks_are_pushed_again_once_the_peer_has_the_headers_after_a_jump(chain: list[Forged]) -> None:
+    stage = Stage(NETWORK)
+    listener = stage.puppet()
+    listener.say("push_blocks", True)
+    assert stage.ask(LoadBlocks(tuple([block.raw for block in chain[:20]]))) is None
+    assert listener.all("inv") == [[BLOCK, [chain[19].hash]]]
+    listener.take("compact_block")
+    submit(stage, chain[20:21])
+    assert listener.take("compact_block") == []
+    listener.say("get_headers", [ROOT.hash], bytes(32))
+    submit(stage, chain[21:22])
+    assert [fields[0] for fields in listener.take("compact_block")] == [chain[21].header]
+
+
+def test_requests_for_headers(chain: list[Forged]) -> None:
+    """Each announcement of an unknown block leads to a request, which this peer answers at once."""
+    stage = Stage(NETWORK)
+    peer = stage.chain_puppet()
+    for block in chain[:200]:
+        peer.say("inv", BLOCK, [block.hash])
+    assert len(peer.take("get_headers")) <= limits.GET_HEADERS_RATE.burst
+    peer.follow(chain[:200])
+    stage.wait(0.1)
+    assert tip(stage) == chain[199].hash, "the last request was delayed, and not dropped"
+
+
+def test_requests_for_the_transactions_of_compact_blocks() -> None:
+    stage = Stage(NETWORK)
+    peer, blocks = stage.chain_puppet(), [ROOT]
+    for sequence in range(limits.GET_BLOCK_TXS_RATE.burst + 1):
+        blocks.append(forge(NETWORK, "b", blocks[-1], [PAYER.transfer(NETWORK.genesis_hash, sequence, ROOT.hash, 1)]))
+        peer.follow(blocks[1:])
+        push(peer, blocks[-1])
+        if peer.take("get_block_txs"):
+            give_txs(peer, blocks[-1])
+    assert tip(stage) == blocks[-1].hash
+    assert len(peer.all("get_block_txs")) <= limits.GET_BLOCK_TXS_RATE.burst
+
+
+def test_requests_to_push_when_peers_bring_blocks_in_turn(chain: list[Forged]) -> None:
+    stage = Stage(NETWORK)
+    peers = [stage.puppet() for _ in range(4)]
+    for number, block in enumerate(chain[:300]):
+        peers[number % 4].say("block", block.raw)
+    assert 0 < max(len(peer.all("push_blocks")) for peer in peers) <= limits.PUSH_BLOCKS_RATE.burst
+
+
+def test_pings_that_the_operator_asks_for() -> None:
+    stage = Stage(NETWORK)
+    peer = stage.puppet()
+    for _ in range(2 * limits.PING_RATE.burst):
+        stage.ask(PingPeers())
+    assert 1 < len(peer.all("ping")) <= limits.PING_RATE.burst
+
+
+def test_a_pruned_node_answers_one_request_with_few_messages(chain: list[Forged]) -> None:
+    stage = submit(Stage(NETWORK), chain[:128])
+    stage.store.prune(below=200, keep_bytes=0)
+    peer = Stage(NETWORK, store=stage.store).puppet()
+    peer.say("want", BLOCK, [block.hash for block in chain[:128]])
+    assert [len(fields[1]) for fields in peer.all("missing")] == [64, 64]
+
+
+def test_blocks_of_another_branch_that_come_after_their_timeout_are_no_offence(chain: list[Forged]) -> None:
+    """A node that was paused first sees the timeout, and then reads the blocks."""
+    stage = submit(Stage(NETWORK), chain[:40])
+    other = grow(NETWORK, ROOT, 41, "other")
+    peer = stage.chain_puppet(other, ready=False)
+    peer.silent = {"want"}
+    peer.greet()
+    asked = peer.wanted(BLOCK)
+    stage.wait(limits.block_timeout_ns(NETWORK.spacing_s) / NS)
+    for block_hash in reversed(asked):
+        peer.serve(block_hash)
+    assert len(asked) == 16

@@ -1,0 +1,67 @@
+"""A small network for tests of upgrades, with a funded payer and a multisig account."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+from pychain.node.events import Notice
+from pychain.node.requests import SubmitBlock
+from pychain.testing.chainspec import wire
+from pychain.testing.chainspec.forge import Forged, forge, genesis
+from pychain.testing.chainspec.keys import signer
+from pychain.testing.chainspec.network import Network
+from pychain.testing.specification.transactions import SIGNATURE_BYTES
+from tests.support.puppet import Stage
+
+PAYER = signer("payer")
+PLAIN = Network(max_block_bytes=50_000, allocations=((PAYER.key, 10**9),))
+ROOT = genesis(PLAIN)
+SHARED_FROM_THE_START = {"height": 1, "shared_accounts": True}
+
+
+def upgraded(*upgrades: dict[str, Any]) -> Network:
+    """Returns the same chain with these upgrades."""
+    return replace(PLAIN, upgrades=upgrades)
+
+
+def condition(locked_until: int = 0) -> bytes:
+    """Returns the condition of a 1-of-1 multisig account, which may be timelocked until a height."""
+    return wire.condition(wire.Way(1, (PAYER.key,), 1 if locked_until else 0, locked_until, b""))
+
+
+def funding_block(locked_until: int = 0) -> Forged:
+    """Returns a block 1 that pays to the multisig account."""
+    account = wire.shared_account(condition(locked_until))
+    return forge(PLAIN, "funding", ROOT, [PAYER.transfer(PLAIN.genesis_hash, 0, account, 10**6)])
+
+
+def shared_payment(locked_until: int = 0) -> bytes:
+    """Returns the first payment from the multisig account."""
+    body = wire.shared_body(condition(locked_until), 0, 2 + SIGNATURE_BYTES, 0, PAYER.key, 100, 1000, b"")
+    return body + (1).to_bytes(2, "little") + PAYER.sign(wire.shared_signing_message(PLAIN.genesis_hash, body))
+
+
+def submit(stage: Stage, blocks: Iterable[Forged]) -> Stage:
+    """Submit valid blocks to the node, and return the stage."""
+    for block in blocks:
+        assert stage.ask(SubmitBlock(block.raw)) in (None, "inconclusive"), block.name
+    return stage
+
+
+def restarted(stage: Stage, network: Network) -> Stage:
+    """Returns a node with another spec on a copy of the store."""
+    return Stage(network, store=stage.store.copy())
+
+
+def tip(stage: Stage) -> bytes:
+    return stage.node.queries.tip.hash
+
+
+def warnings(stage: Stage) -> list[str]:
+    return stage.node.queries.warnings()
+
+
+def logged_warnings(stage: Stage) -> list[str]:
+    return [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"]
