@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 from pychain.base.entropy import Random
 from pychain.base.errors import DecodeError
 from pychain.base.time import Now
-from pychain.p2p import limits
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.messages import AddressEntry, Addrs, GetAddrs
 from pychain.p2p.netaddress import NetAddress

@@ -1,4 +1,4 @@
-"""Makes `stores.tar.gz`: data directories of 0.2 and 0.3 whose chains are past the activation height of shared accounts.
+"""Makes `stores.tar.gz`: data directories of 0.2 and 0.3 that are past the activation height of shared accounts.
 
     python -m tests.stored.activation.make ENVIRONMENT-0.2/bin/pychain ENVIRONMENT-0.3/bin/pychain
 
