@@ -16,10 +16,11 @@ MODULES = MappingProxyType(
         "base": "deadlines entropy rate rolling",
         "consensus": "contextual",
         "ledger": "activation arrivals bodies commits eviction headers ledger mempool mempool_indexes mining outbox "
-        "outcomes overlay packed returning template transfers tree waiting",
+        "holding outcomes overlay own packed returning template transfers tree waiting",
         "node": "assembly block_requests node request_handlers tables",
-        "p2p": "address_table addresses buckets compact fees framing gossip header_sync isolation own_transfers peer "
-        "peers ping protocol relay requests serving slots sources sync timers transfer_gossip",
+        "p2p": "address_table addresses announcement_log buckets compact fees framing gossip header_sync inv_window "
+        "isolation own_transfers peer peers ping protocol relay requests serving slots sources sync timers "
+        "transfer_announcer transfer_gossip transfer_recovery",
         "sim": "access clock driven drains entropy events guest host network shared world",
     }
 )

@@ -88,6 +88,7 @@ class FeeEstimator:
         return max(
             recent_rate(floors, target, limits.relay_fee),
             await self._backend.aside(lambda: overtaking_rate(offers, room, limits.relay_fee)),
+            queries.mempool.sufficient_rate(),
         )
 
     async def _recent_floors(self) -> list[int]:

@@ -1,6 +1,7 @@
 """Past events that the API remembers: reorganisations, and transfers that left the mempool without being mined.
 
-Both records are bounded, and begin with the process.
+Both records are bounded, and begin with the process. The node itself stores why it dropped transfers that were
+submitted to it.
 """
 
 from __future__ import annotations
@@ -63,6 +64,11 @@ class Records:
         elif isinstance(event, TransferAccepted):
             self.dropped.pop(event.transfer.txid, None)
 
+    def find_dropped(self, txid: bytes) -> Dropped | None:
+        """The record of a dropped transfer. One that was submitted here is also found after a restart."""
+        own = self._backend.queries.dropped(txid)
+        return self.dropped.get(txid) or (None if own is None else Dropped(own.transfer, own.reason, own.time))
+
     def _drop(self, transfer: Transfer, reason: str) -> None:
         dropped = Dropped(transfer, reason, self._backend.clock.now().wall_s)
         if reason == Policy.REPLACED.value:
@@ -73,14 +79,14 @@ class Records:
 
     def _pending_at(self, sender: bytes, sequence: int) -> bytes | None:
         """The pending transfer of an account with a sequence."""
-        for pending in self._backend.queries.mempool.queue(sender):
+        for pending in self._backend.queries.pending.queue(sender):
             if pending.transfer.sequence == sequence:
                 return pending.transfer.txid
         return None
 
     async def successor(self, txid: bytes) -> bytes | None:
         """The transfer with the same sender and sequence that is pending or mined in place of a dropped one."""
-        dropped = self.dropped.get(txid)
+        dropped = self.find_dropped(txid)
         if dropped is None:
             return None
         for _ in range(MAX_SUCCESSORS):

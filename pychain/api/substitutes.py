@@ -27,8 +27,9 @@ _WORDS: dict[str, str] = {
         "getaccountaddress listaccounts listtransactions listsinceblock gettransaction getreceivedbyaddress "
         "listreceivedbyaddress importprivkey importaddress importdescriptors importmulti dumpprivkey encryptwallet "
         "backupwallet restorewallet walletpassphrase walletlock keypoolrefill settxfee setlabel listlabels "
-        "abandontransaction rescanblockchain"
+        "rescanblockchain"
     ),
+    "use droptransaction": "abandontransaction",
     _SIGNING: (
         "sendtoaddress sendmany send sendall bumpfee createrawtransaction fundrawtransaction signrawtransaction "
         "signrawtransactionwithkey signrawtransactionwithwallet combinerawtransaction createpsbt "

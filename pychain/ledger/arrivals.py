@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 AT_A_TIME = 50
 """Transfers taken from one peer's queue before the next peer's."""
 MAX_ARRIVED = 1_000
-"""Transfers queued per peer; the excess is dropped, and requested from others after the timeout. An honest peer sends
+"""Transfers queued per peer; the excess is dropped, and the peer is asked to announce it again. An honest peer sends
 only what it was asked for, which is less."""
 
 
@@ -21,12 +21,15 @@ class Arrivals:
     def __bool__(self) -> bool:
         return bool(self._queues)
 
-    def put(self, raws: Sequence[bytes], peer: int | None) -> None:
-        """Queue transfers from a peer as far as there is room, or all transfers from our own disk (None)."""
+    def put(self, raws: Sequence[bytes], peer: int | None) -> bool:
+        """Queue transfers from a peer as far as there is room, or all transfers from our own disk (None). Returns
+        whether all were queued."""
         queue = self._queues.get(peer) or deque()
-        queue += raws if peer is None else raws[: MAX_ARRIVED - len(queue)]
+        room = len(raws) if peer is None else MAX_ARRIVED - len(queue)
+        queue += raws[:room]
         if queue:
             self._queues[peer] = queue
+        return len(raws) <= room
 
     def forget(self, peer: int) -> None:
         """Drop the queue of a peer that is gone; its transfers can be requested from others."""

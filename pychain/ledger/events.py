@@ -36,7 +36,8 @@ class TransferAccepted(Struct, frozen=True, gc=False):
 
 
 class TransferDropped(Struct, frozen=True, gc=False):
-    """A transfer left the mempool without being mined; the reason is one of the mempool's codes."""
+    """A transfer left the mempool without being mined; the reason is one of the mempool's codes. A transfer that was
+    submitted to this node is reported only when the node gives it up."""
 
     transfer: Transfer
     reason: str

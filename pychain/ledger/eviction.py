@@ -1,19 +1,35 @@
-"""The ends of the mempool's queues by fee rate: which transfers are evicted first."""
+"""Eviction: which transfers leave a full mempool first.
+
+Only the last transfer of a queue can be evicted, because the later transfers of an account need the earlier ones. That
+transfer is ranked by the fee rate of its chunk, as block templates rank it (`template.chunks_of`). Ranking it by its
+own rate would let one well-paying transfer protect any number of cheap ones before it.
+"""
 
 from __future__ import annotations
 
 import heapq
 from collections.abc import Mapping
+from typing import NamedTuple
 
-from pychain.ledger.pending import Pending, Queue, fee_rate
+from pychain.ledger.pending import Pending, Queue
 
 HEAPED = 2
 """The heap is rebuilt when it has this many entries per account, since most of them must be stale."""
 STEP = 4
 """Accounts moved to the new heap with each push, so that no single push is slow."""
+MAX_UNRANKED = 16
+"""Changed queues that are not in the heap yet. Ranking reads the whole queue, so a burst of one account is ranked once.
+"""
 
 _End = tuple[int, bytes, bytes]
-"""Rate, txid, sender."""
+"""The rate of a queue's last chunk, the txid of its last transfer, and the sender."""
+
+
+class Victim(NamedTuple):
+    """A transfer to evict, and the fee rate that a newcomer has to beat."""
+
+    pending: Pending
+    rate: int
 
 
 class QueueEnds:
@@ -28,13 +44,25 @@ class QueueEnds:
         self._next: list[_End] = []
         """The heap that replaces the present one once all of `_sweep` has been moved."""
         self._sweep: list[bytes] = []
+        self._unranked: dict[bytes, None] = {}
 
     def __len__(self) -> int:
         return len(self._heap) + len(self._next)
 
-    def push(self, pending: Pending) -> None:
-        """Add a transfer that is now the last of its queue."""
-        end = _end(pending)
+    def mark_changed(self, sender: bytes) -> None:
+        """Record that an account's queue is new or has changed."""
+        self._unranked[sender] = None
+        if len(self._unranked) > MAX_UNRANKED:
+            self._rank_changed()
+
+    def _rank_changed(self) -> None:
+        senders, self._unranked = self._unranked, {}
+        for sender in senders:
+            if queue := self._queues.get(sender):
+                self._push(queue)
+
+    def _push(self, queue: Queue) -> None:
+        end = _end(queue)
         heapq.heappush(self._heap, end)
         if self._sweep:
             heapq.heappush(self._next, end)
@@ -46,40 +74,51 @@ class QueueEnds:
         for _ in range(min(STEP, len(self._sweep))):
             queue = self._queues.get(self._sweep.pop())
             if queue:
-                heapq.heappush(self._next, _end(queue[-1]))
+                heapq.heappush(self._next, _end(queue))
         if not self._sweep:
             self._heap, self._next = self._next, []
 
-    def cheapest(self, excess: int, exempt: bytes | None = None) -> list[Pending]:
-        """The transfers to evict to free `excess` bytes: the ends that pay least, in order (the lowest txid first among
-        equal rates). Each uncovers the one before it in its queue. None is of the account `exempt`. All that can be
-        evicted if that is not enough.
+    def cheapest(self, excess: int, exempt: bytes | None = None) -> list[Victim]:
+        """Choose the transfers to evict, the cheapest first (the lowest txid among equal rates).
+
+        excess: the bytes to free. If there are not enough, all transfers that can be evicted are returned.
+        exempt: an account whose transfers stay.
         """
-        chosen: list[Pending] = []
-        depths: dict[bytes, int] = {}
-        current: list[_End] = []
+        if excess > 0:
+            self._rank_changed()
+        chosen: list[Victim] = []
+        shortened: dict[bytes, Queue] = {}
+        popped: list[_End] = []
+        # The ends that chosen transfers uncover get their own heap, because the caller may evict nothing after all.
         uncovered: list[_End] = []
         while excess > 0 and (self._heap or uncovered):
             heap = min(filter(None, (self._heap, uncovered)), key=lambda heap: heap[0])
             end = heapq.heappop(heap)
-            _, txid, sender = end
-            depth, queue = depths.get(sender, 0), self._queues.get(sender, ())
-            if depth == len(queue) or queue[-1 - depth].transfer.txid != txid:
+            rate, _, sender = end
+            queue = shortened.get(sender, self._queues.get(sender, ()))
+            if not queue or _end(queue) != end:
                 continue
             if heap is not uncovered:
-                current.append(end)
+                popped.append(end)
             if sender == exempt:
                 continue
-            chosen.append(queue[-1 - depth])
-            excess -= len(chosen[-1].transfer.raw)
-            depths[sender] = depth + 1
-            if depth + 1 < len(queue):
-                heapq.heappush(uncovered, _end(queue[-2 - depth]))
-        for end in current:
+            chosen.append(Victim(queue[-1], rate))
+            excess -= len(queue[-1].transfer.raw)
+            shortened[sender] = queue[:-1]
+            if len(queue) > 1:
+                heapq.heappush(uncovered, _end(queue[:-1]))
+        for end in popped:
             heapq.heappush(self._heap, end)
         return chosen
 
 
-def _end(pending: Pending) -> _End:
-    transfer = pending.transfer
-    return fee_rate(transfer), transfer.txid, transfer.sender
+def _end(queue: Queue) -> _End:
+    """The heap entry of a queue. Its last chunk is the suffix with the lowest fee rate."""
+    fees = size = 0
+    rates = []
+    for pending in reversed(queue):
+        fees += pending.transfer.fee
+        size += len(pending.transfer.raw)
+        rates.append(fees * 1000 // size)
+    last = queue[-1].transfer
+    return min(rates), last.txid, last.sender

@@ -9,6 +9,7 @@ It knows no peers. Others submit headers, blocks and transfers, let it do a boun
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Sequence
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -30,6 +31,7 @@ from pychain.ledger.events import BlockRefused, Notice
 from pychain.ledger.headers import HeaderIntake
 from pychain.ledger.jobs import BlocksRead, BlocksVerified, CommitDone, TransfersVerified
 from pychain.ledger.mempool import Mempool, MempoolLimits
+from pychain.ledger.next_block import next_block_refusal
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import HeaderList, Outcomes
 from pychain.ledger.overlay import Overlay
@@ -70,8 +72,8 @@ class Ledger:
         self.bodies = Bodies(tree, overlay, outbox, outcomes)
         self.finality = Finality(tree, overlay, outbox)
         self.activation = Activation(tree, overlay, self.bodies, self.finality, outcomes)
-        self.mempool = Mempool(mempool or MempoolLimits(), overlay)
-        self.transfers = TransferIntake(tree, self.mempool, overlay, outbox, outcomes, deadlines, read, verified)
+        self.mempool = Mempool(mempool or MempoolLimits(), overlay, partial(next_block_refusal, tree))
+        self.transfers = TransferIntake(tree, self.mempool, overlay, store, outbox, outcomes, deadlines, read, verified)
         self.commits = Commits(tree, overlay, outbox)
         self.is_withheld = False
         """Whether the node has stopped waiting for the blocks of the best header (`p2p.targets`)."""

@@ -92,6 +92,22 @@ class _Rows:
         )
 
 
+class MemoryLog:
+    """A `TransferLog` that loses nothing in a crash, as the file does when only the process is killed."""
+
+    def __init__(self, segments: Mapping[int, bytes]) -> None:
+        self._segments = {number: bytearray(data) for number, data in segments.items()}
+
+    def segments(self) -> dict[int, bytes]:
+        return {number: bytes(self._segments[number]) for number in sorted(self._segments)}
+
+    def append(self, segment: int, data: bytes) -> None:
+        self._segments.setdefault(segment, bytearray()).extend(data)
+
+    def discard(self, before: int) -> None:
+        self._segments = {number: data for number, data in self._segments.items() if number >= before}
+
+
 class MemoryStore:
     """A `WritableStore` whose rows are the objects of the batches themselves, so that many nodes can share them."""
 
@@ -99,6 +115,7 @@ class MemoryStore:
         self.full = False
         """Whether the disk is full: then the next commit to finish fails."""
         self.damaged: tuple[DamagedBlockError, ...] = ()
+        self.transfer_log = MemoryLog({})
         self._started: deque[Batch] = deque()
         self._finished: deque[Batch] = deque()
         self._bodies: dict[bytes, bytes] = {}
@@ -269,6 +286,7 @@ class MemoryStore:
         copied._started, copied._finished = deque(self._started), deque(self._finished)
         copied._bodies, copied._broken = dict(self._bodies), dict(self._broken)
         copied._shown = self._shown.copy()
+        copied.transfer_log = MemoryLog(self.transfer_log.segments())
         return copied
 
     # --- inside

@@ -9,7 +9,7 @@ A new tip can affect every queue. These queues are stale until `settle` has rebu
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from itertools import islice
 from types import MappingProxyType
@@ -18,9 +18,9 @@ from typing import Any, NamedTuple, Protocol
 from msgspec import Struct
 
 from pychain.base.errors import PychainError
-from pychain.chain.transaction import SHARED_TYPE, TRANSFER_BYTES, Transfer
+from pychain.chain.transaction import SHARED_TYPE, TRANSFER_BYTES, SharedTransfer, Transfer
 from pychain.consensus.state import Account, AccountReader
-from pychain.ledger.eviction import QueueEnds
+from pychain.ledger.eviction import QueueEnds, Victim
 from pychain.ledger.mempool_indexes import PackedTxids, Recipients
 from pychain.ledger.pending import Pending, Queue, cost_of, fee_rate
 
@@ -32,6 +32,8 @@ DEFAULT_RELAY_FEE = 1_000
 """Base units per kilobyte (1,000 bytes): the price of every node's bandwidth."""
 DEFAULT_EXPIRY_S = 72 * 3600
 """A transfer that was not mined in three days is dropped."""
+LARGEST_TRANSFER_BYTES = 4096
+"""No transfer is longer, not even a multisig transfer with the longest condition and memo."""
 UNINDEXED = 500
 """Transfers up to which the tables of ends and recipients are not kept until one is needed: making them then takes a
 millisecond."""
@@ -47,6 +49,7 @@ class Policy(Enum):
     UNFUNDED = "bad-tx-balance"
     SIGNATURE = "bad-tx-signature"
     LOCKED = "non-final"
+    INACTIVE = "needs-newer-version"
     RELAY_FEE = "min-relay-fee-not-met"
     REPLACEMENT_FEE = "insufficient-fee"
     FULL = "mempool-full"
@@ -54,6 +57,15 @@ class Policy(Enum):
     REPLACED = "replaced"
     CONFLICT = "conflict"
     DROPPED = "dropped"
+    INVALID = "invalid-in-block"
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether later blocks can make the transfer acceptable, so that it is worth keeping."""
+        return self in _TEMPORARY
+
+
+_TEMPORARY = (Policy.SEQUENCE_GAP, Policy.TOO_MANY_PENDING, Policy.UNFUNDED, Policy.LOCKED, Policy.INACTIVE)
 
 
 class PolicyError(PychainError):
@@ -135,13 +147,28 @@ class MempoolReader(Protocol):
         """The lowest rate, in base units per 1,000 bytes, that gets a transfer of the least size into the pool."""
         ...
 
+    def sufficient_rate(self) -> int:
+        """A rate that gets a transfer of any size and from any account into the pool."""
+        ...
+
 
 class Mempool:
     """Queues by account. Callers check signatures: a transfer is `add`ed only after `check` and a good signature."""
 
-    def __init__(self, limits: MempoolLimits, accounts: AccountReader) -> None:
-        """`accounts` is the state after the tip; call `rebase` when it has changed."""
+    def __init__(
+        self,
+        limits: MempoolLimits,
+        accounts: AccountReader,
+        next_block_refusal: Callable[[SharedTransfer], PolicyError | None] = lambda transfer: None,
+    ) -> None:
+        """Create an empty mempool.
+
+        accounts: the state after the tip. Call `rebase` when it has changed.
+        next_block_refusal: returns why the next block may not have a multisig transfer (a timelock, an upgrade that is
+        not active), or None. Both ways into a queue, `check` and `settle`, call it.
+        """
         self.limits = limits
+        self._next_block_refusal = next_block_refusal
         self.bytes = 0
         self.fees = 0
         self.revision = 0
@@ -208,13 +235,25 @@ class Mempool:
         came_back = self._stale.get(sender)
         if came_back is None:
             return account.sequence + len(self.queue(sender))
-        return account.sequence + len(self._fitting(account, self._offered(sender, came_back)))
+        queue, _ = self._fitting(account, self._offered(sender, came_back))
+        return account.sequence + len(queue)
 
     def entry_rate(self) -> int:
         """The lowest rate, in base units per 1,000 bytes, that gets a transfer of the least size into the pool: the
         relay fee or, while the pool is full, just above the transfers that would be evicted for it.
         """
-        victims = self._cheapest(self.bytes + TRANSFER_BYTES - self.limits.max_bytes)
+        return self._rate_above(self._cheapest(self.bytes + TRANSFER_BYTES - self.limits.max_bytes))
+
+    def sufficient_rate(self) -> int:
+        """A rate that gets a transfer of any size and from any account into the pool."""
+        excess = self.bytes + LARGEST_TRANSFER_BYTES - self.limits.max_bytes
+        victims = self._cheapest(excess)
+        # A transfer never evicts those of its own account, so the accounts of the victims have to beat others.
+        for sender in {victim.pending.transfer.sender: None for victim in victims}:
+            victims += self._cheapest(excess, exempt=sender)
+        return self._rate_above(victims)
+
+    def _rate_above(self, victims: Iterable[Victim]) -> int:
         return max(self.limits.relay_fee, 1 + max((victim.rate for victim in victims), default=-1))
 
     def take_changes(self) -> list[Change]:
@@ -234,6 +273,8 @@ class Mempool:
             self._settle_account(transfer.sender)
         if transfer.txid in self._by_txid:
             raise PolicyError(Policy.KNOWN, "it is in the mempool")
+        if isinstance(transfer, SharedTransfer) and (refusal := self._next_block_refusal(transfer)):
+            raise refusal
         size = len(transfer.raw)
         due = relay_cost(self.limits, size)
         if transfer.fee < due:
@@ -252,7 +293,7 @@ class Mempool:
         growth = size
         if place < len(queue):
             growth -= len(queue[place].transfer.raw)
-            self._check_replacement(queue[place].transfer, transfer)
+            self.check_replacement(queue[place].transfer, transfer)
         if self.bytes + growth > self.limits.max_bytes:
             self._check_room(transfer, self.bytes + growth - self.limits.max_bytes)
         return place
@@ -289,7 +330,8 @@ class Mempool:
         if total > account.balance:
             raise PolicyError(Policy.UNFUNDED, f"all that is pending costs {total}, the account has {account.balance}")
 
-    def _check_replacement(self, old: Transfer, new: Transfer) -> None:
+    def check_replacement(self, old: Transfer, new: Transfer) -> None:
+        """Raise PolicyError unless `new` pays enough to replace `old`, which has the same sender and sequence."""
         due = old.fee + relay_cost(self.limits, len(new.raw))
         if new.fee < due:
             raise PolicyError(Policy.REPLACEMENT_FEE, f"fee {new.fee}, replacing sequence {old.sequence} needs {due}")
@@ -302,7 +344,7 @@ class Mempool:
         """Check that all transfers that would be evicted for it pay less, not only the first."""
         victims = self._cheapest(excess, exempt=transfer.sender)
         rate = fee_rate(transfer)
-        freed = sum(len(victim.transfer.raw) for victim in victims)
+        freed = sum(len(victim.pending.transfer.raw) for victim in victims)
         if freed < excess or any(victim.rate >= rate for victim in victims):
             raise PolicyError(Policy.FULL, f"the mempool is full, and a fee rate of {rate} is too low")
 
@@ -374,6 +416,12 @@ class Mempool:
                 came_back[transfer.sequence] = Pending(transfer, wall_s)
         self._mined.update(dict.fromkeys(mined))
 
+    def recheck_shared(self) -> None:
+        """Mark the queues of multisig accounts as stale. Call this when blocks were disconnected, because the height
+        and the median time may be lower now."""
+        for txid in self.shared:
+            self._stale.setdefault(self._by_txid[txid].transfer.sender, {})
+
     @property
     def is_settled(self) -> bool:
         """Whether every queue matches the tip."""
@@ -398,24 +446,25 @@ class Mempool:
     def _form_queue(self, sender: bytes, came_back: dict[int, Pending]) -> None:
         """Rebuild an account's queue as long as it can be. The rest leaves: mined, or reported."""
         account, before = self._accounts.account(sender), self.queue(sender)
-        if not came_back and before and (used := account.sequence - before[0].transfer.sequence) >= 0:
+        is_plain = before and not came_back and not isinstance(before[0].transfer, SharedTransfer)
+        if is_plain and (used := account.sequence - before[0].transfer.sequence) >= 0:
             rest = before[used:]
             if cost_of(rest) <= account.balance:  # nearly always: its first ones were mined, and nothing else happened
                 for pending in before[:used]:
                     self._leave(pending, Policy.CONFLICT)
                 self._set_queue(sender, rest)
                 return
-        queue = self._fitting(account, self._offered(sender, came_back))
+        queue, obstacle = self._fitting(account, self._offered(sender, came_back))
         stays = {pending.transfer.txid for pending in queue}
         for pending in before:
             if pending.transfer.txid not in stays:
-                self._leave(pending, _misfit(pending.transfer.sequence - account.sequence, len(queue)))
+                self._leave(pending, _misfit(pending.transfer.sequence - account.sequence, len(queue), obstacle))
         for pending in came_back.values():
             if pending.transfer.txid in stays:
                 self._enter(pending)
                 self._changes.append(Change(pending.transfer, None))
             elif pending.transfer.txid not in self._mined:
-                why = _misfit(pending.transfer.sequence - account.sequence, len(queue))
+                why = _misfit(pending.transfer.sequence - account.sequence, len(queue), obstacle)
                 self._changes.append(Change(pending.transfer, why))
         self._set_queue(sender, tuple(queue))
 
@@ -423,18 +472,22 @@ class Mempool:
         """The transfers from which an account's new queue can be made, by sequence."""
         return {pending.transfer.sequence: pending for pending in self.queue(sender)} | came_back
 
-    @staticmethod
-    def _fitting(account: Account, offered: Mapping[int, Pending]) -> list[Pending]:
-        """The longest queue that these make on an account's state."""
+    def _fitting(self, account: Account, offered: Mapping[int, Pending]) -> tuple[list[Pending], Policy]:
+        """The longest queue that these transfers make on an account's state, and why it is not longer."""
         queue: list[Pending] = []
         left = account.balance
         while len(queue) < MAX_PENDING_PER_ACCOUNT:
             pending = offered.get(account.sequence + len(queue))
-            if pending is None or pending.cost > left:
-                break
+            if pending is None:
+                return queue, Policy.SEQUENCE_GAP
+            transfer = pending.transfer
+            if isinstance(transfer, SharedTransfer) and (refusal := self._next_block_refusal(transfer)):
+                return queue, refusal.policy
+            if pending.cost > left:
+                return queue, Policy.UNFUNDED
             left -= pending.cost
             queue.append(pending)
-        return queue
+        return queue, Policy.TOO_MANY_PENDING
 
     # --- the queues and their ends
 
@@ -455,12 +508,12 @@ class Mempool:
     def _index(self) -> None:
         if not self._is_indexed:
             self._is_indexed = True
-            for queue in self._queues.values():
-                self._ends.push(queue[-1])
+            for sender in self._queues:
+                self._ends.mark_changed(sender)
             for pending in self._by_txid.values():
                 self._recipients.add(pending)
 
-    def _cheapest(self, excess: int, exempt: bytes | None = None) -> list[Pending]:
+    def _cheapest(self, excess: int, exempt: bytes | None = None) -> list[Victim]:
         """See `QueueEnds.cheapest`."""
         if excess > 0:
             self._index()
@@ -482,10 +535,9 @@ class Mempool:
         if not queue:
             self._queues.pop(sender, None)
             return
-        before = self._queues.get(sender)
         self._queues[sender] = queue
-        if self._is_indexed and (not before or before[-1] is not queue[-1]):
-            self._ends.push(queue[-1])
+        if self._is_indexed:
+            self._ends.mark_changed(sender)
 
     def _drop_end(self, pending: Pending, why: Policy) -> None:
         sender = pending.transfer.sender
@@ -495,13 +547,14 @@ class Mempool:
     def _evict(self, exempt: bytes | None = None) -> None:
         if self.bytes > self.limits.max_bytes:
             for victim in self._cheapest(self.bytes - self.limits.max_bytes, exempt):
-                self._drop_end(victim, Policy.FULL)
+                self._drop_end(victim.pending, Policy.FULL)
 
 
-def _misfit(place: int, length: int) -> Policy:
-    """Why a transfer, `place` sequences after its account's next one, is not in its queue of this length."""
+def _misfit(place: int, length: int, obstacle: Policy) -> Policy:
+    """Why a transfer, `place` sequences after its account's next one, is not in its queue of this length.
+    `obstacle` is the reason for the first transfer after the queue."""
     if place < length:
         return Policy.CONFLICT
     if place >= MAX_PENDING_PER_ACCOUNT:
         return Policy.TOO_MANY_PENDING
-    return Policy.UNFUNDED if place == length else Policy.SEQUENCE_GAP
+    return obstacle if place == length else Policy.SEQUENCE_GAP

@@ -10,13 +10,16 @@ from collections.abc import Iterable
 
 from pychain.base.entropy import Random, exponential
 from pychain.base.time import NS, Now, seconds
+from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.entry import EntryBranch
 from pychain.ledger.events import Notice
 from pychain.ledger.jobs import Refused, Reply, StartMining, StopMining
 from pychain.ledger.ledger import Ledger
-from pychain.ledger.outcomes import Outcomes
+from pychain.ledger.mempool import Policy
+from pychain.ledger.next_block import invalid_transfers
+from pychain.ledger.outcomes import InvalidBlock, Outcomes
 from pychain.ledger.pending import Queue
 from pychain.ledger.template import BlockTemplate, Selection, template_on
 from pychain.ledger.tree import Entry
@@ -64,6 +67,8 @@ class Mining:
         """The latest selection of transfers, for the tip and mempool revision in `_selected`."""
         self._selected: tuple[Entry, int] = (ledger.tip, -1)
         self._is_choosing = False
+        self._submitted: bytes | None = None
+        """The hash of the last block that was mined or submitted here."""
         self._is_late = False
         """Whether the clock is far behind the chain, as after it was set back."""
         self._cached: tuple[Selection, int, BlockTemplate] | None = None
@@ -144,8 +149,15 @@ class Mining:
             self._pace.tip_moved(now)
             if self._asked:
                 self._wake(0)
-        if outcomes.headers and any(headers.peer is None and headers.has_failed for headers in outcomes.headers):
-            self._on = None  # if that was the block of our miner, it waits for another template
+        for headers in outcomes.headers:
+            if headers.peer is None and headers.has_failed:
+                self._on = None  # if that was the block of our miner, it waits for another template
+            elif headers.peer is None and headers.raws:
+                self._submitted = headers.headers[-1].hash
+        for invalid in outcomes.invalid:
+            if invalid.entry.hash == self._submitted:
+                self._on = None
+                self._drop_invalid_transfers(invalid, now)
         if self.recipient is None:
             return
         on = self._on
@@ -153,6 +165,18 @@ class Mining:
             self._wake(0)
         elif self._has_news(on[1]):
             self._wake(self._made_ns + REFRESH_NS)
+
+    def _drop_invalid_transfers(self, invalid: InvalidBlock, now: Now) -> None:
+        """A block from this node is invalid. If the template is the cause, every later block would be invalid too."""
+        if self._selection is None or self._selected[0] is not self._tree.tip:
+            return
+        for transfer in invalid_transfers(self._tree, self._ledger.overlay, self._selection.transfers):
+            if self._ledger.transfers.withdraw(transfer.txid, Policy.INVALID, now):
+                text = (
+                    f"block {invalid.entry.height}, mined here, was refused ({invalid.error}). Transfer "
+                    f"{hash_hex(transfer.txid)} is at fault and was dropped. Please report this as a bug"
+                )
+                self._outbox.publish(Notice("warning", text))
 
     def poll(self, now: Now) -> None:
         """Select transfers where a template is needed; start, update or stop mining. A node whose tip is far behind its

@@ -89,18 +89,24 @@ class TipChange(Struct, frozen=True):
 
 class Candidate(Struct):
     """A transfer offered to the mempool: from a peer, from a request, or (both None) from our own disk or a
-    disconnected block. `place` and `losses` are arguments of `Mempool.still_fits`.
+    disconnected block.
+
+    is_own: whether it was submitted to this node, now or earlier.
+    waiting_since: the wall second at which it began to wait outside the mempool, None if it has not.
+    place, losses: arguments of `Mempool.still_fits`.
     """
 
     transfer: Transfer
     peer: int | None
     request: int | None = None
+    is_own: bool = False
+    waiting_since: int | None = None
     place: int = 0
     losses: int = -1
 
 
 class Refusal(Struct, frozen=True):
-    """A transaction that was not accepted; `waits`: it is kept until its predecessors come."""
+    """A transaction that was not accepted; `waits`: it is kept, and will be checked again."""
 
     txid: bytes
     error: RuleError | PolicyError
@@ -135,7 +141,9 @@ class Outcomes:
         "invalid",
         "lost_bodies",
         "mempool_changed",
+        "missed",
         "refused",
+        "removed",
         "tips",
     )
 
@@ -148,8 +156,12 @@ class Outcomes:
         self.tips: list[TipChange] = []
         self.arrivals: list[Arrival] = []
         self.accepted: list[Candidate] = []
-        """Transfers that entered the mempool, or came back to it."""
+        """Transfers that entered the mempool or came back to it, and known ones that were submitted again."""
         self.refused: list[Refusal] = []
+        self.removed: list[bytes] = []
+        """Txids of the transfers that left the mempool without being mined."""
+        self.missed: list[int] = []
+        """Peers that sent a transfer for which there was no room outside the mempool."""
         self.mempool_changed = False
         self.forgotten = False
         """Whether the tree has forgotten headers, entries of which must not be used any more."""
@@ -166,6 +178,8 @@ class Outcomes:
         self.arrivals.clear()
         self.accepted.clear()
         self.refused.clear()
+        self.removed.clear()
+        self.missed.clear()
         self.mempool_changed = False
 
     @property
@@ -174,4 +188,5 @@ class Outcomes:
         return bool(self.headers or self.bodies or self.invalid or self.lost_bodies or self.tips or self.forgotten)
 
     def __bool__(self) -> bool:
-        return bool(self.arrivals or self.accepted or self.refused or self.mempool_changed or self.concern_blocks)
+        concern_transfers = self.arrivals or self.accepted or self.refused or self.missed or self.mempool_changed
+        return bool(concern_transfers or self.concern_blocks)

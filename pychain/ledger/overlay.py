@@ -88,6 +88,10 @@ class Overlay:
         """A body that may not be on disk yet; None: read it from the disk."""
         return self._bodies.get(block_hash) or self._under_way.bodies.get(block_hash)
 
+    def has_table(self, name: str) -> bool:
+        """Whether new content of a table is not on the disk yet."""
+        return name in self._tables or name in self._under_way.tables
+
     # --- writes
 
     def put_index(self, records: Iterable[IndexRecord]) -> None:

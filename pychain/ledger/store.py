@@ -131,6 +131,27 @@ class Batch(Struct, frozen=True):
     forgotten: tuple[IndexRecord, ...] = ()
 
 
+class TransferLog(Protocol):
+    """A write-ahead log for the transfers that were submitted to a node, in numbered segments.
+
+    A commit waits for the disk, which is too slow for each call of the API. An append does not wait. It survives the
+    end of the process once it has returned, and a power cut a second later. One thread uses the log, and failures raise
+    StoreError.
+    """
+
+    def segments(self) -> Mapping[int, bytes]:
+        """Read all segments, by ascending number. A crash may have cut off the last append to each."""
+        ...
+
+    def append(self, segment: int, data: bytes) -> None:
+        """Append to a segment, which is created if it is new."""
+        ...
+
+    def discard(self, before: int) -> None:
+        """Remove the segments with lower numbers."""
+        ...
+
+
 class Store(Protocol):
     """The reads of a node: the state last advanced to. One thread reads and advances.
 
@@ -185,6 +206,11 @@ class Store(Protocol):
 
     def body(self, block_hash: bytes) -> bytes | None:
         """See `BodyStore.body`. A node calls it only when it starts, to check stored blocks against its spec."""
+        ...
+
+    @property
+    def transfer_log(self) -> TransferLog:
+        """The only part of a store that the node writes without a commit."""
         ...
 
 

@@ -2,8 +2,9 @@
 
 Arrivals are processed in batches, a bounded number per turn, taking the peers in turn. Signatures are gathered while
 earlier ones are being checked, so that a flood is checked in large batches and a single transfer at once. Transfers
-under check count as pending, so a burst of transfers of one account is admitted together. A transfer whose predecessors
-are missing waits. `sequence` is the account's nonce: an account's transfers are numbered from 0 without gaps.
+under check count as pending, so a burst of transfers of one account is admitted together. A transfer that the mempool
+cannot accept yet is held (`holding`), and offered again at each new tip. `sequence` is the account's nonce: an
+account's transfers are numbered from 0 without gaps.
 """
 
 from __future__ import annotations
@@ -18,21 +19,21 @@ from pychain.base.rolling import RollingSet
 from pychain.base.time import NS, Now
 from pychain.chain.block import Block
 from pychain.chain.transaction import SharedTransfer, Transfer
-from pychain.consensus.contextual import check_locks
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import ReadTransfer
 from pychain.consensus.state import BulkAccountReader
 from pychain.consensus.structure import known_at
 from pychain.ledger.arrivals import Arrivals
-from pychain.ledger.entry import EntryBranch
-from pychain.ledger.events import TransferAccepted, TransferDropped
+from pychain.ledger.events import TransferAccepted
+from pychain.ledger.holding import Holding
 from pychain.ledger.jobs import VerifyTransfers
 from pychain.ledger.mempool import Mempool, Policy, PolicyError
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Arrival, Candidate, Outcomes, Refusal, TipChange
 from pychain.ledger.returning import Returning
+from pychain.ledger.store import Store
 from pychain.ledger.tree import BlockTree
-from pychain.ledger.waiting import WaitingTransfers
+from pychain.ledger.waiting import Waiting
 
 RECENT_REJECTS = 10_000
 """Txids not requested again until the next tip (Core keeps 120,000 in a filter); at most twice as many are kept, under
@@ -72,6 +73,7 @@ class TransferIntake:
         tree: BlockTree,
         mempool: Mempool,
         accounts: BulkAccountReader,
+        store: Store,
         outbox: Outbox,
         outcomes: Outcomes,
         deadlines: Deadlines,
@@ -83,13 +85,19 @@ class TransferIntake:
         self.mempool = mempool
         self._pending = mempool.by_txid
         self._accounts = accounts
+        self._store = store
         self._read = read
         self._verified = verified
         self._outbox = outbox
         self._outcomes = outcomes
         self._wake = deadlines.add(self)
         self._arrived = Arrivals()
-        self._waiting = WaitingTransfers()
+        self._holding = Holding(mempool, accounts, outbox, outcomes)
+        self.own = self._holding.own
+        self.adopted: Container[bytes] = ()
+        """Txids that become own transfers when they come from our disk. Version 0.3 stored only these of them."""
+        self._to_offer_again: dict[bytes, None] = {}
+        """Accounts whose held transfers the mempool may accept now, the next one last."""
         self._rejected: RollingSet[bytes] | None = None
         """None while there is none, as mostly."""
         self._jobs: dict[int, list[Candidate]] = {}
@@ -116,14 +124,25 @@ class TransferIntake:
         """When the mempool is next checked for expired transfers, unless it is empty."""
 
     def unknown(self, txids: Iterable[bytes]) -> list[bytes]:
-        """The txids worth requesting: neither in the mempool, nor on the way there, nor rejected since the last tip."""
+        """The txids worth requesting: not pending, held or being checked, and not rejected since the last tip."""
         unknown = []
         for txid in txids:
-            if txid in self._pending or txid in self._checking or txid in self._waiting.by_txid:
+            if txid in self._pending or txid in self._checking or txid in self._holding.waiting.by_txid:
+                continue
+            # The sender of a dropped own transfer may have paid in another way, so a peer must not bring it back.
+            if txid in self.own.unmined or txid in self.own.dropped:
                 continue
             if self._rejected is None or txid not in self._rejected:
                 unknown.append(txid)
         return unknown
+
+    def has_gap(self, peer: int) -> bool:
+        """Whether a transfer from this peer waits for an earlier transfer of its account."""
+        return self._holding.waiting.has_gap(peer)
+
+    def forget_rejections(self) -> None:
+        """Consider the rejected transfers again if peers announce them."""
+        self._rejected = None
 
     def _reject(self, txid: bytes) -> None:
         if self._rejected is None:
@@ -135,7 +154,16 @@ class TransferIntake:
     def submit(self, raws: Sequence[bytes], peer: int | None) -> None:
         """Queue raw transfers from a peer, or all transfers from our own disk (None)."""
         self._is_busy = True
-        self._arrived.put(raws, peer)
+        if not self._arrived.put(raws, peer) and peer is not None:
+            self._outcomes.missed.append(peer)
+
+    def offer_held(self) -> None:
+        """Offer all held transfers to the mempool again, in the next turns."""
+        if self._holding:
+            senders = [*self.own.deferred, *self._holding.waiting.senders()]
+            self._to_offer_again.update(dict.fromkeys(reversed(senders)))
+            self._is_busy = self._is_following = True
+            self._wake(self._next_expiry_ns)
 
     def forget_peer(self, peer: int) -> None:
         """Drop the queued transfers of a peer that is gone; they can be requested from others."""
@@ -164,39 +192,39 @@ class TransferIntake:
     def _take(self, read: ReadTransfer, peer: int | None, request: int | None, now: Now) -> None:
         """Process what came from a peer, from a request, or (both None) from our own disk."""
         txid, transfer = read
-        if type(transfer) is not Transfer:
-            transfer = known_at(self._tree.rulebook.spec, self._tree.tip.height + 1, transfer)
         if isinstance(transfer, RuleError):
             self._reject(txid)
-            self._outcomes.refused.append(Refusal(txid, transfer, peer, request))
+            self._outcomes.refused.append(Refusal(txid, self._rule_broken(transfer), peer, request))
         else:
-            self._examine(Candidate(transfer, peer, request), now)
+            is_own = request is not None or (peer is None and txid in self.adopted)
+            self._examine(Candidate(transfer, peer, request, is_own), now)
+
+    def _rule_broken(self, error: RuleError) -> RuleError:
+        """The error for a malformed transfer. Before multisig is active, a malformed multisig transfer only has an
+        unknown type, which is no offence."""
+        known = known_at(self._tree.rulebook.spec, self._tree.tip.height + 1, error)
+        assert isinstance(known, RuleError)
+        return known.with_traceback(None)
 
     def test(self, raw: bytes) -> Transfer:
         """Check whether a transfer would be accepted, except for its signature. Raises `RuleError` or `PolicyError`."""
         self._is_busy = True  # the account may be settled on the way
         ((_, transfer),) = self._read((raw,))
-        transfer = known_at(self._tree.rulebook.spec, self._tree.tip.height + 1, transfer)
         if isinstance(transfer, RuleError):
-            raise transfer.with_traceback(None)
-        self._check_new(transfer)
-        self.mempool.check(transfer, self._by_sender.get(transfer.sender, _NOTHING))
+            raise self._rule_broken(transfer)
+        if transfer.txid in self.own.deferred.get(transfer.sender, ()):
+            raise PolicyError(Policy.KNOWN, "this node keeps it until the mempool can accept it")
+        self._check(transfer, is_own=True)
         return transfer
 
-    def _check_new(self, transfer: Transfer) -> None:
+    def _check(self, transfer: Transfer, is_own: bool) -> int:
+        """Run all checks before that of the signature. Returns the transfer's place in its account's queue."""
         if transfer.txid in self._checking:
             raise PolicyError(Policy.KNOWN, "its signature is being checked")
-        if isinstance(transfer, SharedTransfer):
-            self._check_locks(transfer)
-
-    def _check_locks(self, transfer: SharedTransfer) -> None:
-        """Check that the next block may have a transfer. A peer whose tip is ahead may have been right to send it."""
-        locks = transfer.locks
-        if any(locks):
-            try:
-                check_locks(locks, EntryBranch(self._tree.tip))
-            except RuleError as error:
-                raise PolicyError(Policy.LOCKED, error.detail) from None
+        place = self.mempool.check(transfer, self._by_sender.get(transfer.sender, _NOTHING))
+        if is_own:
+            self._holding.check_submission(transfer)
+        return place
 
     def _begin_check(self, transfer: Transfer) -> None:
         count = transfer.parts.signers.bit_count() if isinstance(transfer, SharedTransfer) else 1
@@ -210,8 +238,7 @@ class TransferIntake:
         transfer = candidate.transfer
         coming = self._by_sender.get(transfer.sender)
         try:
-            self._check_new(transfer)
-            candidate.place = self.mempool.check(transfer, coming or _NOTHING)
+            candidate.place = self._check(transfer, candidate.is_own)
         except PolicyError as error:
             self._refuse(candidate, error, now)
             return
@@ -239,6 +266,8 @@ class TransferIntake:
         else:
             text = f"{MAX_CONTENDERS} others with its sequence wait for a signature check"
             self._refuse(candidate, PolicyError(Policy.CONFLICT, text), now)
+            if candidate.peer is not None:
+                self._outcomes.missed.append(candidate.peer)
 
     def _examine_contenders(self, transfer: Transfer, now: Now) -> None:
         """Process the transfers with the same sequence as this one, which is decided."""
@@ -250,18 +279,34 @@ class TransferIntake:
 
     def _examine_waiting(self, sender: bytes, sequence: int, now: Now) -> None:
         """Process the transfers that waited for the predecessor of this sequence."""
-        if self._waiting.by_txid:
-            for transfer, peer in self._waiting.take(sender, sequence):
-                self._examine(Candidate(transfer, peer), now)
+        if self._holding.waiting.by_txid:
+            self._examine_again(self._holding.waiting.pop(sender, sequence), now)
+
+    def _examine_again(self, transfers: Iterable[Waiting], now: Now) -> None:
+        for waiting in transfers:
+            if waiting.transfer.txid not in self.own.dropped:
+                self._examine(Candidate(waiting.transfer, waiting.peer, waiting_since=waiting.since), now)
 
     def _refuse(self, candidate: Candidate, error: PolicyError, now: Now) -> None:
-        transfer = candidate.transfer
-        is_gap = error.policy is Policy.SEQUENCE_GAP
-        waits = is_gap and candidate.request is None
-        if is_gap and self._accounts.account(transfer.sender).balance > 0:
-            if waits:  # who submits one is told, and submits it again once its predecessors are known
-                self._waiting.add(transfer, candidate.peer)
-        elif error.policy is not Policy.KNOWN and transfer.sender not in self._by_sender:
+        transfer, policy = candidate.transfer, error.policy
+        is_deferred = transfer.txid in self.own.unmined and policy is not Policy.SEQUENCE_USED
+        if candidate.is_own and (transfer.txid in self._pending or is_deferred):
+            # A pending transfer was submitted again. This node now answers for it, and announces it again.
+            self.own.keep(transfer, now.wall_s)
+            self._outcomes.accepted.append(candidate)
+            return
+        if policy is Policy.SEQUENCE_USED and candidate.peer is None and candidate.waiting_since is not None:
+            self._holding.check_funding_of(transfer.recipient)
+        # A submitted transfer never waits: its sender gets the reason, and must be able to rely on the refusal.
+        waits = policy.is_temporary and candidate.request is None
+        if waits:
+            since = now.wall_s if candidate.waiting_since is None else candidate.waiting_since
+            self._holding.wait(Waiting(transfer, candidate.peer, policy, since))
+            self._wake(self._next_expiry_ns)
+        elif policy is Policy.SEQUENCE_GAP and (deferred := self.own.deferred_of(transfer.sender)):
+            kept = f"this node keeps sequence {deferred[0].sequence} until the mempool can accept it"
+            error = PolicyError(policy, f"{error.detail}; {kept}. Send this transfer after that one")
+        elif not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._by_sender:
             # Not where other transfers under check may be the cause: they may turn out forged.
             self._reject(transfer.txid)
         self._outcomes.refused.append(Refusal(transfer.txid, error, candidate.peer, candidate.request, waits))
@@ -286,7 +331,7 @@ class TransferIntake:
         self._verdicts[job] = valid
         while self._jobs and (first := next(iter(self._jobs))) in self._verdicts:
             self._decide(self._jobs.pop(first), self._verdicts.pop(first), now)
-        self._tell(now)
+        self._handle_changes(now)
 
     def _decide(self, candidates: Sequence[Candidate], valid: Sequence[bool], now: Now) -> None:
         """Admit or refuse transfers; checks are repeated where the state may have changed meanwhile."""
@@ -306,67 +351,96 @@ class TransferIntake:
 
     def _admit(self, candidate: Candidate, now: Now) -> None:
         transfer = candidate.transfer
-        if not self.mempool.still_fits(transfer, candidate.place, candidate.losses):
-            try:
+        try:
+            if not self.mempool.still_fits(transfer, candidate.place, candidate.losses):
                 self.mempool.check(transfer)
-            except PolicyError as error:
-                self._refuse(candidate, error, now)
-                return
-        self._add(candidate, now)
+            if candidate.is_own:
+                self._holding.check_submission(transfer)
+        except PolicyError as error:
+            self._refuse(candidate, error, now)
+        else:
+            self._add(candidate, now)
 
     def _add(self, candidate: Candidate, now: Now) -> None:
+        self.mempool.add(candidate.transfer, now.wall_s)
+        if candidate.is_own:
+            self.own.keep(candidate.transfer, now.wall_s)
+        self._on_entered(candidate, now)
+
+    def _on_entered(self, candidate: Candidate, now: Now) -> None:
         transfer = candidate.transfer
-        self.mempool.add(transfer, now.wall_s)
         self._outcomes.mempool_changed = True
-        if len(self._pending) == 1:
-            self._wake(self._next_expiry_ns)
+        self._wake(self._next_expiry_ns)
         self._outbox.publish(TransferAccepted(transfer))
         self._outcomes.accepted.append(candidate)
+        self._holding.on_entered(transfer, now.wall_s)
+        if not candidate.is_own and transfer.sender in self.own.deferred:  # it may have closed a gap before them
+            self._to_offer_again[transfer.sender] = None
+            self._is_following = True
         self._examine_waiting(transfer.sender, transfer.sequence + 1, now)
 
-    def _tell(self, now: Now) -> None:
-        """Publish which transfers left the mempool, and which came back to it."""
-        for transfer, why in self.mempool.take_changes():
-            self._outcomes.mempool_changed = True
-            if why is None:
-                self._wake(self._next_expiry_ns)
-                self._outbox.publish(TransferAccepted(transfer))
-                self._outcomes.accepted.append(Candidate(transfer, None))
-                self._examine_waiting(transfer.sender, transfer.sequence + 1, now)
-            else:
-                self._outbox.publish(TransferDropped(transfer, why.value))
-                if why is Policy.SEQUENCE_GAP:  # its predecessors may be returning from a disconnected block
-                    self._waiting.add(transfer, None)
+    def _handle_changes(self, now: Now) -> None:
+        """Deal with the transfers that left the mempool, and those that came back to it."""
+        while changes := self.mempool.take_changes():
+            for transfer, why in changes:
+                self._outcomes.mempool_changed = True
+                if why is None:
+                    self._on_entered(Candidate(transfer, None), now)
+                elif transfer.txid not in self._pending:  # else it has entered again since
+                    self._outcomes.removed.append(transfer.txid)
+                    self._holding.on_removed(transfer, why, now.wall_s)
 
     # --- the chain moves
 
     def _follow_tip(self, change: TipChange, now: Now) -> None:
         """Remove mined transfers, begin to return those of disconnected blocks, and clear the rejected txids."""
-        connected, touched = change.connected, change.touched
         if change.disconnected:
-            self._drop_locked()
-        self._returning.tip_changed(change.disconnected, connected)
-        self.mempool.rebase(touched, (), self._mined_of_interest(connected), now.wall_s)
-        self._rejected = None
-        for key in self._waiting.senders_among(touched):
-            self._waiting.forget_used(key, self._accounts.account(key).sequence)
-            self._examine_waiting(key, self.mempool.next_sequence(key), now)
+            self.mempool.recheck_shared()
+        self._returning.tip_changed(change.disconnected, change.connected)
+        self.mempool.rebase(change.touched, (), self._mined_of_interest(change.connected), now.wall_s)
+        self.own.follow(change, now.wall_s)
+        self.forget_rejections()
+        self.offer_held()
 
-    def _drop_locked(self) -> None:
-        """Height and median time may have gone back: drop what is locked again."""
-        for txid in list(self.mempool.shared):
-            pending = self.mempool.get(txid)
-            if pending is not None and not self._is_open(pending.transfer):
-                self.mempool.withdraw(txid, Policy.LOCKED)
+    def _offer_again(self, now: Now) -> None:
+        """Offer the held transfers of some accounts to the mempool."""
+        budget = ARRIVED_A_TURN
+        while self._to_offer_again and budget > 0:
+            sender, _ = self._to_offer_again.popitem()
+            budget -= 1 + self._offer_deferred(sender, now)
+            self._examine_again(self._holding.waiting.pop_up_to(sender, self.mempool.next_sequence(sender)), now)
 
-    def _is_open(self, transfer: Transfer) -> bool:
-        """Whether the next block may have a transfer as far as its locks go."""
-        try:
-            if isinstance(transfer, SharedTransfer):
-                self._check_locks(transfer)
-        except PolicyError:
-            return False
-        return True
+    def _offer_deferred(self, sender: bytes, now: Now) -> int:
+        """Move an account's deferred transfers to the mempool as far as it accepts them. Returns how many it tried."""
+        deferred = self.own.deferred_of(sender)
+        for tried, transfer in enumerate(deferred, 1):
+            if transfer.txid not in self.own.deferred.get(sender, ()):
+                continue
+            try:
+                self.mempool.check(transfer)
+            except PolicyError as error:
+                if error.policy.is_temporary or error.policy is Policy.FULL:
+                    self.own.obstacles[sender] = error.policy
+                    return tried
+                self._resolve_deferred(transfer, error.policy, now)
+            else:  # its signature was checked when it was submitted
+                self._add(Candidate(transfer, None, is_own=True), now)
+        return len(deferred)
+
+    def _resolve_deferred(self, transfer: Transfer, refusal: Policy, now: Now) -> None:
+        """Decide about a deferred transfer that the mempool will never accept."""
+        if refusal is Policy.KNOWN:
+            self.own.undefer(transfer)
+        elif refusal is Policy.REPLACEMENT_FEE:
+            self._holding.drop(transfer, Policy.REPLACED, now.wall_s)
+        elif refusal is not Policy.SEQUENCE_USED:
+            self._holding.drop(transfer, refusal, now.wall_s)
+        elif (place := self._store.transaction(transfer.txid)) is None:
+            self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)
+        else:  # the log of own transfers does not say which were mined, so this is usual after a crash
+            entry = self._tree.get(place.block_hash)
+            assert entry is not None
+            self.own.mark_mined(transfer.txid, entry.hash, entry.height, place.position)
 
     def _mined_of_interest(self, connected: Sequence[Block]) -> list[bytes]:
         """The txids that the mempool must know as mined; none where it is empty."""
@@ -386,11 +460,14 @@ class TransferIntake:
         until that is durable as well.
         """
         self._is_at_best, self._is_durable = is_at_best, is_durable
+        self._handle_changes(now)  # before a new tip: a transfer that was evicted may be in its block
         if self._outcomes.tips or self._is_following:
             self._follow(now)
         if is_at_best:
             self._look_at_arrived(now)
-        self._tell(now)
+        self._handle_changes(now)
+        if self.matches_tip:
+            self._holding.drop_unfundable(now.wall_s)
         if self._batch:
             self._start_checks()
         self._is_busy = bool(self._is_following or self._batch or self._arrived)
@@ -399,9 +476,14 @@ class TransferIntake:
         """Let the mempool follow the tip by one step."""
         for change in self._outcomes.tips:
             self._follow_tip(change, now)
-        if self._is_at_best and self._is_durable and self._returning:
+        is_at_rest = self._is_at_best and self._is_durable
+        if is_at_rest and self._returning:
             self._take_back(now)
         self.mempool.settle(SETTLED_WITH_TIP if self._is_at_best and self._outcomes.tips else SETTLED_A_TURN)
+        self._handle_changes(now)
+        # The store must show the working tip, because it decides whether a deferred transfer was mined.
+        if is_at_rest and self.mempool.is_settled and not self._returning:
+            self._offer_again(now)
         self._is_following = not self.matches_tip
 
     @property
@@ -410,46 +492,48 @@ class TransferIntake:
         if not self._is_busy:
             return False
         may_look = self._arrived and self._unchecked < MAX_UNCHECKED
-        may_take_back = self._returning and self._is_durable
+        may_take_back = (self._returning or self._to_offer_again) and self._is_durable
         return (self._is_at_best and bool(may_look or may_take_back)) or not self.mempool.is_settled
 
     @property
     def matches_tip(self) -> bool:
-        """Whether the mempool matches the tip, and nothing of disconnected blocks waits to return to it."""
-        return self.mempool.is_settled and not self._returning
+        """Whether the mempool matches the tip, and no transfer waits to return to it or to be offered again."""
+        return self.mempool.is_settled and not (self._returning or self._to_offer_again)
 
     def poll(self, now: Now) -> None:
         """Drop expired transfers."""
-        if now.mono_ns >= self._next_expiry_ns and self.mempool.expire(now.wall_s, EXPIRY_A_TURN):
-            self._next_expiry_ns = now.mono_ns + EXPIRY_INTERVAL_NS
-        self._tell(now)
+        if now.mono_ns >= self._next_expiry_ns:
+            is_done = self.mempool.expire(now.wall_s, EXPIRY_A_TURN)
+            self._handle_changes(now)
+            if is_done and self._holding.expire(now.wall_s):
+                self._next_expiry_ns = now.mono_ns + EXPIRY_INTERVAL_NS
+        self._handle_changes(now)
 
     def deadline(self) -> int | None:
-        return self._next_expiry_ns if len(self.mempool) else None
+        return self._next_expiry_ns if self._pending or self._holding else None
 
     def drop(self, accounts: int) -> None:
-        """Drop what waits outside the mempool, and the transfers of up to `accounts` accounts in it."""
+        """Forget the transfers outside the mempool, and drop the transfers of up to `accounts` accounts in it."""
         self._is_busy = True
         self._returning = Returning()
         self._arrived = Arrivals()
-        self._waiting = WaitingTransfers()
+        self._holding.forget()
         self.mempool.drop(accounts)
 
-    def withdraw(self, txid: bytes) -> bool:
-        """Drop a pending transfer, which peers are not asked for again before the next tip. False if it is none."""
+    def withdraw(self, txid: bytes, why: Policy, now: Now) -> bool:
+        """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
         self._is_busy = True
         self._reject(txid)
-        return self.mempool.withdraw(txid)
+        was_pending = self._holding.withdraw(txid, why, now.wall_s)
+        self._handle_changes(now)
+        return was_pending
 
     def _take_back(self, now: Now) -> None:
         """Return transfers of disconnected blocks to the mempool, unless mined again or their sequences are used."""
         returned, lost = self._returning.take(SETTLED_A_TURN, self._accounts)
-        self.mempool.rebase((), [transfer for transfer in returned if self._is_open(transfer)], (), now.wall_s)
+        self.mempool.rebase((), [each for each in returned if each.txid not in self.own.dropped], (), now.wall_s)
         for transfer in lost:
-            self._outbox.publish(TransferDropped(transfer, Policy.CONFLICT.value))
-        for transfer in returned:
-            if not self._is_open(transfer):
-                self._outbox.publish(TransferDropped(transfer, Policy.LOCKED.value))
+            self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)
 
     def _look_at_arrived(self, now: Now) -> None:
         if self._unchecked >= MAX_UNCHECKED:

@@ -1,21 +1,20 @@
-"""Orphan transfers, whose predecessors are missing, and early blocks, whose time is ahead of our clock.
+"""Orphan transfers, which the mempool cannot accept yet, and early blocks, whose time is ahead of our clock.
 
-Both pools are bounded. What is evicted is simply forgotten: its sender, or another peer, will offer it again.
+Both pools are bounded. A peer whose transfer is evicted is asked to announce it again (`p2p.transfer_recovery`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import NamedTuple
 
 from msgspec import Struct
 
 from pychain.chain.header import Header
 from pychain.chain.transaction import Transfer
-from pychain.ledger.mempool import MAX_PENDING_PER_ACCOUNT
+from pychain.ledger.mempool import Policy
 
 MAX_WAITING_TRANSFERS = 2_000
-"""All accounts together: under 2 MB even with the longest memos."""
+"""All accounts together: under 2 MB with the longest memos, and 6 MB with the longest multisig conditions."""
 MAX_WAITING_PER_PEER = 256
 """Sent by one peer: as many as can be requested from it at once."""
 MAX_WAITING_PER_SEQUENCE = 4
@@ -25,63 +24,86 @@ MAX_EARLY_BLOCKS = 64
 
 
 class Waiting(NamedTuple):
-    """A transfer with a sequence gap before it, and its source: a peer id, None for our own disk or mempool."""
+    """A transfer that later blocks or transfers may make acceptable.
+
+    peer: the peer that sent it. None if it came from our disk, our mempool or a disconnected block.
+    reason: why the mempool refused it.
+    since: the wall second at which it began to wait.
+    """
 
     transfer: Transfer
     peer: int | None
+    reason: Policy
+    since: int
 
 
 class WaitingTransfers:
-    """Transfers with a sequence gap before them. Their signatures are not checked yet, so anyone can forge them. Each
-    peer may therefore have one per sequence and a bounded number in all, or one peer could fill the pool.
+    """Transfers that wait for a predecessor, for funding, for a timelock or an upgrade, or for room in their queue.
+
+    Their signatures are not checked yet, so anyone can forge them. Each peer may therefore have one per sequence and a
+    bounded number in all, or one peer could fill the pool.
     """
 
     def __init__(self) -> None:
         self._by_sender: dict[bytes, dict[int, list[Waiting]]] = {}
-        self._by_peer: dict[int | None, dict[bytes, None]] = {}
+        self._by_peer: dict[int | None, dict[bytes, Waiting]] = {}
         self.by_txid: dict[bytes, Waiting] = {}
-        """All of them, oldest first. Not to be changed."""
+        """All of them. Not to be changed."""
 
     def __len__(self) -> int:
         return len(self.by_txid)
 
-    def senders_among(self, accounts: Iterable[bytes]) -> list[bytes]:
-        """The accounts among these that have transfers waiting."""
-        return [account for account in accounts if account in self._by_sender] if self._by_sender else []
+    def senders(self) -> list[bytes]:
+        """The accounts that have transfers waiting."""
+        return list(self._by_sender)
 
-    def add(self, transfer: Transfer, peer: int | None) -> None:
-        """Keep a transfer, unless there are enough for its sequence. If the pool is full, the peer's oldest one is
-        evicted, or else the oldest of all. Our own are bounded only by the whole pool: they were paid for and checked.
-        """
-        mine = self._by_sender.get(transfer.sender, {})
-        competing = mine.get(transfer.sequence, ())
-        is_new_place = not competing and len(mine) < MAX_PENDING_PER_ACCOUNT
-        may_compete = 0 < len(competing) < MAX_WAITING_PER_SEQUENCE and all(other.peer != peer for other in competing)
-        if transfer.txid in self.by_txid or not (is_new_place or may_compete):
-            return
-        waiting = Waiting(transfer, peer)
+    def of_sender(self, sender: bytes) -> list[Waiting]:
+        """The waiting transfers of an account, in no particular order."""
+        return [waiting for competing in self._by_sender.get(sender, {}).values() for waiting in competing]
+
+    def has_gap(self, peer: int) -> bool:
+        """Whether a transfer from this peer waits for an earlier transfer of its account."""
+        return any(waiting.reason is Policy.SEQUENCE_GAP for waiting in self._by_peer.get(peer, {}).values())
+
+    def add(self, waiting: Waiting) -> Waiting | None:
+        """Keep a transfer. Returns the transfer for which there is no room, this one or an older one."""
+        transfer, peer = waiting.transfer, waiting.peer
+        if transfer.txid in self.by_txid:
+            return None
+        competing = self._by_sender.get(transfer.sender, {}).get(transfer.sequence, ())
+        if len(competing) >= MAX_WAITING_PER_SEQUENCE or any(other.peer == peer for other in competing):
+            return waiting
         self._by_sender.setdefault(transfer.sender, {}).setdefault(transfer.sequence, []).append(waiting)
-        self._by_peer.setdefault(peer, {})[transfer.txid] = None
-        self.by_txid[transfer.txid] = waiting
-        if peer is not None and len(self._by_peer[peer]) > MAX_WAITING_PER_PEER:
-            self._remove(self.by_txid[next(iter(self._by_peer[peer]))])
-        elif len(self.by_txid) > MAX_WAITING_TRANSFERS:
-            self._remove(next(iter(self.by_txid.values())))
+        crowded = self._by_peer.setdefault(peer, {})
+        crowded[transfer.txid] = self.by_txid[transfer.txid] = waiting
+        if peer is None or len(crowded) <= MAX_WAITING_PER_PEER:
+            if len(self.by_txid) <= MAX_WAITING_TRANSFERS:
+                return None
+            # The source with the most transfers makes room, so a crowd of forgers cannot evict an honest peer's few.
+            crowded = max(self._by_peer.values(), key=len)
+        oldest = next(iter(crowded.values()))
+        self.remove(oldest)
+        return oldest
 
-    def take(self, sender: bytes, sequence: int) -> list[Waiting]:
+    def pop(self, sender: bytes, sequence: int) -> list[Waiting]:
         """Remove and return the sender's transfers with this sequence, in the order in which they came."""
         ready = list(self._by_sender.get(sender, {}).get(sequence, ()))
         for waiting in ready:
-            self._remove(waiting)
+            self.remove(waiting)
         return ready
 
-    def forget_used(self, sender: bytes, next_sequence: int) -> None:
-        """Drop the sender's transfers whose sequences have been used: they can never be mined."""
-        for sequence in [known for known in self._by_sender.get(sender, {}) if known < next_sequence]:
-            self.take(sender, sequence)
+    def pop_up_to(self, sender: bytes, last: int) -> list[Waiting]:
+        """Remove and return the sender's transfers with sequences up to `last`, the lowest first."""
+        sequences = sorted([sequence for sequence in self._by_sender.get(sender, {}) if sequence <= last])
+        return [waiting for sequence in sequences for waiting in self.pop(sender, sequence)]
 
-    def _remove(self, waiting: Waiting) -> None:
-        transfer, peer = waiting
+    def expire(self, before_s: int) -> None:
+        """Forget the transfers that began to wait before this wall second."""
+        for waiting in [each for each in self.by_txid.values() if each.since < before_s]:
+            self.remove(waiting)
+
+    def remove(self, waiting: Waiting) -> None:
+        transfer, peer = waiting.transfer, waiting.peer
         del self.by_txid[transfer.txid]
         del self._by_peer[peer][transfer.txid]
         if not self._by_peer[peer]:

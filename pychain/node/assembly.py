@@ -39,7 +39,7 @@ from pychain.p2p.isolation import Isolation
 from pychain.p2p.manager import Manager, Surroundings
 from pychain.p2p.messages import Codec
 from pychain.p2p.misbehaviour import Misbehaviour
-from pychain.p2p.own_transfers import OwnTransfers
+from pychain.p2p.own_transfers import OwnAnnouncer
 from pychain.p2p.peers import Peers
 from pychain.p2p.ping import PingManager
 from pychain.p2p.protocol import Dialects, PeerProtocol
@@ -50,7 +50,9 @@ from pychain.p2p.serving import Serving
 from pychain.p2p.slots import Seeds, SlotManager
 from pychain.p2p.sync import SyncManager
 from pychain.p2p.tip_announcer import TipAnnouncer
+from pychain.p2p.transfer_announcer import TransferAnnouncer
 from pychain.p2p.transfer_gossip import TransferGossip
+from pychain.p2p.transfer_recovery import TransferRecovery, hello_value
 from pychain.p2p.whereabouts import Whereabouts
 
 
@@ -66,6 +68,7 @@ class Parts:
         """Those of managers that only send messages then."""
         self.outbox = self.ledger.outbox
         self._make_peers()
+        self._make_transfer_relay()
         self._make_relay()
         self._make_protocol()
         self._make_others()
@@ -132,21 +135,34 @@ class Parts:
     def _is_mining_wanted(self, now: Now) -> bool:
         return self.mining.is_wanted(now)
 
-    def _make_relay(self) -> None:
-        """The exchange of blocks and transactions."""
-        spec, ledger, peers = self._config.rulebook.spec, self.ledger, self.peers
-        self.relay = RelayManager(
-            peers, self._random(), ledger.mempool.by_txid, hides_origins=not spec.dev, trickle=self._config.trickle
+    def _make_transfer_relay(self) -> None:
+        """The exchange of transfers."""
+        ledger, peers, hides = self.ledger, self.peers, not self._config.rulebook.spec.dev
+        self.transfer_announcer = announcer = TransferAnnouncer(
+            peers,
+            self._random(),
+            ledger.mempool.by_txid,
+            self.ping.ping,
+            hides_origins=hides,
+            trickle=self._config.trickle,
         )
         self.tracker = RequestTracker(peers, self._random(), limits.TX_TIMEOUT_NS)
+        self.own_announcer = OwnAnnouncer(peers, announcer, self._random(), hides_origins=hides)
+        self.recovery = TransferRecovery(peers, ledger, self.tracker.tracked)
+        self.tracker.on_missed = self.recovery.on_missed
+        self.handshake.ours.named |= hello_value()
+        self.transfer_gossip = TransferGossip(
+            ledger, peers, self.misbehaviour, announcer, self.own_announcer, self.tracker, self.recovery
+        )
+
+    def _make_relay(self) -> None:
+        """The exchange of blocks."""
+        spec, ledger, peers = self._config.rulebook.spec, self.ledger, self.peers
+        self.relay = RelayManager(peers)
         self.tips = tips = TipAnnouncer(ledger, peers, self.relay)
         self.sync = SyncManager(peers, ledger, spec.spacing_s, spec.largest_block_bytes, tips.poll)
         self.compact = CompactBlocks(ledger, peers, self.misbehaviour, self.relay, self.sync, tips, self._entropy)
-        self.own_transfers = OwnTransfers(peers, self.relay, ledger.mempool, self._random(), hides_origins=not spec.dev)
-        self.serving = Serving(ledger, peers, self.compact.compact, self.compact.pushed, self.relay.taken)
-        self.transfer_gossip = TransferGossip(
-            ledger, peers, self.misbehaviour, self.relay, self.tracker, self.own_transfers
-        )
+        self.serving = Serving(ledger, peers, self.compact.compact, self.compact.pushed, self.transfer_announcer)
         self.gossip = Gossip(
             ledger, peers, self.misbehaviour, self.relay, self.sync, tips, self.compact, self.transfer_gossip
         )
@@ -206,13 +222,15 @@ class Parts:
             self.misbehaviour,
             self.ping,
             self.relay,
+            self.transfer_announcer,
             self.tracker,
+            self.recovery,
             self.addresses,
             self.external,
             self.fees,
             self.sync,
             self.compact,
-            self.own_transfers,
+            self.own_announcer,
             self.serving,
             self.tips,
             self.gossip,
@@ -248,7 +266,7 @@ class Parts:
         self.mining = Mining(ledger, pace, config.mine_to, refreshes=config.refreshes_template)
         self.tables = Tables(
             ledger,
-            {"bans": self.misbehaviour, "anchors": self.slots.anchors, "own": self.own_transfers},
+            {"bans": self.misbehaviour, "anchors": self.slots.anchors},
             {"addresses": self.addresses},
         )
         # The seeds are not used where the operator has configured peers to connect to.

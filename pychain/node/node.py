@@ -148,6 +148,8 @@ class Node:
             if checked:
                 parts.gossip.take_bodies(checked, now)
             ledger.work(now, moving=moving)
+        # Submitted transfers are on the disk before their requests are answered and before peers hear of them.
+        parts.tables.own.write_log()
         if outcomes:
             if outcomes.tips:
                 self._update_hello()
@@ -185,7 +187,6 @@ class Node:
         parts.fees.set_floor(config.mempool.relay_fee, now)
         parts.mining.start(now)
         parts.seeds.start(now)
-        parts.own_transfers.start(now)
         parts.isolation.start(now)
         behind_relays = config.libp2p is not None and config.libp2p.connect
         if not (config.connect or behind_relays or config.seeds or len(parts.addresses)):
@@ -214,9 +215,8 @@ class Node:
 
     def _end(self, fault: str | None) -> None:
         self._stopping = self._stopped = True
-        self._parts.requests.react(self._ledger.outcomes)
+        self._parts.requests.close(self._ledger.outcomes)
         self._ledger.tell()
-        self._parts.requests.close()
         self._parts.outbox.emit(Stopped(fault))
 
     # --- inputs that concern several parts
@@ -278,6 +278,7 @@ class Node:
     def _on_commit_done(self, done: CommitDone, now: Now) -> None:
         self._parts.sync.look()
         self._ledger.take(done, now)
+        self._parts.tables.on_committed()
 
     def _update_hello(self) -> None:
         """Update the tip in our hello to new peers."""

@@ -20,6 +20,7 @@ from pychain.ledger.entry import median_time
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool import MempoolReader
 from pychain.ledger.mining import Mining
+from pychain.ledger.own import DroppedTransfer, PendingReader
 from pychain.ledger.store import Status, TransactionPlace
 from pychain.ledger.tree import Entry
 from pychain.libp2p.multiaddr import Multiaddr
@@ -86,6 +87,8 @@ class Queries:
         self._relays = relays
         self._peers = peers
         self.mempool: MempoolReader = ledger.mempool
+        self.pending = PendingReader(ledger.mempool, ledger.transfers.own)
+        """The mempool, and the transfers that were submitted here and cannot be in the mempool at the moment."""
 
     # --- the chain
 
@@ -211,6 +214,10 @@ class Queries:
     def transaction(self, txid: bytes) -> TransactionPlace | None:
         """The place of a transaction in the active chain."""
         return self._ledger.store.transaction(txid)
+
+    def dropped(self, txid: bytes) -> DroppedTransfer | None:
+        """Why this node gave up a transfer that was submitted to it. None if it did not, or has forgotten."""
+        return self._ledger.transfers.own.dropped.get(txid)
 
     def history(self, key: bytes, limit: int, before: bytes | None = None) -> list[TransactionPlace]:
         """Up to `limit` transactions of an account in the active chain, newest first, all older than `before`."""

@@ -8,9 +8,9 @@ from typing import Any
 from pychain.base.time import Now
 from pychain.consensus.rules import RuleError
 from pychain.ledger.ledger import Ledger
-from pychain.ledger.mempool import PolicyError
+from pychain.ledger.mempool import Policy, PolicyError
 from pychain.ledger.mining import Mining
-from pychain.ledger.outcomes import Outcomes, Refusal
+from pychain.ledger.outcomes import Outcomes
 from pychain.node.block_requests import BlockRequests
 from pychain.node.effects import Reply
 from pychain.node.libp2p.relays import Relays
@@ -117,16 +117,23 @@ class RequestHandlers:
         self._blocks.react(outcomes)
         for refusal in outcomes.refused:
             if refusal.request is not None:
-                self._transfer_refused(refusal.request, refusal)
+                self._reply(refusal.request, refused(refusal.error))
         for accepted in outcomes.accepted:
             if accepted.request is not None:
                 self._reply(accepted.request, accepted.transfer.txid)
 
-    def close(self) -> None:
-        """Answer all that still waits; nothing more will come of it."""
+    def close(self, outcomes: Outcomes) -> None:
+        """Answer all requests that still wait, because the node has stopped.
+
+        `outcomes` are those of a turn that a fault has cut short. Its accepted transfers are refused, because they may
+        not have reached the disk.
+        """
+        self._blocks.react(outcomes)
         self._blocks.settle()
-        for request_id in (*self._blocks.waiting(), *self._transfers.requests()):
-            self.refuse(request_id)
+        decided = [each.request for each in outcomes.refused] + [each.request for each in outcomes.accepted]
+        for request_id in (*decided, *self._blocks.waiting(), *self._transfers.requests()):
+            if request_id is not None:
+                self.refuse(request_id)
 
     def _reply(self, request_id: int, answer: Answer) -> None:
         self._outbox.emit(Reply(request_id, answer))
@@ -142,13 +149,6 @@ class RequestHandlers:
     def _submit_transfer(self, request_id: int, request: SubmitTransfer, now: Now) -> None:
         self._transfers.offer(request.raw, request_id, now)
 
-    def _transfer_refused(self, request_id: int, refusal: Refusal) -> None:
-        """Answer a submitted transfer that was refused: with its txid where it is in the mempool already."""
-        if refusal.txid in self._transfers.mempool:
-            self._reply(request_id, refusal.txid)
-        else:
-            self._reply(request_id, refused(refusal.error))
-
     def _test_transfer(self, request_id: int, request: TestTransfer, now: Now) -> None:
         try:
             self._reply(request_id, self._transfers.test(request.raw).txid)
@@ -160,7 +160,7 @@ class RequestHandlers:
         self._reply(request_id, None)
 
     def _drop_transfer(self, request_id: int, request: DropTransfer, now: Now) -> None:
-        is_dropped = self._transfers.withdraw(request.txid)
+        is_dropped = self._transfers.withdraw(request.txid, Policy.DROPPED, now)
         self._reply(request_id, None if is_dropped else Refused("not-found", "it is not pending"))
 
     # --- mining

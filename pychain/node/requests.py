@@ -40,7 +40,8 @@ class AwaitRest(Struct, frozen=True):
 
 
 class SubmitTransfer(Struct, frozen=True):
-    """Submit a raw transfer to the mempool and announce it. Answer: its txid, or `Refused`."""
+    """Submit a raw transfer to the mempool and announce it, again if it is pending already. The node keeps it until it
+    is deep in the chain or dropped. Answer: its txid, or `Refused`."""
 
     raw: bytes
 
@@ -152,7 +153,8 @@ class SetNetworking(Struct, frozen=True):
 
 class DropTransfers(Struct, frozen=True):
     """Drop pending transfers, of up to `accounts` accounts at a time, and all transfers on the way into the mempool
-    except those whose signatures are being checked. Answer: None; the mempool's length tells whether to repeat it."""
+    except those whose signatures are being checked. The node forgets which unmined transfers were submitted to it.
+    Answer: None; the mempool's length tells whether to repeat it."""
 
     accounts: int
 

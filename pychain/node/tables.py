@@ -1,5 +1,5 @@
-"""The node's small tables on disk: known addresses, anchors, bans, and the mempool. Saved regularly, and when the node
-stops."""
+"""The node's small tables on disk: known addresses, anchors, bans, own transfers and the mempool. They are saved
+regularly, and when the node stops."""
 
 from __future__ import annotations
 
@@ -13,18 +13,21 @@ from pychain.base.formats import NewerFormatError
 from pychain.base.time import NS, Now
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.transfers import TransferIntake
+from pychain.node.own_table import OwnTable
 from pychain.p2p import saved
 
 SAVE_INTERVAL_NS = 60 * NS
-"""A crash loses at most this much of pending transfers and bans; a clean stop loses nothing."""
+"""A crash loses at most this much of bans and of transfers from peers; a clean stop loses nothing."""
 ADDRESSES_INTERVAL_NS = 15 * 60 * NS
 """The same of addresses (Core's number): they are many, and old ones do as well."""
 MAX_POOL_BYTES_A_TURN = 4 * 1024 * 1024
 """A larger mempool is saved only at a clean stop (as Core does always), since saving it takes too long for a turn."""
 
+_OWN = "own"
 _MEMPOOL = "mempool"
 _MEMPOOL_MAGIC = b"pychain mempool 1\n"
-"""Its version grows when transactions may be in it that an older program cannot take, such as those of a new type."""
+"""The table is a list of raw transfers, each of which is checked again when it is loaded. A program skips those of a
+type that it does not know, so a new type needs no new version."""
 _TRANSFERS = msgspec.msgpack.Decoder(list[bytes])
 
 
@@ -69,6 +72,7 @@ class Tables:
         """`tables` and `addresses`: by the names that they have on the disk."""
         self._ledger = ledger
         self._pool = {_MEMPOOL: PendingTable(ledger.transfers)}
+        self.own = OwnTable(ledger)
         self._small = tables
         self._tables = {**addresses, **tables}
         self._last: dict[str, bytes] = {}
@@ -86,8 +90,9 @@ class Tables:
         self._next_save_ns = now.mono_ns + SAVE_INTERVAL_NS
         self._next_full_save_ns = self._next_save_ns  # a new node has learned the first ones by then
         self._wake(self._next_save_ns)
-        tables: dict[str, Table] = {**self._tables, **self._pool}
-        return [notice for name, table in tables.items() for notice in self._load(name, table)]
+        tables: dict[str, Table] = {**self._tables, _OWN: self.own, **self._pool}
+        notices = [notice for name, table in tables.items() for notice in self._load(name, table)]
+        return notices + self.own.recover(now)
 
     def _load(self, name: str, table: Table) -> Iterator[str]:
         """Load a table, and what an older version has set aside of it."""
@@ -117,10 +122,15 @@ class Tables:
             self._save(self._tables if is_full else self._small)
             if self._ledger.mempool.bytes <= MAX_POOL_BYTES_A_TURN:
                 self._save(self._pool)
+            if self._ledger.transfers.own.unmined_bytes <= MAX_POOL_BYTES_A_TURN:
+                self._save_own()
 
     def turned(self, now: Now) -> None:
         """The node has had a turn, in which tables may have changed: save them within a minute. A node that only saves
         has nothing to save."""
+        self.own.write_log()
+        if self.own.needs_checkpoint:
+            self._save_own()
         if self._next_save_ns is None and not self._has_polled:
             self._next_save_ns = now.mono_ns + SAVE_INTERVAL_NS
             self._wake(self._next_save_ns)
@@ -133,6 +143,16 @@ class Tables:
         """Put every table that changed since it was last saved into the next commit."""
         self._save(self._tables)
         self._save(self._pool)
+        self._save_own()
+
+    def on_committed(self) -> None:
+        """A commit is durable."""
+        if not self._ledger.overlay.has_table(_OWN):
+            self.own.on_checkpoint_durable()
+
+    def _save_own(self) -> None:
+        self.own.begin_checkpoint()
+        self._save({_OWN: self.own})
 
     def _save(self, tables: Mapping[str, Table]) -> None:
         for name, table in tables.items():

@@ -37,6 +37,8 @@ MESSAGE_RATES: Final[dict[int, Rate]] = {
     MessageType.FEE_FILTER: limits.FEE_FILTER_RATE,
     MessageType.PUSH_BLOCKS: limits.PUSH_BLOCKS_RATE,
     MessageType.OBSERVED: limits.OBSERVED_RATE,
+    MessageType.GET_MEMPOOL: limits.GET_MEMPOOL_RATE,
+    MessageType.INV_ACK: limits.INV_ACK_RATE,
 }
 """The state table lets hello and goodbye come only once. Blocks in any form are bounded by our requests; unrequested
 ones are charged to the bucket of all kinds."""

@@ -198,14 +198,44 @@ only a repeated 32-byte announcement."""
 KNOWN_BLOCKS: Final = 512
 """Blocks remembered as known to one peer: eight minutes on the fastest network."""
 
-MAX_ANNOUNCE_QUEUE: Final = 100_000
-"""Transactions waiting to be announced, at most 20 MB; a peer that is further behind does not hear of the oldest."""
+MAX_UNACKNOWLEDGED: Final = 3000
+"""Announced transactions that a peer has not worked through, at which announcements to it pause. One more full `inv`
+and `MAX_REQUESTS_IN_FLIGHT` still fit into the `MAX_ANNOUNCED_BY_PEER` that it remembers."""
 
-MAX_UNTAKEN: Final = 4000
-"""Transactions announced to a peer that it has not asked for: it remembers `MAX_ANNOUNCED_BY_PEER` and no more."""
+ACKNOWLEDGED_AT_ONCE: Final = 1000
+"""Announcements that are acknowledged by one `inv_ack`. It is below `MAX_UNACKNOWLEDGED`, so a sender never waits for
+an acknowledgement that is not due."""
 
-UNTAKEN_NS: Final = seconds(1)
-"""A peer that has asked for nothing this long has got from others what we announced."""
+UNREQUESTED_NS: Final = seconds(1)
+"""A peer of version 0.3 sends no `inv_ack`. If it has requested nothing for this long and then answers a ping, it has
+received the announced transactions from others."""
+
+UNSENT_ANNOUNCEMENTS: Final = 256 * KIB
+"""Unsent bytes of a peer at which announcements of transactions to it pause."""
+
+INV_SEND_RATE: Final = Rate(tokens=25, period_ns=seconds(1), burst=75)
+"""Our announcements of transactions to one peer, in messages: up to 25,000 transactions a second. A peer that is paused
+for a minute, the longest that a connection survives, finds fewer of them than the burst of `MESSAGE_RATE`."""
+
+WANT_SEND_RATE: Final = Rate(tokens=200, period_ns=seconds(1), burst=400)
+"""Our requests for transactions to one peer, in messages. Each is answered by a `txs` and perhaps a `missing`, so this
+also keeps the peer within our `MESSAGE_RATE`, however other peers make us split the requests."""
+
+REPLAY_RATE: Final = Rate(tokens=100, period_ns=seconds(1), burst=100)
+"""Messages that announce old transactions again, to all peers together: a few percent of a core, however many ask."""
+
+GET_MEMPOOL_DELAY_NS: Final = seconds(2)
+"""Time from a missed transaction to our `get_mempool`. A gap in an account's sequences often closes by itself."""
+
+GET_MEMPOOL_INTERVAL_NS: Final = seconds(10)
+"""Minimum time between two of them to one peer."""
+
+OVERLOOKED_S: Final = 20
+"""If a block has room for a transaction that is older than this, the miner probably lacks it, and the mempool is
+announced again. This is also the minimum time between two such replays."""
+
+REPLAYED_A_SECOND: Final = 1000
+"""Those replays are spaced so that they announce no more than this to each peer on average."""
 
 MAX_ANNOUNCED_HEADERS: Final = 8
 """New tips announced by their headers; a longer reorganisation is announced by the tip's hash and fetched by
@@ -407,6 +437,12 @@ GET_HEADERS_RATE: Final = Rate(tokens=100, period_ns=seconds(1), burst=50)
 
 HEADERS_RATE: Final = Rate(tokens=100, period_ns=seconds(1), burst=5000)
 """Messages; the burst lets a dev network mine thousands of blocks in a row."""
+
+GET_MEMPOOL_RATE: Final = Rate(tokens=1, period_ns=seconds(5), burst=20)
+"""An honest peer sends at most one in `GET_MEMPOOL_INTERVAL_NS`. `REPLAY_RATE` bounds the work for them."""
+
+INV_ACK_RATE: Final = Rate(tokens=100, period_ns=seconds(1), burst=200)
+"""An honest peer sends one for a thousand announced transactions."""
 
 OBSERVED_RATE: Final = Rate(tokens=1, period_ns=seconds(60), burst=3)
 """One a connection."""

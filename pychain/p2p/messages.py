@@ -65,6 +65,9 @@ class MessageType(IntEnum):
     GOODBYE = 17
     PUSH_BLOCKS = 18
     OBSERVED = 19
+    # 20 and 21 are reserved.
+    GET_MEMPOOL = 22
+    INV_ACK = 23
 
 
 class Kind(IntEnum):
@@ -246,6 +249,17 @@ class FeeFilter(Fields, frozen=True):
     """Base units per 1,000 bytes."""
 
 
+class GetMempool(Fields, frozen=True):
+    """Asks the receiver to announce all transactions of its mempool again (BIP 35's mempool)."""
+
+
+class InvAck(Fields, frozen=True):
+    """Acknowledges announcements of transactions, which makes room for more."""
+
+    count: U64
+    """Txids announced on this connection so far that the sender has received, given up, or did not need."""
+
+
 class Goodbye(Fields, frozen=True):
     """The last message of a connection: why it ends."""
 
@@ -274,6 +288,8 @@ Message: TypeAlias = (
     | Goodbye
     | PushBlocks
     | Observed
+    | GetMempool
+    | InvAck
 )
 
 _CLASSES: Final[dict[int, type[Fields]]] = {
@@ -296,6 +312,8 @@ _CLASSES: Final[dict[int, type[Fields]]] = {
     MessageType.GOODBYE: Goodbye,
     MessageType.PUSH_BLOCKS: PushBlocks,
     MessageType.OBSERVED: Observed,
+    MessageType.GET_MEMPOOL: GetMempool,
+    MessageType.INV_ACK: InvAck,
 }
 _RELAYED: Final = (Inv, Want, Txs, Headers)
 """Messages that many nodes send alike, and that are never as large as a block."""

@@ -64,9 +64,14 @@ class PingManager(Manager):
 
     def ping_all(self, now: Now) -> None:
         """Ping all peers now, except those whose pong is pending or that got too many pings lately."""
-        for pinged in self._peers.values():
-            if pinged.nonce is None:
-                self._ping(pinged, now)
+        for peer_id in self._peers:
+            self.ping(peer_id, now)
+
+    def ping(self, peer_id: int, now: Now) -> None:
+        """Ping a peer now, unless its pong is pending."""
+        pinged = self._peers.get(peer_id)
+        if pinged is not None and pinged.nonce is None:
+            self._ping(pinged, now)
 
     def on_ping(self, peer: Peer, ping: Ping, now: Now) -> None:
         self._wire.send(peer.peer_id, Pong(ping.nonce))

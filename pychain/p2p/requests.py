@@ -14,23 +14,27 @@ and delivers: this path is short, and data for the other cases is allocated lazi
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Final
 
 from msgspec import Struct
 
 from pychain.base.entropy import Random
-from pychain.base.time import Now
+from pychain.base.rate import TokenBucket
+from pychain.base.time import Now, earliest, seconds
 from pychain.p2p import limits
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import Kind, Want
 from pychain.p2p.peer import Peer
+from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
 _MAX_OVERDUE_A_TURN = 250
 """Timed-out transactions handled in one turn, plus the rest of the last request: some milliseconds if each has a
 hundred more announcers."""
+_THROTTLE_NS: Final = seconds(0.05)
+"""How long a peer is not asked once the requests to it have used up `WANT_SEND_RATE`."""
 _TRANSACTION: Final = Kind.TRANSACTION
 
 
@@ -56,9 +60,11 @@ class _Wanted(Struct, eq=False):
 class _Announcer:
     """A peer as a source of transactions."""
 
-    __slots__ = ("announced", "idle", "in_flight", "outbound", "salt", "slow")
+    __slots__ = ("announced", "bucket", "idle", "in_flight", "is_throttled", "outbound", "salt", "slow")
 
-    def __init__(self, outbound: bool, salt: int) -> None:
+    def __init__(self, outbound: bool, salt: int, now: Now) -> None:
+        self.bucket = TokenBucket(limits.WANT_SEND_RATE, now.mono_ns)
+        self.is_throttled = False
         self.outbound = outbound
         self.salt = salt
         """64 secret bits, which order it among others."""
@@ -74,7 +80,7 @@ class _Announcer:
     @property
     def room(self) -> int:
         """How many more transactions it may be asked for now."""
-        return limits.MAX_REQUESTS_IN_FLIGHT - self.in_flight
+        return 0 if self.is_throttled else limits.MAX_REQUESTS_IN_FLIGHT - self.in_flight
 
 
 class RequestTracker(Manager):
@@ -87,6 +93,9 @@ class RequestTracker(Manager):
         self._random = random
         self._wire = wire
         self._timeout_ns = timeout_ns
+        self.on_missed: Callable[[int, Now], None] = lambda peer_id, now: None
+        """Called with a peer whose announcement was ignored, or whose delivery timed out."""
+        self._throttled: Timers[int] = Timers()
         self._wanted: dict[bytes, _Wanted] = {}
         self._announcers: dict[int, _Announcer] = {}
         self._requests: deque[_Request] = deque()
@@ -101,8 +110,13 @@ class RequestTracker(Manager):
         announcer = self._announcers.get(peer_id)
         return 0 if announcer is None else announcer.in_flight
 
+    def tracked(self, peer_id: int) -> int:
+        """The transactions that this peer has announced, and that were neither received nor given up."""
+        announcer = self._announcers.get(peer_id)
+        return 0 if announcer is None else len(announcer.announced)
+
     def peer_ready(self, peer: Peer, now: Now) -> None:
-        self._announcers[peer.peer_id] = _Announcer(not peer.inbound, self._random.u64())
+        self._announcers[peer.peer_id] = _Announcer(not peer.inbound, self._random.u64(), now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """Ask others for what this peer was asked for."""
@@ -110,6 +124,7 @@ class RequestTracker(Manager):
         announcer = self._announcers.pop(peer_id, None)
         if announcer is None:
             return
+        self._throttled.cancel(peer_id)
         orphaned: list[bytes] = []
         for txid in announcer.announced:
             wanted = self._wanted[txid]
@@ -130,13 +145,15 @@ class RequestTracker(Manager):
             return
         request = _Request(peer_id, now.mono_ns + self._timeout_ns, [])
         unasked: list[bytes] = []
+        is_full = False
         # Earlier ones go first: transfers of one account come in order.
-        room = 0 if announcer.idle else limits.MAX_REQUESTS_IN_FLIGHT - announcer.in_flight
+        room = 0 if announcer.idle else announcer.room
         for txid in txids:
             most = limits.MAX_ANNOUNCED_BY_PEER
             if len(self._wanted) >= limits.MAX_OBJECTS_TRACKED:
                 most = min(most, limits.MAX_OBJECTS_TRACKED // len(self._announcers))
             if len(announcer.announced) >= most:
+                is_full = True
                 break
             wanted = self._wanted.get(txid)
             if wanted is None:
@@ -159,9 +176,11 @@ class RequestTracker(Manager):
                 announcer.idle[txid] = None
         if request.txids:
             announcer.in_flight += len(request.txids)
-            self._send(request)
+            self._send(request, now)
         if unasked:
             self._assign(unasked, now)
+        if is_full:
+            self.on_missed(peer_id, now)
 
     def received(self, txids: Iterable[bytes], now: Now) -> None:
         """These have arrived, from any peer, or are not wanted any more: drop their requests."""
@@ -216,12 +235,17 @@ class RequestTracker(Manager):
                 if wanted is not None and wanted.request is request:
                     self._give_up(txid, wanted, request.peer)
                     unasked.append(txid)
+        resumed = list(self._throttled.due(now.mono_ns))
+        for peer_id in resumed:
+            self._announcers[peer_id].is_throttled = False
         self._assign(unasked, now)
-        self._refill(freed, now)
+        self._refill([*freed, *resumed], now)
         self._drop_answered()
+        for peer_id in freed:
+            self.on_missed(peer_id, now)
 
     def deadline(self) -> int | None:
-        return self._requests[0].until_ns if self._requests else None
+        return earliest(self._requests[0].until_ns if self._requests else None, self._throttled.deadline())
 
     def _drop_answered(self) -> None:
         """Forget the oldest requests once nothing of them is left, and with them their txids."""
@@ -273,18 +297,22 @@ class RequestTracker(Manager):
             request.txids.append(txid)
             self._announcers[chosen].in_flight += 1
         for request in requests.values():
-            self._send(request)
+            self._send(request, now)
 
-    def _send(self, request: _Request) -> None:
+    def _send(self, request: _Request, now: Now) -> None:
         """Send a request and start its timeout."""
         txids = tuple(request.txids)
         request.left = len(txids)
         if not self._requests:
             self.wake(request.until_ns)
         self._requests.append(request)
-        while txids:
-            self._wire.send(request.peer, Want(_TRANSACTION, txids[: limits.MAX_INV]))
-            txids = txids[limits.MAX_INV :]
+        self._wire.send(request.peer, Want(_TRANSACTION, txids))
+        announcer = self._announcers[request.peer]
+        announcer.bucket.spend(1, now.mono_ns)
+        if not announcer.bucket.available(now.mono_ns):
+            announcer.is_throttled = True
+            self._throttled.set(request.peer, now.mono_ns + _THROTTLE_NS)
+            self.wake(now.mono_ns + _THROTTLE_NS)
 
     def _refill(self, peer_ids: Iterable[int], now: Now) -> None:
         """Ask peers whose requests were answered or given up for what waited for them.

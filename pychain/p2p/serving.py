@@ -28,6 +28,7 @@ from pychain.p2p.messages import (
 )
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
+from pychain.p2p.transfer_announcer import TransferAnnouncer
 
 READ_BYTES = 512 * 1024
 READ_BLOCKS = 64
@@ -58,17 +59,17 @@ class Serving(Manager):
         peers: Peers,
         compact: Callable[[Block], CompactBlock],
         pushed: Callable[[bytes], Block | None],
-        taken: Callable[[int, int], None],
+        announcer: TransferAnnouncer,
     ) -> None:
         """compact: makes the compact form of a block. pushed: a block that was pushed lately, by its hash: peers may
-        ask for it before it is verified here. taken: is told how many transactions a peer has asked for."""
+        ask for it before it is verified here."""
         self._tree = ledger.tree
         self._bodies = ledger.bodies
         self._pending = ledger.mempool.by_txid
         self._outbox = ledger.outbox
         self._compact = compact
         self._pushed = pushed
-        self._taken_by = taken
+        self._announcer = announcer
         self._peers = peers
         self._queues: dict[int, deque[bytes]] = {}
         self._headers: dict[int, GetHeaders] = {}
@@ -99,7 +100,7 @@ class Serving(Manager):
 
     def _on_want(self, peer: Peer, want: Want, now: Now) -> None:
         if want.kind is _TRANSACTION:
-            self._serve_transactions(peer, want.hashes)
+            self._serve_transactions(peer, want.hashes, now)
             return
         if peer.header_gap and want.hashes and (last := self._tree.get(want.hashes[-1])) is not None:
             peer.has_header_at(last.height)
@@ -274,11 +275,13 @@ class Serving(Manager):
 
     # --- transactions
 
-    def _serve_transactions(self, peer: Peer, txids: Iterable[bytes]) -> None:
+    def _serve_transactions(self, peer: Peer, txids: Iterable[bytes], now: Now) -> None:
         peer_id, is_paused = peer.peer_id, self._peers.is_paused(peer)
         missing, found = [], []
         wanted = dict.fromkeys(txids)
-        self._taken_by(peer_id, len(wanted))
+        self._announcer.on_requested(peer_id, len(wanted), now)
+        if is_paused:  # the peer will take our `missing` for final
+            self._announcer.replay(peer_id, now)
         for txid in wanted:
             pending = self._pending.get(txid)
             if pending is None or is_paused:

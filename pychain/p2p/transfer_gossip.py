@@ -1,42 +1,70 @@
-"""Transfer gossip: passes transfers from peers to the mempool, and accepted transfers on to other peers."""
+"""Transfer gossip: passes transfers from peers to the mempool, and accepted transfers on to other peers.
+
+A transfer is announced once on each connection, and three mechanisms repair what is lost on the way:
+
+1. A new peer hears of the whole mempool (`transfer_announcer`).
+2. A node that knows that it has missed something asks that peer to announce its mempool again (`transfer_recovery`).
+3. If a block has room for a transfer that has long been pending, every node that has the transfer announces its mempool
+   again (this module). This covers the losses that nobody noticed, and peers of older versions. It does not show where
+   the transfer came from, because all nodes do it.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Final
 
-from pychain.base.time import Now
+from pychain.base.time import NS, Now, seconds
+from pychain.chain.block import Block
+from pychain.chain.transaction import MAX_EXTRA_BYTES
+from pychain.consensus.upgrades import rules_at
 from pychain.ledger.ledger import Ledger
-from pychain.ledger.outcomes import Candidate, Outcomes
-from pychain.ledger.pending import fee_rate
+from pychain.ledger.mempool import Policy, PolicyError
+from pychain.ledger.outcomes import Candidate, Outcomes, Refusal
+from pychain.ledger.pending import Pending
+from pychain.p2p import limits
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, Txs
 from pychain.p2p.misbehaviour import Misbehaviour, Offence
-from pychain.p2p.own_transfers import OwnTransfers
+from pychain.p2p.own_transfers import OwnAnnouncer
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
-from pychain.p2p.relay import RelayManager
 from pychain.p2p.requests import RequestTracker
+from pychain.p2p.transfer_announcer import TransferAnnouncer
+from pychain.p2p.transfer_recovery import TransferRecovery
+
+_SETTLING_NS: Final = seconds(1)
+"""Time for the mempool to remove the transfers of a new block."""
 
 
 class TransferGossip(Manager):
     """Connects the managers that announce and request transfers with the ledger's intake."""
+
+    polls_to_talk = True
 
     def __init__(
         self,
         ledger: Ledger,
         peers: Peers,
         misbehaviour: Misbehaviour,
-        relay: RelayManager,
+        announcer: TransferAnnouncer,
+        own: OwnAnnouncer,
         requests: RequestTracker,
-        own: OwnTransfers,
+        recovery: TransferRecovery,
     ) -> None:
         self._ledger = ledger
         self._pending = ledger.mempool.by_txid
         self._peers = peers
         self._misbehaviour = misbehaviour
-        self._relay = relay
-        self._requests = requests
+        self._announcer = announcer
         self._own = own
+        self._requests = requests
+        self._recovery = recovery
+        self._room = (0, 0)
+        """The free bytes of the last block, and the wall second at which it came."""
+        self._check_ns: int | None = None
+        """When to check whether that block has left out an old transfer."""
+        self._next_replay_ns = 0
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Txs: self._on_txs}
@@ -44,49 +72,107 @@ class TransferGossip(Manager):
     def peer_closed(self, peer: Peer, now: Now) -> None:
         self._ledger.transfers.forget_peer(peer.peer_id)
 
+    # --- messages from peers
+
     def on_inv(self, peer: Peer, txids: Sequence[bytes], now: Now) -> None:
         """Request the announced transfers that this node lacks."""
-        self._relay.learned(peer.peer_id, txids)
+        peer_id = peer.peer_id
+        self._announcer.mark_known(peer_id, txids)
         if self._own.held:
-            self._own.heard(peer.peer_id, txids, now)
+            self._own.on_inv(peer_id, txids, now)
         unknown = self._ledger.transfers.unknown(txids)
-        if unknown and peer.role.relays and not self._ledger.is_behind():
-            self._requests.announced(peer.peer_id, unknown, now)
+        if unknown and peer.role.relays:
+            if self._ledger.is_behind():
+                self._recovery.on_missed(peer_id, now)
+            else:
+                self._requests.announced(peer_id, unknown, now)
+        self._recovery.on_announced(peer_id, len(txids))
 
     def on_missing(self, peer: Peer, txids: Sequence[bytes], now: Now) -> None:
         """Request transfers from other peers, because this peer does not have them."""
         self._requests.missing(peer.peer_id, txids, now)
+        self._recovery.acknowledge()
 
     def _on_txs(self, peer: Peer, txs: Txs, now: Now) -> None:
-        if not self._ledger.is_behind():
+        if self._ledger.is_behind():
+            self._recovery.on_missed(peer.peer_id, now)
+        else:
             self._ledger.transfers.submit(txs.transactions, peer.peer_id)
+
+    # --- outcomes
 
     def react(self, outcomes: Outcomes, now: Now) -> None:
         """Act on the outcomes of a turn that concern transfers."""
+        # A transfer that has left the mempool may come back, and by then peers may have dropped it too.
+        if outcomes.removed:
+            self._announcer.forget_holders(outcomes.removed)
         if outcomes.tips and not self._ledger.is_behind():
-            for change in outcomes.tips:
-                for block in change.connected:
-                    self._relay.mined(block.txid_list())
+            connected = [block for change in outcomes.tips for block in change.connected]
+            for block in connected:
+                self._announcer.forget_holders(block.txid_list())
+            if connected:
+                self._note_room(connected[-1], now)
         for arrival in outcomes.arrivals:
-            self._relay.learned(arrival.peer, arrival.txids)
+            self._announcer.mark_known(arrival.peer, arrival.txids)
             self._requests.received(arrival.txids, now)
+        if outcomes.arrivals:
+            self._recovery.acknowledge()
+        for peer_id in outcomes.missed:
+            self._recovery.on_missed(peer_id, now)
         for refusal in outcomes.refused:
-            peer = None if refusal.peer is None else self._peers.get(refusal.peer)
-            if peer is not None and refusal.is_offence:
-                self._misbehaviour.offend(peer, Offence.INVALID_TRANSACTION, str(refusal.error), now)
+            self._on_refused(refusal, now)
         if outcomes.accepted:
             self._announce(outcomes.accepted, now)
 
+    def _on_refused(self, refusal: Refusal, now: Now) -> None:
+        peer = None if refusal.peer is None else self._peers.get(refusal.peer)
+        if peer is None:
+            return
+        if refusal.is_offence:
+            self._misbehaviour.offend(peer, Offence.INVALID_TRANSACTION, str(refusal.error), now)
+        elif isinstance(refusal.error, PolicyError) and refusal.error.policy is Policy.SEQUENCE_GAP:
+            self._recovery.on_gap(peer.peer_id, now)
+
     def _announce(self, accepted: list[Candidate], now: Now) -> None:
-        news: list[tuple[bytes, int]] = []
-        own: list[tuple[bytes, int]] = []
+        relayed: list[bytes] = []
+        own: list[bytes] = []
         for each in accepted:
             sender = None if each.peer is None else self._peers.get(each.peer)
             if sender is not None:
                 sender.last_transaction_ns = now.mono_ns
             if each.transfer.txid in self._pending:
-                (news if each.request is None else own).append((each.transfer.txid, fee_rate(each.transfer)))
-        if news:
-            self._relay.announce_transactions(news, now)
+                (own if each.is_own else relayed).append(each.transfer.txid)
+        self._announcer.announce(relayed, now)
         if own:
-            self._own.submitted(own, now)
+            self._own.announce(own, now)
+
+    # --- transfers that miners overlook
+
+    def _note_room(self, block: Block, now: Now) -> None:
+        """Plan a check for overlooked transfers, if the mempool has old ones and the block had room."""
+        oldest = self._oldest()
+        if oldest is None or oldest.since > now.wall_s - limits.OVERLOOKED_S or block.coinbase is None:
+            return
+        max_bytes = rules_at(self._ledger.tree.rulebook.spec, block.coinbase.height).max_block_bytes
+        # A template keeps room for the longest coinbase.
+        self._room = max_bytes - len(block.raw) - MAX_EXTRA_BYTES, now.wall_s
+        if self._check_ns is None:
+            self._check_ns = max(now.mono_ns + _SETTLING_NS, self._next_replay_ns)
+            self.wake(self._check_ns)
+
+    def _oldest(self) -> Pending | None:
+        return next(iter(self._pending.values()), None)
+
+    def poll(self, now: Now) -> None:
+        """Announce the mempool again if the last block has left out a transfer that it should have had."""
+        if self._check_ns is None or now.mono_ns < self._check_ns:
+            return
+        self._check_ns = None
+        oldest, (room, block_s) = self._oldest(), self._room
+        if oldest is not None and oldest.since <= block_s - limits.OVERLOOKED_S and len(oldest.transfer.raw) <= room:
+            self._announcer.replay_to_all(now)
+            pause_s = max(limits.OVERLOOKED_S, len(self._pending) // limits.REPLAYED_A_SECOND)
+            self._next_replay_ns = now.mono_ns + pause_s * NS
+
+    def deadline(self) -> int | None:
+        return self._check_ns

@@ -41,6 +41,7 @@ from pychain.store.records import (
 from pychain.store.schema import END, NEXT, TIP, find_databases, open_databases
 from pychain.store.state import State
 from pychain.store.sweep import Pace, sweep
+from pychain.store.transfer_log import FileLog
 from pychain.store.writing import Counters, journalled, write_batch
 from pychain.system.files import make_directory, sync_directory
 
@@ -98,6 +99,7 @@ class LmdbStore:
     ) -> None:
         state, blocks = directory / "state", directory / "blocks"
         self._files = BlockFiles(blocks, roll_bytes)
+        self.transfer_log = FileLog(state)
         if read_only and not (state / "data.mdb").exists():
             raise StoreRefusedError(f"{directory} holds no store")
         if not read_only:
@@ -230,6 +232,7 @@ class LmdbStore:
                 with suppress(StoreError):
                     self._sweep_all(CLOSE_S)
             self._failure = StoreError("the store is closed")
+            self.transfer_log.close()
             self._environment.close()
             self._state.forget()
 

@@ -42,6 +42,8 @@ TYPES = {
     "goodbye": 17,
     "push_blocks": 18,
     "observed": 19,
+    "get_mempool": 22,
+    "inv_ack": 23,
 }
 NAMES = {number: name for name, number in TYPES.items()}
 TRANSACTION, BLOCK, COMPACT_BLOCK = 1, 2, 3

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from pathlib import Path
+from typing import Any
 
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
@@ -63,10 +64,10 @@ class Victim:
         """The most memory that it has used, over what it used at rest."""
         return self._resident() - self._rest
 
-    def stranger(self, source: str | None = None) -> Stranger:
-        """A peer that has said hello."""
+    def stranger(self, source: str | None = None, **fields: Any) -> Stranger:
+        """A peer that has said hello, with these fields."""
         stranger = self._kind(self.daemon.p2p, source=source)
-        stranger.send(hello(NETWORK.genesis_hash, nonce=next(_NONCES)))
+        stranger.send(hello(NETWORK.genesis_hash, nonce=next(_NONCES), **fields))
         stranger.until("hello")
         return stranger
 

@@ -53,6 +53,7 @@ def calls(node: ApiNode) -> dict[str, list[Any]]:
         "testmempoolaccept": [[raw]],
         "decoderawtransaction": [raw],
         "getmempoolentry": [txid],
+        "gettransferstatus": [txid],
         "getmempoolancestors": [txid],
         "getmempooldescendants": [txid, True],
         "getrawmempool": [True],
@@ -89,6 +90,7 @@ CHANGING = {
     "dev_reorg",
     "dev_fund",
     "dev_droptransaction",
+    "droptransaction",
 }
 """Methods that other tests cover."""
 

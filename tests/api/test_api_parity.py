@@ -56,6 +56,7 @@ CHANGE = {
     "dev_reorg",
     "dev_fund",
     "dev_droptransaction",
+    "droptransaction",
 }
 """Methods that change a node; all others read."""
 
@@ -227,6 +228,7 @@ def calls(story: Story) -> dict[str, list[Any]]:
         "decoderawtransaction": [[story.spare], ["00"]],
         "getmempoolinfo": [[]],
         "getmempoolentry": [[story.pending], [unknown]],
+        "gettransferstatus": [[story.pending], [unknown]],
         "getrawmempool": [[], [True], [False, True]],
         "getmempoolancestors": [[story.pending], [story.pending, True], [unknown]],
         "getmempooldescendants": [[story.pending], [unknown]],

@@ -9,6 +9,8 @@ from hashlib import sha256
 
 from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_transfer, transfer_body
 from pychain.consensus.state import ABSENT, Account
+from pychain.ledger.pending import Pending
+from pychain.ledger.template import chunks_of
 
 MAX_PENDING = 64
 """An account may have this many pending."""
@@ -30,6 +32,12 @@ def transfer(
 
 def rate(transfer: Transfer) -> int:
     return transfer.fee * 1000 // len(transfer.raw)
+
+
+def end_rate(queue: list[Transfer]) -> int:
+    """The rate at which a block template takes the last transfer of a queue: that of its chunk."""
+    _, _, fees, size = chunks_of(tuple(Pending(each, 0) for each in queue))[0]
+    return fees * 1000 // size
 
 
 def cost(transfer: Transfer) -> int:
@@ -115,19 +123,18 @@ class PoolModel:
         excess = self.size + growth - self.max_bytes
         if excess > 0:
             victims = self.victims(excess, new.sender)
-            if sum(len(victim.raw) for victim in victims) < excess or max(map(rate, victims)) >= rate(new):
+            if sum(len(victim.raw) for victim in victims) < excess or max(victims.values()) >= rate(new):
                 return "mempool-full"
         return ""
 
-    def victims(self, excess: int, exempt: bytes | None = None) -> list[Transfer]:
-        """The transfers to evict to free `excess` bytes: always the cheapest end of a queue, until it is enough."""
+    def victims(self, excess: int, exempt: bytes | None = None) -> dict[Transfer, int]:
+        """The transfers to evict to free `excess` bytes, with their rates: always the cheapest end of a queue."""
         queues = {sender: queue[:] for sender, queue in self.content().items() if sender != exempt}
-        victims = []
+        victims = {}
         while excess > 0 and any(queues.values()):
-            cheapest = min((queue[-1] for queue in queues.values() if queue), key=lambda end: (rate(end), end.txid))
-            queues[cheapest.sender].pop()
-            victims.append(cheapest)
-            excess -= len(cheapest.raw)
+            cheapest = min(filter(None, queues.values()), key=lambda queue: (end_rate(queue), queue[-1].txid))
+            victims[cheapest[-1]] = end_rate(cheapest)
+            excess -= len(cheapest.pop().raw)
         return victims
 
     def add(self, new: Transfer, wall_s: int) -> None:

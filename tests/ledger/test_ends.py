@@ -7,9 +7,9 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pychain.ledger.eviction import HEAPED, STEP, QueueEnds
+from pychain.ledger.eviction import HEAPED, STEP, QueueEnds, Victim
 from pychain.ledger.pending import Pending, Queue
-from tests.ledger.pool_model import key, rate, transfer
+from tests.ledger.pool_model import Chain, PoolModel, key, transfer
 from tests.support.examples import examples
 
 
@@ -38,19 +38,13 @@ class Queues:
         self.table.pop(sender, None)
         if after:
             self.table[sender] = after
-            if not before or before[-1] is not after[-1]:
-                self.ends.push(after[-1])
+            self.ends.mark_changed(sender)
 
-    def cheapest(self, excess: int, exempt: bytes | None) -> list[Pending]:
-        """By sorting, one after the other."""
-        queues = {sender: list(queue) for sender, queue in self.table.items() if sender != exempt}
-        chosen = []
-        while excess > 0 and any(queues.values()):
-            ends = [queue[-1] for queue in queues.values() if queue]
-            chosen.append(min(ends, key=lambda end: (rate(end.transfer), end.transfer.txid)))
-            queues[chosen[-1].transfer.sender].pop()
-            excess -= len(chosen[-1].transfer.raw)
-        return chosen
+    def cheapest(self, excess: int, exempt: bytes | None) -> list[Victim]:
+        """By the model, which sorts."""
+        model = PoolModel(Chain({}), 0, 0, 0)
+        model.queues = {sender: [(each.transfer, 0) for each in queue] for sender, queue in self.table.items()}
+        return [Victim(Pending(each, 0), rate) for each, rate in model.victims(excess, exempt).items()]
 
 
 @settings(max_examples=examples(40))

@@ -159,13 +159,32 @@ def test_a_replacement_may_not_uncover_what_follows_it() -> None:
 
 def test_a_full_pool_takes_what_pays_more_than_the_cheapest_end() -> None:
     pool, _ = make_pool(max_bytes=3 * SIZE)
-    head, end, other = transfer(A, 0, 1), transfer(A, 1, 300), transfer(B, 0, 200)
+    head, end, other = transfer(A, 0, 150), transfer(A, 1, 300), transfer(B, 0, 200)
     take(pool, head, end, other)
     assert refusal(pool, transfer(C, 0, 200)) is Policy.FULL
     new = transfer(C, 0, 201)
     take(pool, new)
     assert dropped(pool) == [(other, Policy.FULL)]
     assert pool.bytes == pool.limits.max_bytes
+
+
+def test_a_well_paying_end_does_not_protect_a_cheap_queue() -> None:
+    pool, _ = make_pool(max_bytes=11 * SIZE)
+    end = transfer(A, 9, 1_000)
+    take(pool, *[transfer(A, place, 100) for place in range(9)], end, transfer(B, 0, 200))
+    assert pool.entry_rate() == 190 * 1000 // SIZE + 1
+    take(pool, transfer(C, 0, 191))
+    assert dropped(pool) == [(end, Policy.FULL)]
+
+
+@pytest.mark.parametrize("memo", [0, MEMO])
+@pytest.mark.parametrize("sender", [A, B, C])
+def test_the_sufficient_rate_is_enough_for_any_size_and_account(sender: bytes, memo: int) -> None:
+    pool, _ = make_pool(max_bytes=80 * SIZE)
+    take(pool, *[transfer(A, place, 200) for place in range(40)], *[transfer(B, place, 900) for place in range(39)])
+    take(pool, transfer(B, 39, 160))
+    fee = -(-pool.sufficient_rate() * (SIZE + memo) // 1000)
+    take(pool, transfer(sender, pool.next_sequence(sender), fee, memo=memo))
 
 
 def test_an_end_that_leaves_uncovers_the_one_before_it() -> None:

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 
 from pychain.chain.header import Header, new_header
 from pychain.chain.transaction import Transfer
-from pychain.ledger.waiting import EarlyBlock, EarlyBlocks, WaitingTransfers
+from pychain.ledger.mempool import Policy
+from pychain.ledger.waiting import EarlyBlock, EarlyBlocks, Waiting, WaitingTransfers
 from tests.ledger.pool_model import key, transfer
 
-MAX_OF_ONE = 64
 MAX_PER_PEER = 256
 MAX_PER_SEQUENCE = 4
 MAX_TRANSFERS = 2_000
@@ -24,98 +24,86 @@ NOW = 1_700_000_000
 # --- transfers
 
 
+def add(room: WaitingTransfers, each: Transfer, peer: int | None, since: int = NOW) -> Waiting | None:
+    return room.add(Waiting(each, peer, Policy.SEQUENCE_GAP, since))
+
+
 def taken(room: WaitingTransfers, sender: bytes, sequence: int) -> list[tuple[Transfer, int | None]]:
-    return [(waiting.transfer, waiting.peer) for waiting in room.take(sender, sequence)]
+    return [(waiting.transfer, waiting.peer) for waiting in room.pop(sender, sequence)]
 
 
 def test_a_transfer_waits_for_its_turn() -> None:
     room = WaitingTransfers()
     early = transfer(key(1), 3, 10)
-    room.add(early, 7)
+    add(room, early, 7)
     assert early.txid in room.by_txid
     assert len(room) == 1
-    assert room.senders_among([key(2), key(1)]) == [key(1)]
+    assert room.senders() == [key(1)]
     assert taken(room, key(1), 2) == taken(room, key(2), 3) == []
     assert taken(room, key(1), 3) == [(early, 7)]
     assert taken(room, key(1), 3) == []
     assert early.txid not in room.by_txid
-    assert (len(room), room.senders_among([key(1)])) == (0, [])
+    assert (len(room), room.senders()) == (0, [])
 
 
 def test_a_peer_has_one_place_for_a_sequence() -> None:
     """And there are few places per sequence, however many peers send forged ones; a second one of a peer is ignored."""
     room = WaitingTransfers()
     competing = [transfer(key(1), 3, fee) for fee in range(MAX_PER_SEQUENCE + 2)]
-    room.add(competing[0], 1)
-    room.add(competing[1], 1)
-    room.add(competing[0], 2)
+    add(room, competing[0], 1)
+    add(room, competing[1], 1)
+    add(room, competing[0], 2)
     for peer, other in enumerate(competing[2:], 2):
-        room.add(other, peer)
+        add(room, other, peer)
     expected = [(competing[0], 1), (competing[2], 2), (competing[3], 3), (competing[4], 4)]
     assert len(room) == len(expected) == MAX_PER_SEQUENCE
     assert taken(room, key(1), 3) == expected
 
 
-def test_an_account_has_its_share_and_no_more() -> None:
-    room = WaitingTransfers()
-    for sequence in range(MAX_OF_ONE + 1):
-        room.add(transfer(key(1), sequence, 1), None)
-    room.add(transfer(key(1), 0, 2), 1)
-    room.add(transfer(key(2), 0, 1), None)
-    assert len(room) == MAX_OF_ONE + 2
-    assert taken(room, key(1), MAX_OF_ONE) == []
-
-
 def test_our_own_are_bounded_by_the_pool_alone() -> None:
     room = WaitingTransfers()
     for number in range(MAX_TRANSFERS + 1):
-        room.add(transfer(key(number), 1, 1), None)
+        add(room, transfer(key(number), 1, 1), None)
     assert len(room) == MAX_TRANSFERS
-    assert room.senders_among([key(0), key(1)]) == [key(1)]
+    assert room.senders()[0] == key(1)
 
 
 def test_a_peer_evicts_its_own_oldest() -> None:
     room = WaitingTransfers()
     others = transfer(key(1), 5, 1)
-    room.add(others, 2)
+    add(room, others, 2)
     flood = [transfer(key(number + 10), 1, 1) for number in range(MAX_PER_PEER + 3)]
     for each in flood:
-        room.add(each, 1)
+        add(room, each, 1)
     assert len(room) == MAX_PER_PEER + 1
     assert others.txid in room.by_txid
     assert [each.txid in room.by_txid for each in flood[:4]] == [False, False, False, True]
 
 
-def test_the_oldest_of_all_makes_room() -> None:
+def test_the_peer_with_the_most_makes_room_and_is_named() -> None:
     room = WaitingTransfers()
-    old = [transfer(key(number), sequence, 1) for number in (1, 2) for sequence in (5, 6)]
-    for each in old:
-        room.add(each, 1)
-    for number in range(MAX_TRANSFERS - 2):
-        room.add(transfer(key(number + 10), 1, 1), 2 + number // MAX_PER_PEER)
-        assert len(room) <= MAX_TRANSFERS
-    assert [each.txid in room.by_txid for each in old] == [False, False, True, True]
-    assert room.senders_among([key(1), key(2)]) == [key(2)]
+    honest = [transfer(key(1), sequence, 1) for sequence in (5, 6)]
+    for each in honest:
+        add(room, each, 1)
+    evicted = [add(room, transfer(key(number + 10), 1, 1), 2 + number % 20) for number in range(2 * MAX_TRANSFERS)]
+    assert len(room) == MAX_TRANSFERS
+    assert all(each.txid in room.by_txid for each in honest)
+    assert {each.peer for each in evicted if each is not None} == set(range(2, 22))
 
 
-def test_what_is_past_is_forgotten() -> None:
+def test_transfers_expire() -> None:
     room = WaitingTransfers()
-    for sequence in (3, 4, 5, 7):
-        room.add(transfer(key(1), sequence, 1), 1)
-    room.add(transfer(key(1), 4, 2), 2)
-    room.add(transfer(key(2), 3, 1), 1)
-    room.forget_used(key(1), 5)
-    room.forget_used(key(3), 5)
-    assert len(room) == 3
-    assert taken(room, key(1), 4) == []
-    assert len(taken(room, key(1), 5)) == 1
-    room.forget_used(key(1), 99)
-    assert room.senders_among([key(1), key(2)]) == [key(2)]
+    for number in range(3):
+        add(room, transfer(key(number), 1, 1), 1, NOW + number)
+    room.expire(NOW + 1)
+    assert room.senders() == [key(1), key(2)]
+    assert room.has_gap(1)
+    assert not room.has_gap(2)
 
 
 @given(st.integers(0, 2**32))
 def test_waiting_agrees_with_a_list(seed: int) -> None:
-    """Below the bounds of an account and of the pool, which have their own tests."""
+    """Below the bounds of a peer and of the pool, which have their own tests."""
     random = Random(seed)
     room = WaitingTransfers()
     kept: list[tuple[Transfer, int]] = []
@@ -125,22 +113,21 @@ def test_waiting_agrees_with_a_list(seed: int) -> None:
         match random.choice(["add", "add", "add", "again", "take", "past"]):
             case "add":
                 new = transfer(sender, sequence, 1, mark=mark)
-                room.add(new, peer)
+                add(room, new, peer)
                 if len(places) < MAX_PER_SEQUENCE and all(of != peer for _, of in places):
                     kept.append((new, peer))
             case "again":
                 for other, _ in places:
-                    room.add(other, peer)
+                    add(room, other, peer)
             case "take":
                 assert taken(room, sender, sequence) == places
                 kept = [each for each in kept if each not in places]
             case "past":
-                room.forget_used(sender, sequence)
+                room.pop_up_to(sender, sequence - 1)
                 kept = [(other, of) for other, of in kept if other.sender != sender or other.sequence >= sequence]
         assert len(room) == len(kept)
         assert all(other.txid in room.by_txid for other, _ in kept)
-        senders = [key(number) for number in range(5)]
-        assert room.senders_among(senders) == [s for s in senders if any(other.sender == s for other, _ in kept)]
+        assert set(room.senders()) == {other.sender for other, _ in kept}
 
 
 # --- blocks

@@ -1,15 +1,11 @@
-"""The transfers submitted to a node: one peer hears of them first, and they are repeated until they are mined."""
+"""The transfers submitted to a node: one peer hears of them first, so that their origin stays hidden."""
 
 from __future__ import annotations
 
 import pytest
 
-from pychain.base.errors import DecodeError
-from pychain.node.inputs import Stop
 from pychain.node.requests import SubmitTransfer
-from pychain.p2p import saved
 from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.support.puppet import TRANSACTION, Puppet, Stage
@@ -66,10 +62,10 @@ def test_once_another_peer_has_heard_of_it_everybody_may(stage: Stage) -> None:
     (first,) = [peer for peer in peers if told(peer)]
     second, third = [peer for peer in peers if peer is not first]
     first.say("inv", TRANSACTION, [txid])
-    held = stage.node._parts.own_transfers.held
+    held = stage.node._parts.own_announcer.held
     assert txid in held
     second.say("inv", TRANSACTION, [txid])
-    assert txid not in stage.node._parts.own_transfers.held
+    assert txid not in stage.node._parts.own_announcer.held
     stage.wait(5)
     assert told(third) == [txid]
 
@@ -81,22 +77,42 @@ def test_without_a_peer_that_we_dialled_all_are_told(stage: Stage) -> None:
     assert all(told(peer) == [txid] for peer in peers)
 
 
-def test_they_are_repeated_until_they_are_mined_over_a_restart_too(stage: Stage) -> None:
-    txid = submit(stage, 0)
-    stage.feed(Stop())
-    again = Stage(NETWORK, store=stage.store)
-    peer = again.puppet(inbound=False)
-    again.wait(31)
-    assert told(peer) == [txid]
-    again.wait(2_000)
-    assert 3 <= told(peer).count(txid) <= 8
-    again.chain_puppet([forge(NETWORK, "mined", genesis(NETWORK), [pay(0)])])
-    before = told(peer).count(txid)
-    again.wait(5_000)
-    assert told(peer).count(txid) == before
+def test_a_new_peer_does_not_hear_of_one_during_the_head_start(stage: Stage, monkeypatch) -> None:
+    monkeypatch.setattr("pychain.p2p.own_transfers.HEAD_START_NS", 10**15)
+    stage.puppet(inbound=False)
+    submit(stage, 0)
+    monitor = stage.puppet()
+    monitor.say("get_mempool")
+    stage.wait(30)
+    assert told(monitor) == []
 
 
-@pytest.mark.parametrize("content", [[b"short"], 7, ["text"]])
-def test_a_forged_file_raises_decode_error(stage: Stage, content: object) -> None:
-    with pytest.raises(DecodeError):
-        stage.node._parts.own_transfers.load(saved.dump(b"pychain own transfers 1\n", content))
+def test_those_that_are_held_go_first_when_the_first_peer_is_gone(stage: Stage) -> None:
+    listener, first = stage.puppet(), stage.puppet(inbound=False)
+    txids = [submit(stage, 0)]
+    first.leave()
+    txids.append(submit(stage, 1))
+    stage.wait(60)
+    assert told(listener) == txids
+
+
+@pytest.mark.parametrize("inbound", [False, True])
+def test_submitting_one_again_announces_it_again(stage: Stage, inbound: bool) -> None:
+    peers = [stage.puppet(inbound=inbound), stage.puppet()]
+    for _ in range(2):
+        txid = submit(stage, 0)
+        stage.wait(60)
+    assert [told(peer) for peer in peers] == [[txid, txid]] * 2
+
+
+def test_a_burst_of_single_submissions_is_gathered(stage: Stage) -> None:
+    """A message for each would make the first peer disconnect this node as a flooder."""
+    first = stage.puppet(inbound=False)
+    txids = []
+    for sequence in range(64):
+        for _ in range(10):
+            txid = submit(stage, sequence)
+        txids.append(txid)
+    stage.wait(1)
+    assert list(dict.fromkeys(told(first))) == txids
+    assert len(first.all("inv")) < 100

@@ -294,7 +294,7 @@ def test_forged_transfers_that_wait_do_not_take_the_places_of_true_ones(stage: S
         honest.say("txs", [raw])
     assert pool(stage) == raws
     assert forger.closed
-    assert len(stage.node._parts.ledger.transfers._waiting) <= 256
+    assert len(stage.node._parts.ledger.transfers._holding.waiting) <= 256
     assert honest.closed is None
 
 
@@ -321,7 +321,7 @@ def test_who_sends_a_forged_transfer_that_waits_is_found_out_later(stage: Stage)
 
 
 def test_a_refused_transfer_is_not_asked_for_again_before_the_next_tip(stage: Stage) -> None:
-    raw = pay(ALICE, 0, amount=10**7)
+    raw = pay(ALICE, 0, fee=1)
     stage.puppet().say("txs", [raw])
     teller = stage.puppet()
     teller.say("inv", TRANSACTION, [txid(raw)])
@@ -335,7 +335,7 @@ def test_refusals_are_remembered_within_a_bound(stage: Stage) -> None:
     peer = stage.puppet()
     stage.wait(0.1)
     for start in range(0, 12_000, 500):
-        peer.say("txs", [pay(POOR, number, fee=1000 + number) for number in range(start, start + 500)])
+        peer.say("txs", [pay(POOR, number, fee=1) for number in range(start, start + 500)])
         stage.wait(0.2)
     assert len(stage.node._parts.ledger.transfers._rejected) <= 20_000
     assert pool(stage) == []
@@ -356,12 +356,12 @@ def test_a_transfer_is_not_announced_to_its_sender(stage: Stage) -> None:
     assert told(source) == []
 
 
-def test_a_peer_who_came_later_is_not_told_of_what_is_old(stage: Stage) -> None:
+def test_a_peer_who_came_later_hears_of_the_mempool(stage: Stage) -> None:
     holder(stage).offer([pay(ALICE, 0)])
     stage.wait(20)
     late = stage.puppet()
     stage.wait(20)
-    assert told(late) == []
+    assert told(late) == [txid(pay(ALICE, 0))]
 
 
 def test_a_replacement_is_told_and_the_replaced_one_is_not_served(stage: Stage) -> None:
@@ -505,8 +505,8 @@ def test_who_knew_a_transfer_before_it_was_mined_hears_of_it_again(stage: Stage)
 
 
 def test_a_peer_that_asks_is_told_of_more_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pychain.p2p.limits.MAX_UNTAKEN", 1)
-    monkeypatch.setattr("pychain.p2p.limits.UNTAKEN_NS", 3600 * 10**9)
+    monkeypatch.setattr("pychain.p2p.limits.MAX_UNACKNOWLEDGED", 1)
+    monkeypatch.setattr("pychain.p2p.limits.UNREQUESTED_NS", 3600 * 10**9)
     stage = Stage(NETWORK)
     source, peer, raws = stage.puppet(), stage.puppet(inbound=False), [pay(ALICE, 0), pay(ALICE, 1)]
     for raw in raws:

@@ -19,7 +19,7 @@ from tests.support.puppet import Stage
 
 ALICE, BOB, CAROL = signer("alice"), signer("bob"), signer("carol")
 NETWORK = Network(allocations=((ALICE.key, 10_000_000), (BOB.key, 10_000_000), (CAROL.key, 10_000_000)))
-TABLES = {"addresses": 2, "bans": 1, "anchors": 1, "own": 1, "mempool": 1}
+TABLES = {"addresses": 2, "bans": 1, "anchors": 1, "own": 2, "mempool": 1}
 
 
 @contextmanager

@@ -7,6 +7,8 @@ from hashlib import sha256
 from typing import TypeVar
 
 from pychain.base.time import NS, Now
+from pychain.chain.transaction import Transfer
+from pychain.ledger.pending import Pending
 from pychain.libp2p.keys import PeerId
 from pychain.p2p.channel import Channel
 from pychain.p2p.endpoint import Endpoint
@@ -17,6 +19,7 @@ from pychain.p2p.peer import Peer
 GENESIS = sha256(b"genesis of the tests").digest()
 FRAME_LIMIT = 1024 * 1024
 START_S = 1_800_000_000
+_KILOBYTE = bytes(1000)
 
 M = TypeVar("M", bound=Fields)
 
@@ -29,6 +32,11 @@ def at(seconds: float) -> Now:
 def digest(number: int) -> bytes:
     """The hash of an object."""
     return sha256(number.to_bytes(8, "big")).digest()
+
+
+def pending_with_rate(txid: bytes, rate: int) -> Pending:
+    """A mempool entry with this id and fee rate."""
+    return Pending(Transfer(_KILOBYTE, txid, b"", 0, 0, rate), 0)
 
 
 class CountedEntropy:

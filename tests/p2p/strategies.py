@@ -54,6 +54,8 @@ every_message: st.SearchStrategy[Message] = st.one_of(
     st.builds(messages.GetBlockTxs, block=hash32, positions=st.lists(u32, min_size=1, max_size=5).map(tuple)),
     st.builds(messages.BlockTxs, block=hash32, transactions=st.lists(raws, max_size=3).map(tuple)),
     st.builds(messages.PushBlocks, on=st.booleans()),
+    st.builds(messages.GetMempool),
+    st.builds(messages.InvAck, count=st.integers(0, 2**64 - 1)),
     st.builds(messages.Observed, address=st.text(max_size=128)),
     st.builds(messages.FeeFilter, fee_per_kb=u64),
     st.builds(messages.Goodbye, code=st.text(max_size=32), text=st.text(max_size=256)),

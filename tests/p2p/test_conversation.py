@@ -15,6 +15,7 @@ import pytest
 from pychain.base.deadlines import NEVER, Deadlines
 from pychain.base.entropy import Random
 from pychain.base.time import NS, Now
+from pychain.ledger.pending import Pending
 from pychain.p2p import messages
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
@@ -25,10 +26,10 @@ from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
 from pychain.p2p.ping import PingManager
-from pychain.p2p.relay import RelayManager
 from pychain.p2p.requests import RequestTracker
 from pychain.p2p.slots import SlotManager
-from tests.p2p.recording import FRAME_LIMIT, GENESIS, START_S, CountedEntropy, digest
+from pychain.p2p.transfer_announcer import TransferAnnouncer
+from tests.p2p.recording import FRAME_LIMIT, GENESIS, START_S, CountedEntropy, digest, pending_with_rate
 from tests.p2p.slot_node import SECRET
 
 
@@ -41,13 +42,13 @@ class Talker:
         self.number = number
         self.address = NetAddress("127.0.0.1", 30_000 + number)
         self.peers: dict[int, Peer] = {}
-        self.held: dict[bytes, None] = {}
+        self.held: dict[bytes, Pending] = {}
         self.now = Now(0, START_S)
         self.addresses = AddressManager(self, random, SECRET)
         self.misbehaviour = Misbehaviour(self)
         self.handshake = Handshake(self, entropy, OurSide(GENESIS, "talker", self.address.port))
         self.ping = PingManager(self, entropy, random)
-        self.relay = RelayManager(self, random, self.held)
+        self.relay = TransferAnnouncer(self, random, self.held, self.ping.ping)
         self.requests = RequestTracker(self, random, 5 * NS)
         nonce = self.handshake.nonce
         self.slots = SlotManager(self, random, self.addresses, self.misbehaviour, nonce=nonce)
@@ -115,7 +116,7 @@ class Talker:
                 manager.peer_ready(peer, now)
 
     def on_inv(self, peer: Peer, inv: Inv, now: Now) -> None:
-        self.relay.learned(peer.peer_id, inv.hashes)
+        self.relay.mark_known(peer.peer_id, inv.hashes)
         self.requests.announced(peer.peer_id, [txid for txid in inv.hashes if txid not in self.held], now)
 
     def on_want(self, peer: Peer, want: messages.Want, now: Now) -> None:
@@ -128,8 +129,8 @@ class Talker:
 
     def take(self, txid: bytes) -> None:
         if txid not in self.held:
-            self.held[txid] = None
-            self.relay.announce_transactions([(txid, 1000)], self.now)
+            self.held[txid] = pending_with_rate(txid, 1000)
+            self.relay.announce([txid], self.now)
 
     def closed(self, peer_id: int) -> None:
         peer = self.peers.pop(peer_id, None)

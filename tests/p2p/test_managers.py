@@ -20,10 +20,19 @@ from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
 from pychain.p2p.ping import PingManager
-from pychain.p2p.relay import NewBlock, RelayManager
 from pychain.p2p.requests import RequestTracker
 from pychain.p2p.slots import SlotManager
-from tests.p2p.recording import GENESIS, START_S, CountedEntropy, RecordingWire, digest, make_hello, make_peer
+from pychain.p2p.transfer_announcer import TransferAnnouncer
+from tests.p2p.recording import (
+    GENESIS,
+    START_S,
+    CountedEntropy,
+    RecordingWire,
+    digest,
+    make_hello,
+    make_peer,
+    pending_with_rate,
+)
 from tests.p2p.slot_node import SECRET
 
 OUR_NONCE = 1000
@@ -137,27 +146,34 @@ class WatchedFees(Watched):
 
 
 class WatchedRelay(Watched):
-    def make(self) -> RelayManager:
-        self.relay = RelayManager(self.wire, Random(1), [digest(number) for number in range(1100)])
+    def make(self) -> TransferAnnouncer:
+        pool = {digest(number): pending_with_rate(digest(number), number) for number in range(1100)}
+        self.relay = TransferAnnouncer(self.wire, Random(1), pool, lambda peer_id, now: None)
         return self.relay
 
     def further(self) -> Iterable[Callable[[int], None]]:
-        return (self.announce, self.flood, self.announce_block, self.learn, self.on_fee_filter)
+        return (self.announce, self.flood, self.for_one_peer, self.on_fee_filter)
 
     def announce(self, number: int) -> None:
-        self.relay.announce_transactions([(digest(number), number)], self.now)
+        self.relay.announce([digest(number)], self.now)
 
     def flood(self, number: int) -> None:
         """Slightly more or less than fits in one message."""
-        self.relay.announce_transactions([(digest(other), 1000) for other in range(990 + number)], self.now)
+        self.relay.announce([digest(other) for other in range(990 + number)], self.now)
 
-    def announce_block(self, number: int) -> None:
-        self.relay.announce_blocks([NewBlock(digest(number), bytes(80))])
-
-    def learn(self, number: int) -> None:
+    def for_one_peer(self, number: int) -> None:
         peer = self.peer(number)
-        if peer is not None:
-            self.relay.learned(peer.peer_id, [digest(number), digest(number + 1)])
+        if peer is None:
+            return
+        match number % 4:
+            case 0:
+                self.relay.mark_known(peer.peer_id, [digest(number), digest(number + 1)])
+            case 1:
+                self.relay.replay(peer.peer_id, self.now)
+            case 2:
+                self.relay.announce_first(peer.peer_id, [digest(number)], self.now)
+            case _:
+                self.relay.on_requested(peer.peer_id, 256, self.now)
 
     def on_fee_filter(self, number: int) -> None:
         peer = self.peer(number)

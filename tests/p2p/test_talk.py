@@ -34,7 +34,7 @@ def test_a_full_turn_after_every_message_changes_nothing(monkeypatch) -> None:
                 net.sleep(0.003 * number)
             net.sleep(30)
             assert all(len(node.call("getrawmempool")) == 20 for node in net)
-            return net.runtime.digest
+            return net._runtime.digest
 
     usual, received = digest(), PeerProtocol.received
     monkeypatch.setattr(PeerProtocol, "received", lambda *arguments: received(*arguments) or True)

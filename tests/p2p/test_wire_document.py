@@ -99,7 +99,7 @@ def test_comments_in_the_examples_tell_the_values(name: str) -> None:
             assert f"{len(leaf)} bytes" in text
 
 
-@pytest.mark.parametrize("name", [name for name in EXAMPLES if name != "get_addrs"])
+@pytest.mark.parametrize("name", [name for name in EXAMPLES if EXAMPLES[name].__struct_fields__])
 def test_field_tables_name_the_fields_in_order(name: str) -> None:
     assert [row[0] for row in rows(section(name), "field")] == list(EXAMPLES[name].__struct_fields__)
 

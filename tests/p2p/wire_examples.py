@@ -48,4 +48,6 @@ EXAMPLES: Final[dict[str, Message]] = {
     "goodbye": messages.Goodbye(GoodbyeCode.SHUTTING_DOWN, "the node is stopping"),
     "push_blocks": messages.PushBlocks(on=True),
     "observed": messages.Observed("/ip4/192.0.2.1/tcp/50000"),
+    "get_mempool": messages.GetMempool(),
+    "inv_ack": messages.InvAck(3000),
 }

@@ -24,6 +24,7 @@ from pychain.ledger.tree import BlockTree
 from pychain.p2p.compact import CompactBlocks
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.relay import RelayManager
+from pychain.p2p.transfer_announcer import TransferAnnouncer
 
 Plant = Callable[[pytest.MonkeyPatch], None]
 
@@ -117,7 +118,7 @@ def the_last_seen_wins(patch: pytest.MonkeyPatch) -> None:
 
 
 def transfers_are_not_relayed(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(RelayManager, "announce_transactions", nothing)
+    patch.setattr(TransferAnnouncer, "announce", nothing)
 
 
 def blocks_are_empty(patch: pytest.MonkeyPatch) -> None:

@@ -8,10 +8,9 @@ from pychain import native
 from pychain.base.time import Now
 from pychain.chain.block import Block, decode_block
 from pychain.chain.spec import parse_spec
-from pychain.chain.transaction import signed_message
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.rules import RuleError
-from pychain.consensus.semantic import verify_blocks
+from pychain.consensus.semantic import check_strictly, verify_blocks
 from pychain.ledger.memory_store import MemoryStore
 from pychain.node.config import NodeConfig
 from pychain.node.effects import (
@@ -103,11 +102,7 @@ class LoneNode:
                 results = verify_blocks(self.rulebook.spec, effect.raws, heights=effect.heights)
                 self._inbox.append(BlocksVerified(effect.job, tuple(results)))
             case VerifyTransfers():
-                genesis = self.rulebook.spec.genesis_hash
-                valid = tuple(
-                    native.verify_strict(transfer.sender, signed_message(genesis, transfer), transfer.signature)
-                    for transfer in effect.transfers
-                )
+                valid = tuple(check_strictly(self.rulebook.spec, effect.transfers))
                 self._inbox.append(TransfersVerified(effect.job, valid))
             case ReadBlocks():
                 self._inbox.append(BlocksRead(effect.job, effect.blocks(self._block)))

@@ -67,6 +67,8 @@ def test_a_lock_opens_and_closes_again(pychain_node: Node) -> None:
     txid = account.by(way=late).send(node.wallet(5), 100_000)
     node.rpc.invalidateblock(hashes[0])
     assert txid not in node.rpc.getrawmempool(), "the lock is closed again"
+    assert node.rpc.gettransferstatus(txid).waiting_for == "non-final"
+    node.rpc.droptransaction(txid)
     assert account.by(way=secret, secret=SECRET).send(node.wallet(5), 100_000) in node.rpc.getrawmempool()
     node.mine()
     assert node.wallet(5).balance() > 100_000
@@ -81,5 +83,7 @@ def test_a_mined_payment_does_not_return_before_its_time(pychain_node: Node) -> 
     node.mine()
     node.rpc.invalidateblock(node.rpc.getblockhash(3))
     assert txid not in node.rpc.getrawmempool()
-    node.mine(2)
+    node.mine()
     assert account.balance() == 5_000_000
+    node.mine()
+    assert node.rpc.gettransferstatus(txid).status == "mined"

@@ -55,7 +55,7 @@ class AccountView(Struct, kw_only=True):
 
     `available` is the balance minus what the account's pending transfers spend, `incoming` is what those of others will
     pay it. `immature` are mined rewards that are not credited yet. `next_sequence` is the next sequence (nonce) in the
-    state; `pending_sequence` is the one after the account's transfers in the mempool.
+    state; `pending_sequence` is the one after the account's pending transfers.
     """
 
     address: Address
@@ -66,7 +66,7 @@ class AccountView(Struct, kw_only=True):
     incoming: Amount
     next_sequence: Sequence
     pending_sequence: Sequence
-    pending: Annotated[int, Meta(ge=0, description="the account's own transfers in the mempool")]
+    pending: Annotated[int, Meta(ge=0, description="the account's own pending transfers")]
 
 
 class AddressCheck(Struct, kw_only=True):
@@ -99,8 +99,8 @@ def getaccount(context: Context, address: AddressOrCondition) -> AccountView:
     queries = context.queries
     key = _account_of(context, address)
     account = queries.account(key)
-    pending_sequence = queries.mempool.next_sequence(key)  # of the working tip, which may be slightly ahead
-    queue = queries.mempool.queue(key)
+    pending_sequence = queries.pending.next_sequence(key)  # of the working tip, which may be slightly ahead
+    queue = queries.pending.queue(key)
     return AccountView(
         address=encode_address(queries.spec.hrp, key),
         public_key=key.hex(),
@@ -194,7 +194,7 @@ async def account_history(
     last = None if before is None else parse_hash_hex(before)
     if last is not None and queries.transaction(last) is None:
         # The end of a page of pending transfers alone is a cursor too; behind it there is nothing.
-        if not include_pending or last not in queries.mempool or queries.history(key, 1):
+        if not include_pending or last not in queries.pending or queries.history(key, 1):
             raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction in the active chain: read from the start")
         last = None
     waiting = _waiting(queries, key) if include_pending and before is None else []
@@ -221,15 +221,19 @@ def _incoming(queries: Queries, key: bytes, limit: int) -> list[Pending]:
 
 def _waiting(queries: Queries, key: bytes) -> list[Pending]:
     """The pending transfers from and to an account, newest first."""
-    waiting = [*queries.mempool.queue(key), *_incoming(queries, key, MAX_INCOMING_SHOWN)]
+    waiting = [*queries.pending.queue(key), *_incoming(queries, key, MAX_INCOMING_SHOWN)]
     return sorted(waiting, key=lambda each: (each.since, each.transfer.sequence, each.transfer.txid), reverse=True)
 
 
 @group.method(errors=NO_ADDRESS, settled=True, example=("dpyc1...",))
 def getaccountpending(context: Context, address: Address) -> list[PendingPaymentView]:
-    """The account's transfers in the mempool, in the order of their sequences."""
+    """The account's pending transfers, in the order of their sequences.
+
+    These are its transfers in the mempool, and those that were submitted to this node and wait outside the mempool
+    after a reorganisation.
+    """
     queries = context.queries
-    return [pending_payment_view(queries.spec.hrp, each) for each in queries.mempool.queue(key_of(context, address))]
+    return [pending_payment_view(queries.spec.hrp, each) for each in queries.pending.queue(key_of(context, address))]
 
 
 def _history(

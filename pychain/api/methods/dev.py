@@ -13,12 +13,13 @@ from pychain.api.dev.reorg import MAX_DEPTH, reorganise
 from pychain.api.errors import Code, RpcError, out_of_range
 from pychain.api.method import Group
 from pychain.api.methods.lookups import from_hex, parsed_transfer, payable_key
+from pychain.api.methods.mempool import droptransaction
 from pychain.api.methods.mining import BAD_ADDRESS, generatetoaddress
 from pychain.api.types import Address, Amount, ClockTime, HashHex, Hex
 from pychain.base.units import COIN, format_coins
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex, parse_hash_hex
-from pychain.node.requests import DropTransfer, Refused, SubmitTransfer
+from pychain.node.requests import Refused, SubmitTransfer
 from pychain.wallet.keys import DEV_KEYS, PrivateKey, dev_key
 from pychain.wallet.payment import Payment, fee_for, sign_transfer
 
@@ -191,9 +192,9 @@ async def dev_fund(context: Context, address: Address, amount: Amount = 100 * CO
     recipient, queries = payable_key(context, address), context.queries
     answer = None
     for key in sorted(map(dev_key, range(DEV_KEYS)), key=lambda each: -_available(context, each)):
-        sequence = queries.mempool.next_sequence(key.public_key)
+        sequence = queries.pending.next_sequence(key.public_key)
         draft = Payment(recipient, amount)
-        payment = Payment(recipient, amount, fee_for(draft.size, max(FUNDING_RATE, queries.mempool.entry_rate())))
+        payment = Payment(recipient, amount, fee_for(draft.size, max(FUNDING_RATE, queries.mempool.sufficient_rate())))
         answer = await context.ask(SubmitTransfer(sign_transfer(key, queries.spec.genesis_hash, sequence, payment).raw))
         if isinstance(answer, bytes):
             mines = context.automine.mode != "off" or queries.mining_to is not None
@@ -206,15 +207,11 @@ async def dev_fund(context: Context, address: Address, amount: Amount = 100 * CO
 
 def _available(context: Context, key: PrivateKey) -> int:
     """The coins that a key can still spend."""
-    spent = sum(pending.cost for pending in context.queries.mempool.queue(key.public_key))
+    spent = sum(pending.cost for pending in context.queries.pending.queue(key.public_key))
     return context.queries.account(key.public_key).balance - spent
 
 
 @group.method(errors={Code.INVALID_ADDRESS_OR_KEY: "not pending here"}, example=("00" * 32,))
 async def dev_droptransaction(context: Context, txid: HashHex) -> None:
-    """Drop a pending transaction from this node's mempool, and the later ones of its sender, which need it.
-
-    Peers keep it, and may mine it.
-    """
-    if isinstance(await context.ask(DropTransfer(parse_hash_hex(txid))), Refused):
-        raise RpcError(Code.INVALID_ADDRESS_OR_KEY, f"Transaction {txid} not in mempool")
+    """The same as droptransaction."""
+    await droptransaction(context, txid)

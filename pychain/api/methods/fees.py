@@ -30,7 +30,7 @@ async def estimatesmartfee(context: Context, conf_target: Target, estimate_mode:
     """The fee rate for a transfer to be mined within a number of blocks.
 
     The higher of two rates: the lowest that would have been mined within that time, at any point of the last 24 blocks;
-    and the rate that outbids enough of the mempool. Never less than the relay fee. This is arithmetic on past blocks,
-    not a forecast.
+    and the rate that outbids enough of the mempool. Never less than the mempool accepts. This is arithmetic on past
+    blocks, not a forecast.
     """
     return FeeEstimateView(feerate=await context.fees.rate(conf_target), blocks=conf_target)

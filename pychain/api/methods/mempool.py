@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
@@ -34,7 +34,7 @@ from pychain.consensus.structure import parse_transfer
 from pychain.ledger.mempool import Policy
 from pychain.ledger.pending import Pending
 from pychain.ledger.tree import Entry
-from pychain.node.requests import Refused, SubmitTransfer, TestTransfer
+from pychain.node.requests import DropTransfer, Refused, SubmitTransfer, TestTransfer
 from pychain.wallet.errors import WalletError
 from pychain.wallet.payment import check_recipient
 
@@ -82,6 +82,18 @@ class Acceptance(Struct, kw_only=True):
     reject_details: str | UnsetType = field(default=UNSET, name="reject-details")
 
 
+class TransferStatus(Struct, kw_only=True):
+    """The state of a transfer on this node."""
+
+    txid: HashHex
+    status: Literal["pending", "mined", "dropped", "unknown"]
+    waiting_for: Annotated[str | None, Meta(description="why a pending transfer is not in the mempool yet")] = None
+    confirmations: Annotated[int, Meta(ge=0, description="0 unless it is mined")] = 0
+    blockhash: HashHex | None = None
+    reason: Annotated[str | None, Meta(description="why it was dropped: replaced, conflict, expired, ...")] = None
+    time: Annotated[int | None, Meta(description="when it was dropped, in Unix seconds")] = None
+
+
 @group.method(
     errors={Code.INVALID_ADDRESS_OR_KEY: "it is not in the mempool, nor in the block or the active chain"},
     aliases={"verbosity": "verbose"},
@@ -94,10 +106,10 @@ async def getrawtransaction(
     verbose: bool | Annotated[int, Meta(ge=0, le=2)] = False,
     blockhash: HashHex | None = None,
 ) -> TransferView | CoinbaseView | Hex:
-    """A transaction in the mempool or the active chain (or in the given block): its bytes in hex, or verbose."""
+    """A transaction that is pending or in the active chain (or in the given block): its bytes in hex, or verbose."""
     queries = context.queries
     wanted = parse_hash_hex(txid)
-    pending = queries.mempool.get(wanted) if blockhash is None else None
+    pending = queries.pending.get(wanted) if blockhash is None else None
     place: tuple[Entry, int] | None = None
     if pending is not None:
         raw = pending.transfer.raw
@@ -122,6 +134,9 @@ async def sendrawtransaction(
 ) -> HashHex:
     """Accept a signed transfer into the mempool and relay it; returns its txid.
 
+    The node keeps the transfer, across crashes and reorganisations, until it is 100 blocks deep or dropped
+    (gettransferstatus). Submitting a pending transfer again announces it again.
+
     A transfer to a key that is not a canonical point of large order is refused: anybody could spend its coins.
     """
     raw = from_hex(hexstring, "TX")
@@ -135,6 +150,39 @@ async def sendrawtransaction(
             return hash_hex(answer)
         refused = answer
     raise _refusal(context, raw, refused)
+
+
+@group.method(settled=True, example=("00" * 32,))
+def gettransferstatus(context: Context, txid: HashHex) -> TransferStatus:
+    """Whether a transfer is pending, mined or dropped, and why it was dropped.
+
+    The node never offers a dropped transfer again by itself, and its sequence is free. Other nodes may still have it
+    and mine it, until another transfer with that sequence is mined.
+    """
+    queries, wanted = context.queries, parse_hash_hex(txid)
+    txid = hash_hex(wanted)
+    place = queries.transaction(wanted)
+    entry = None if place is None else queries.entry(place.block_hash)
+    if entry is not None:
+        depth = queries.confirmations(entry)
+        return TransferStatus(txid=txid, status="mined", confirmations=depth, blockhash=hash_hex(entry.hash))
+    if wanted in queries.pending:
+        return TransferStatus(txid=txid, status="pending", waiting_for=queries.pending.obstacle(wanted))
+    dropped = context.records.find_dropped(wanted)
+    if dropped is not None:
+        return TransferStatus(txid=txid, status="dropped", reason=dropped.reason, time=dropped.time)
+    return TransferStatus(txid=txid, status="unknown")
+
+
+@group.method(errors={Code.INVALID_ADDRESS_OR_KEY: "it is not pending"}, example=("00" * 32,))
+async def droptransaction(context: Context, txid: HashHex) -> None:
+    """Drop a pending transfer from this node, with the later transfers of its account, and free their sequences.
+
+    This does not cancel the payment, because peers keep the transfer and may mine it. To cancel it, send another
+    transfer with the same sequence and a higher fee.
+    """
+    if isinstance(await context.ask(DropTransfer(parse_hash_hex(txid))), Refused):
+        raise RpcError(Code.INVALID_ADDRESS_OR_KEY, f"Transaction {txid} not in mempool")
 
 
 @group.method(errors={Code.INVALID_PARAMETER: f"none, or over {MAX_TESTED}"} | NOT_DECODED, example=(["00"],))
@@ -177,7 +225,7 @@ def getmempoolinfo(context: Context) -> MempoolInfo:
 
 @group.method(errors=NOT_PENDING, settled=True, example=("00" * 32,))
 def getmempoolentry(context: Context, txid: HashHex) -> PendingView:
-    """A transfer in the mempool: its fee, and its time of arrival."""
+    """A pending transfer: its fee, and its time of arrival."""
     return pending_view(context.spec.hrp, _pending(context, txid))
 
 
@@ -187,7 +235,7 @@ async def getmempoolancestors(
 ) -> list[HashHex] | dict[HashHex, PendingView]:
     """The pending transfers that must be mined before this one: its account's with lower sequences."""
     transfer = _pending(context, txid).transfer
-    queue = context.queries.mempool.queue(transfer.sender)
+    queue = context.queries.pending.queue(transfer.sender)
     return await _listed(context, [each for each in queue if each.transfer.sequence < transfer.sequence], verbose)
 
 
@@ -197,7 +245,7 @@ async def getmempooldescendants(
 ) -> list[HashHex] | dict[HashHex, PendingView]:
     """The pending transfers that can only be mined after this one: its account's with higher sequences."""
     transfer = _pending(context, txid).transfer
-    queue = context.queries.mempool.queue(transfer.sender)
+    queue = context.queries.pending.queue(transfer.sender)
     return await _listed(context, [each for each in queue if each.transfer.sequence > transfer.sequence], verbose)
 
 
@@ -263,7 +311,7 @@ def _refusal(context: Context, raw: bytes, refused: Refused) -> RpcError:
 
 
 def _pending(context: Context, txid: HashHex) -> Pending:
-    pending = context.queries.mempool.get(parse_hash_hex(txid))
+    pending = context.queries.pending.get(parse_hash_hex(txid))
     if pending is None:
         raise not_found("Transaction not in mempool")
     return pending

@@ -336,7 +336,7 @@ def _transfer(context: Context, text: Hex) -> Transfer:
     """A transfer from its hex, or by its txid from the mempool."""
     raw = from_hex(text, "TX")
     if len(raw) == HASH_BYTES:
-        pending = context.queries.mempool.get(parse_hash_hex(text))
+        pending = context.queries.pending.get(parse_hash_hex(text))
         if pending is None:
             raise RpcError(Code.INVALID_ADDRESS_OR_KEY, f"Transaction {text} not in mempool")
         return pending.transfer

@@ -123,8 +123,8 @@ async def tx(
     `confirmations` -1, and in `dropped` the reason.
     """
     wanted = parse_hash_hex(txid)
-    dropped = context.records.dropped.get(wanted) if include_dropped else None
-    if dropped is not None and wanted not in context.queries.mempool and context.queries.transaction(wanted) is None:
+    dropped = context.records.find_dropped(wanted) if include_dropped else None
+    if dropped is not None and wanted not in context.queries.pending and context.queries.transaction(wanted) is None:
         return await _dropped(context, dropped)
     view = await mempool.getrawtransaction(context, txid, True)
     assert not isinstance(view, str)
@@ -134,7 +134,7 @@ async def tx(
 @ledger.get("/tx/{txid}/raw", media=BYTES_MEDIA, errors=NO_TRANSACTION, settled=True, example=("00" * 32,))
 async def raw_tx(context: Context, txid: HashHex) -> bytes:
     """A transaction's bytes, as nodes send them."""
-    dropped = context.records.dropped.get(parse_hash_hex(txid))
+    dropped = context.records.find_dropped(parse_hash_hex(txid))
     if dropped is not None:
         return dropped.transfer.raw
     text = await mempool.getrawtransaction(context, txid)
@@ -205,7 +205,7 @@ async def mempool_view(
 @ledger.get("/mempool/{txid}", errors=NOT_PENDING, settled=True, example=("00" * 32,))
 async def waiting(context: Context, txid: HashHex) -> WaitingTransfer:
     """A transfer in the mempool, and when it may be mined."""
-    pending = context.queries.mempool.get(parse_hash_hex(txid))
+    pending = context.queries.pending.get(parse_hash_hex(txid))
     if pending is None:
         raise not_found("Transaction not in mempool")
     place = await context.projection.place(pending.transfer.txid)

@@ -202,7 +202,7 @@ class GossipBridge(Manager):
             if identifier is not None:
                 self._router.judge(identifier, Verdict.ACCEPT)
             else:
-                delay_ns = TRANSACTION_DELAY_NS if candidate.request is None else OWN_DELAY_NS
+                delay_ns = OWN_DELAY_NS if candidate.is_own else TRANSACTION_DELAY_NS
                 self._publish_later(self._txs, candidate.transfer.raw, delay_ns, now)
         if not self._ledger.is_behind():
             for change in outcomes.tips:

@@ -1,0 +1,185 @@
+"""Holding: what happens to transfers that leave the mempool, or cannot enter it yet.
+
+A transfer that later blocks can make valid is held outside the mempool. An own transfer is deferred (`own`), which
+loses nothing. Any other transfer waits in a small pool (`waiting`), since the node that it was submitted to answers for
+it. All other transfers are dropped and reported.
+
+A held transfer is given up at once if it can no longer be funded. A reorganisation alone does not show that, because
+the funding transfer usually returns to the mempool. But when a transfer is replaced or conflicts with the chain, its
+sender and its recipient may be short of coins permanently, so their held transfers are checked.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from itertools import takewhile
+from typing import Final
+
+from pychain.chain.transaction import Transfer
+from pychain.consensus.state import AccountReader
+from pychain.ledger.events import TransferDropped
+from pychain.ledger.mempool import Mempool, Policy, PolicyError
+from pychain.ledger.outbox import Outbox
+from pychain.ledger.outcomes import Outcomes
+from pychain.ledger.own import OwnTransfers
+from pychain.ledger.pending import cost_of
+from pychain.ledger.waiting import Waiting, WaitingTransfers
+
+EXPIRED_A_TURN: Final = 1_000
+"""Own transfers that expire in one turn: a few milliseconds, including their events."""
+_SEQUENCE_STAYS_TAKEN: Final = (Policy.REPLACED, Policy.CONFLICT)
+"""Reasons after which the later transfers of an account can still be mined."""
+
+
+class Holding:
+    """Holds transfers outside the mempool, and decides when to give them up."""
+
+    def __init__(self, mempool: Mempool, accounts: AccountReader, outbox: Outbox, outcomes: Outcomes) -> None:
+        """`accounts` is the state after the working tip."""
+        self._mempool = mempool
+        self._accounts = accounts
+        self._outbox = outbox
+        self._outcomes = outcomes
+        self.own = OwnTransfers()
+        self.waiting = WaitingTransfers()
+        self._short_of_coins: dict[bytes, None] = {}
+        """Accounts whose funding `drop_unfundable` has yet to check."""
+
+    def __bool__(self) -> bool:
+        return bool(self.own.unmined or self.waiting.by_txid)
+
+    def wait(self, waiting: Waiting) -> None:
+        """Hold a transfer that is not an own one, as far as there is room."""
+        evicted = self.waiting.add(waiting)
+        if evicted is not None and evicted.peer is not None:
+            self._outcomes.missed.append(evicted.peer)
+
+    def check_submission(self, transfer: Transfer) -> None:
+        """Raise PolicyError if deferred transfers leave no room for a new own transfer, or have its sequence."""
+        if not self.own.deferred or transfer.txid in self.own.unmined:
+            return
+        for deferred in self.own.deferred_of(transfer.sender):
+            if deferred.sequence == transfer.sequence:
+                self._mempool.check_replacement(deferred, transfer)
+                return
+        # Without deferred transfers the mempool itself keeps the own ones within this limit.
+        limit = self._mempool.limits.max_bytes
+        is_replacement = transfer.sequence < self._mempool.next_sequence(transfer.sender)
+        if not is_replacement and self.own.unmined_bytes + len(transfer.raw) > limit:
+            text = f"unmined transfers that were submitted to this node fill its limit of {limit} bytes"
+            raise PolicyError(Policy.FULL, f"{text}. Wait for a block, or raise max_mempool_bytes")
+
+    def on_entered(self, transfer: Transfer, wall_s: int) -> None:
+        """A transfer has entered the mempool. It replaces a deferred transfer with its sequence."""
+        if transfer.sender in self.own.deferred:
+            self.own.undefer(transfer)
+            for pending in list(self.own.deferred.get(transfer.sender, {}).values()):
+                if pending.transfer.sequence == transfer.sequence:
+                    self.drop(pending.transfer, Policy.REPLACED, wall_s)
+
+    def on_removed(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
+        """A transfer has left the mempool without being mined, or could not return to it."""
+        if not why.is_temporary:
+            self.drop(transfer, why, wall_s)
+        elif transfer.txid in self.own.unmined:
+            self.own.defer(transfer)
+            self.own.obstacles.setdefault(transfer.sender, why)
+        else:
+            self._outbox.publish(TransferDropped(transfer, why.value))
+            self.wait(Waiting(transfer, None, why, wall_s))
+
+    def drop(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
+        """Give up a transfer that is not in the mempool, and the deferred transfers that cannot be mined without it."""
+        dropped = [transfer]
+        if why in _SEQUENCE_STAYS_TAKEN:
+            self.check_funding_of(transfer.sender)
+        elif transfer.sender in self.own.deferred:
+            dropped += [each for each in self.own.deferred_of(transfer.sender) if each.sequence > transfer.sequence]
+        for each in dropped:
+            if each.txid in self.own.unmined:
+                self.own.drop(each, why.value, wall_s)
+            if why in _SEQUENCE_STAYS_TAKEN or why is Policy.UNFUNDED:
+                self.check_funding_of(each.recipient)
+            self._outbox.publish(TransferDropped(each, why.value))
+
+    def withdraw(self, txid: bytes, why: Policy, wall_s: int) -> bool:
+        """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
+        if self._mempool.withdraw(txid, why):
+            return True
+        pending = self.own.unmined.get(txid)
+        if pending is not None:
+            self.drop(pending.transfer, why, wall_s)
+        return pending is not None
+
+    def expire(self, wall_s: int) -> bool:
+        """Drop some of the transfers that have waited too long. Returns whether there are no more of them."""
+        before_s = wall_s - self._mempool.limits.expiry_s
+        self.waiting.expire(before_s)
+        # The mempool's own expiry is not enough, because it starts again when a transfer returns or the node restarts.
+        expired = takewhile(lambda pending: pending.since < before_s, self.own.unmined.values())
+        txids = [pending.transfer.txid for pending, _ in zip(expired, range(EXPIRED_A_TURN), strict=False)]
+        for txid in reversed(txids):
+            self.withdraw(txid, Policy.EXPIRED, wall_s)
+        return len(txids) < EXPIRED_A_TURN
+
+    def forget(self) -> None:
+        """Drop all held transfers, and forget which transfers were own ones."""
+        for sender in self.own.deferred:
+            for transfer in self.own.deferred_of(sender):
+                self._outbox.publish(TransferDropped(transfer, Policy.DROPPED.value))
+        self.own.forget_unmined()
+        self.waiting = WaitingTransfers()
+
+    # --- funding
+
+    def check_funding_of(self, account: bytes) -> None:
+        """Note that an account may have lost coins that its held transfers count on."""
+        self._short_of_coins[account] = None
+
+    def drop_unfundable(self, wall_s: int) -> None:
+        """Drop the held transfers that a replacement or a conflict has left without funding.
+
+        Call this only when the mempool matches the tip. Before that, funding may be on its way back from a disconnected
+        block, where it cannot be seen.
+        """
+        incoming: dict[bytes, dict[bytes, int]] | None = None
+        while self._short_of_coins:
+            account, _ = self._short_of_coins.popitem()
+            held = self._held_of(account)
+            if not held:
+                continue
+            if incoming is None:
+                incoming = self._held_by_recipient()
+            left = self._possible_balance(account) + sum(incoming[account].values())
+            for transfer in held:
+                left -= transfer.amount + transfer.fee
+                if left < 0:
+                    incoming[transfer.recipient].pop(transfer.txid, None)
+                    self._drop_unfunded(transfer, wall_s)
+
+    def _drop_unfunded(self, transfer: Transfer, wall_s: int) -> None:
+        if transfer.txid in self.own.unmined:
+            self.drop(transfer, Policy.UNFUNDED, wall_s)
+        if (waiting := self.waiting.by_txid.get(transfer.txid)) is not None:
+            self.waiting.remove(waiting)  # it was reported when it left the mempool
+            self.check_funding_of(transfer.recipient)
+
+    def _held_of(self, sender: bytes) -> list[Transfer]:
+        """The held transfers of an account that were valid once, in the order of their sequences."""
+        held = [waiting.transfer for waiting in self.waiting.of_sender(sender) if waiting.peer is None]
+        by_sequence = {transfer.sequence: transfer for transfer in held + self.own.deferred_of(sender)}
+        return [by_sequence[sequence] for sequence in sorted(by_sequence)]
+
+    def _held_by_recipient(self) -> dict[bytes, dict[bytes, int]]:
+        """The amounts of all held transfers between two accounts, by recipient and txid."""
+        held = [pending.transfer for deferred in self.own.deferred.values() for pending in deferred.values()]
+        amounts: dict[bytes, dict[bytes, int]] = defaultdict(dict)
+        for transfer in held + [waiting.transfer for waiting in self.waiting.by_txid.values()]:
+            if transfer.recipient != transfer.sender:
+                amounts[transfer.recipient][transfer.txid] = transfer.amount
+        return amounts
+
+    def _possible_balance(self, account: bytes) -> int:
+        """The balance of an account once the whole mempool is mined."""
+        incoming = [pending.transfer.amount for pending in self._mempool.paying(account, len(self._mempool))]
+        return self._accounts.account(account).balance + sum(incoming) - cost_of(self._mempool.queue(account))

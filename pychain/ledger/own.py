@@ -1,0 +1,184 @@
+"""Own transfers: those that were submitted to this node, which answers for them until they are deep in the chain.
+
+    submitted ──> in the mempool <──> deferred ──> dropped, with a reason
+                        │                ^
+                        └──> mined ──────┘ (its block is disconnected)
+                               └──> forgotten, `KEPT_BLOCKS` deep
+
+A deferred transfer is one that the mempool cannot hold at the moment, for example because a reorganisation took its
+funding away. It still counts as pending, and `transfers.TransferIntake` offers it to the mempool again at each new tip.
+A dropped transfer is never offered again, because its sender may have paid in another way since.
+
+This module only keeps the books. `node.own_table` stores them.
+"""
+
+from __future__ import annotations
+
+from array import array
+from typing import Final
+
+from msgspec import Struct
+
+from pychain.chain.block import Block
+from pychain.chain.transaction import Transfer
+from pychain.ledger.mempool import Mempool, Policy
+from pychain.ledger.outcomes import TipChange
+from pychain.ledger.pending import Pending, Queue
+
+KEPT_BLOCKS: Final = 100
+"""A mined transfer is offered again after a reorganisation up to this depth."""
+MAX_DROPPED: Final = 10_000
+"""Dropped transfers whose reasons are remembered, the latest ones: a few megabytes."""
+
+
+class DroppedTransfer(Struct, frozen=True, gc=False):
+    """A transfer that the node has given up. `reason` is a code of `Policy`, and `time` a wall second."""
+
+    transfer: Transfer
+    reason: str
+    time: int
+
+
+class MinedIn(Struct, frozen=True):
+    """The own transfers in one block. Positions are enough, because a reorganisation reads the block anyway."""
+
+    height: int
+    positions: array[int]
+
+
+class OwnTransfers:
+    """The states of all own transfers. Others read the tables, and change them only through the methods."""
+
+    def __init__(self) -> None:
+        self.unmined: dict[bytes, Pending] = {}
+        """Transfers in the mempool and deferred ones, by txid, the oldest first."""
+        self.unmined_bytes = 0
+        self.deferred: dict[bytes, dict[bytes, Pending]] = {}
+        """The unmined transfers that are not in the mempool, by sender and txid."""
+        self.obstacles: dict[bytes, Policy] = {}
+        """For accounts with deferred transfers, why the mempool last refused the first of them."""
+        self.mined: dict[bytes, MinedIn] = {}
+        """By block hash."""
+        self.dropped: dict[bytes, DroppedTransfer] = {}
+        """By txid, the oldest first."""
+        self.unlogged: list[Pending | DroppedTransfer | None] = []
+        """Changes that are not on the disk yet: a transfer was kept, it was dropped, or (None) all were forgotten."""
+
+    def keep(self, transfer: Transfer, wall_s: int) -> None:
+        """Answer for a transfer from now on. The caller defers it unless it is in the mempool."""
+        if transfer.txid not in self.unmined:
+            self.dropped.pop(transfer.txid, None)
+            pending = self.unmined[transfer.txid] = Pending(transfer, wall_s)
+            self.unmined_bytes += len(transfer.raw)
+            self.unlogged.append(pending)
+
+    def defer(self, transfer: Transfer) -> None:
+        """Record that an unmined transfer is not in the mempool."""
+        self.deferred.setdefault(transfer.sender, {})[transfer.txid] = self.unmined[transfer.txid]
+
+    def undefer(self, transfer: Transfer) -> None:
+        """Record that a transfer is not deferred (any more)."""
+        deferred = self.deferred.get(transfer.sender)
+        if deferred is not None:
+            deferred.pop(transfer.txid, None)
+            if not deferred:
+                del self.deferred[transfer.sender]
+                self.obstacles.pop(transfer.sender, None)
+
+    def deferred_of(self, sender: bytes) -> list[Transfer]:
+        """The deferred transfers of an account, in the order of their sequences."""
+        transfers = [pending.transfer for pending in self.deferred.get(sender, {}).values()]
+        return sorted(transfers, key=lambda transfer: transfer.sequence)
+
+    def drop(self, transfer: Transfer, reason: str, wall_s: int) -> None:
+        """Give a transfer up, and remember why."""
+        self._remove(transfer.txid)
+        dropped = self.dropped[transfer.txid] = DroppedTransfer(transfer, reason, wall_s)
+        self.unlogged.append(dropped)
+        if len(self.dropped) > MAX_DROPPED:
+            del self.dropped[next(iter(self.dropped))]
+
+    def forget_unmined(self) -> None:
+        """Forget all transfers that are not in the chain, dropped ones too, as if they had never been submitted."""
+        self.unmined.clear()
+        self.deferred.clear()
+        self.obstacles.clear()
+        self.dropped.clear()
+        self.unmined_bytes = 0
+        self.unlogged.append(None)
+
+    def _remove(self, txid: bytes) -> None:
+        self.dropped.pop(txid, None)
+        pending = self.unmined.pop(txid, None)
+        if pending is not None:
+            self.unmined_bytes -= len(pending.transfer.raw)
+            self.undefer(pending.transfer)
+
+    # --- following the chain
+
+    def follow(self, change: TipChange, wall_s: int) -> None:
+        """Read back the transfers of disconnected blocks, and record those of connected blocks as mined."""
+        for block in reversed(change.disconnected):
+            self.read_back(block, wall_s)
+        height = 0
+        for block in change.connected:
+            assert block.coinbase is not None
+            height = block.coinbase.height
+            if block.count > 1 and (self.unmined or self.dropped):
+                for position, txid in enumerate(block.txid_list()):
+                    # Peers may mine a transfer that this node has dropped.
+                    if txid in self.unmined or txid in self.dropped:
+                        self.mark_mined(txid, block.hash, height, position)
+        for block_hash in [key for key, mined in self.mined.items() if height - mined.height >= KEPT_BLOCKS]:
+            del self.mined[block_hash]
+
+    def mark_mined(self, txid: bytes, block_hash: bytes, height: int, position: int) -> None:
+        """Record that a transfer is in a block of the active chain."""
+        self._remove(txid)
+        if block_hash not in self.mined:
+            self.mined[block_hash] = MinedIn(height, array("I"))
+        self.mined[block_hash].positions.append(position)
+
+    def read_back(self, block: Block, wall_s: int) -> None:
+        """Defer the own transfers of a block that has left the active chain."""
+        mined = self.mined.pop(block.hash, None)
+        for position in () if mined is None else mined.positions:
+            transfer = block.transaction(position)
+            assert isinstance(transfer, Transfer)
+            self.keep(transfer, wall_s)
+            self.defer(transfer)
+
+
+class PendingReader:
+    """The transfers that count as pending: those in the mempool, and deferred own transfers."""
+
+    def __init__(self, mempool: Mempool, own: OwnTransfers) -> None:
+        self._mempool = mempool
+        self._own = own
+
+    def __contains__(self, txid: bytes) -> bool:
+        return self.get(txid) is not None
+
+    def get(self, txid: bytes) -> Pending | None:
+        return self._mempool.get(txid) or self._own.unmined.get(txid)
+
+    def obstacle(self, txid: bytes) -> str | None:
+        """The code of the refusal that keeps a deferred transfer, or an earlier one of its account, out of the mempool.
+        None for any other transfer."""
+        pending = None if txid in self._mempool else self._own.unmined.get(txid)
+        obstacle = None if pending is None else self._own.obstacles.get(pending.transfer.sender)
+        return None if obstacle is None else obstacle.value
+
+    def queue(self, sender: bytes) -> Queue:
+        """An account's pending transfers, in the order of their sequences."""
+        queue = self._mempool.queue(sender)
+        deferred = self._own.deferred.get(sender)
+        if deferred is None:
+            return queue
+        by_txid = deferred | {pending.transfer.txid: pending for pending in queue}
+        return tuple(sorted(by_txid.values(), key=lambda pending: pending.transfer.sequence))
+
+    def next_sequence(self, sender: bytes) -> int:
+        """The sequence after all pending transfers of an account."""
+        deferred = self._own.deferred.get(sender, {}).values()
+        return max([self._mempool.next_sequence(sender), *[pending.transfer.sequence + 1 for pending in deferred]])

@@ -1,0 +1,181 @@
+"""Own transfers on disk: a checkpoint among the node's tables, and a write-ahead log of the changes since.
+
+A submitted transfer is appended to the log before its request is answered, in one write for the whole turn. A
+checkpoint goes into an ordinary commit, so it matches the stored chain. Each checkpoint begins a new segment of the log
+and names it. The earlier segments are removed once that commit is durable.
+
+The log does not record that a transfer was mined, because the block's commit may be lost in a crash. After a start all
+unmined transfers are deferred, and the intake finds out from the chain what became of each.
+
+An entry of the log is its length (4 bytes, big-endian) and a table (`p2p.saved`) with a list of changes.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, msgpack
+
+from pychain.base.errors import DecodeError
+from pychain.base.time import Now
+from pychain.chain.block import decode_block
+from pychain.chain.transaction import Transfer, decode_transfer
+from pychain.ledger.ledger import Ledger
+from pychain.ledger.own import DroppedTransfer, MinedIn
+from pychain.ledger.pending import Pending
+from pychain.ledger.store import DamagedBlockError
+from pychain.p2p import saved
+from pychain.p2p.messages import U32, U64, Hash
+
+MIN_LOG_BYTES: Final = 2 * 1024 * 1024
+"""A checkpoint is due when the log is longer than this, and longer than twice the checkpoint would be. So the cost of
+checkpoints for each transfer is constant, and a start reads a bounded log."""
+
+_MAGIC: Final = b"pychain own transfers 2\n"
+_MAGIC_1: Final = b"pychain own transfers 1\n"
+_LOG_MAGIC: Final = b"pychain own log 1\n"
+_LENGTH_BYTES: Final = 4
+
+
+class _Change(Struct, array_like=True, frozen=True, gc=False):
+    """A transfer was kept at this wall second, or dropped if there is a reason."""
+
+    raw: bytes
+    time: int
+    reason: str = ""
+
+
+class _Checkpoint(Struct, array_like=True, frozen=True):
+    """segment: the first one of the log that is not included. mined: height and positions, by block hash."""
+
+    segment: U64
+    changes: list[_Change]
+    mined: list[tuple[Hash, U32, list[U32]]]
+
+
+_CHECKPOINT: Final = msgpack.Decoder(_Checkpoint)
+_TXIDS: Final = msgpack.Decoder(Annotated[list[Hash], Meta(max_length=10_000)])
+_ENTRY: Final = msgpack.Decoder(list[_Change | None])
+"""None stands for `OwnTransfers.forget_unmined`."""
+
+
+class OwnTable:
+    """Stores and loads the ledger's own transfers."""
+
+    def __init__(self, ledger: Ledger) -> None:
+        self._ledger = ledger
+        self._own = ledger.transfers.own
+        self._log = ledger.store.transfer_log
+        self._segment = 0
+        """The segment that is being appended to."""
+        self._log_bytes = 0
+        """Bytes in the log that no checkpoint includes."""
+        self._obsolete_below: int | None = None
+        """The segment that the latest checkpoint names, until the earlier ones are removed."""
+
+    # --- the checkpoint (`tables.Table`)
+
+    def dump(self) -> bytes:
+        own = self._own
+        changes = [*map(_encoded, own.dropped.values()), *map(_encoded, own.unmined.values())]
+        mined = [(block_hash, each.height, each.positions.tolist()) for block_hash, each in own.mined.items()]
+        return saved.dump(_MAGIC, _Checkpoint(self._segment, changes, mined))
+
+    def load(self, data: bytes) -> None:
+        if data.startswith(_MAGIC_1):  # only txids: the transfers themselves are in the table of the mempool
+            self._ledger.transfers.adopted = frozenset(saved.load(_MAGIC_1, data, _TXIDS))
+            return
+        checkpoint = saved.load(_MAGIC, data, _CHECKPOINT)
+        for transfer, change in [(decode_transfer(change.raw), change) for change in checkpoint.changes]:
+            self._apply(transfer, change)
+        for block_hash, height, positions in checkpoint.mined:
+            self._own.mined[block_hash] = MinedIn(height, array("I", positions))
+        self._segment = max(self._segment, checkpoint.segment)
+
+    @property
+    def needs_checkpoint(self) -> bool:
+        return self._log_bytes > max(MIN_LOG_BYTES, 2 * self._own.unmined_bytes)
+
+    def begin_checkpoint(self) -> None:
+        """Start a new segment. The caller puts `dump` into the next commit."""
+        self.write_log()
+        if self._log_bytes:
+            self._segment += 1
+            self._log_bytes = 0
+            self._obsolete_below = self._segment
+
+    def on_checkpoint_durable(self) -> None:
+        """Remove the segments that the checkpoint includes."""
+        if self._obsolete_below is not None:
+            self._log.discard(self._obsolete_below)
+            self._obsolete_below = None
+
+    # --- the log
+
+    def write_log(self) -> None:
+        """Append the changes since the last call. Raises StoreError if the disk fails."""
+        if self._own.unlogged:
+            changes, self._own.unlogged = self._own.unlogged, []
+            entry = saved.dump(_LOG_MAGIC, [None if change is None else _encoded(change) for change in changes])
+            self._log.append(self._segment, len(entry).to_bytes(_LENGTH_BYTES, "big") + entry)
+            self._log_bytes += _LENGTH_BYTES + len(entry)
+
+    def recover(self, now: Now) -> list[str]:
+        """Replay the log on the loaded checkpoint, and offer the transfers to the mempool. Returns warnings."""
+        warnings: list[str] = []
+        for number, segment in self._log.segments().items():
+            self._log_bytes += len(segment) or 1  # so that the next checkpoint removes even an empty one
+            if number >= self._segment:
+                self._segment = number + 1  # never append behind an entry that may be cut off
+                warnings += self._replay(segment)
+        self._own.unlogged.clear()
+        self._read_back_disconnected(now)
+        self._ledger.transfers.offer_held()
+        return warnings
+
+    def _read_back_disconnected(self, now: Now) -> None:
+        """After a power cut, or a run of an older version, the chain may have moved without this table."""
+        for block_hash in list(self._own.mined):
+            entry = self._ledger.tree.get(block_hash)
+            if entry is not None and not self._ledger.tip.descends_from(entry):
+                with suppress(DamagedBlockError):
+                    if raw := self._ledger.store.body(block_hash):
+                        self._own.read_back(decode_block(raw), now.wall_s)
+
+    def _replay(self, segment: bytes) -> Iterator[str]:
+        for entry in _entries(segment):
+            try:
+                for change in saved.load(_LOG_MAGIC, entry, _ENTRY):
+                    if change is None:
+                        self._own.forget_unmined()
+                    else:
+                        self._apply(decode_transfer(change.raw), change)
+            except DecodeError as error:
+                yield f"the log of own transfers is damaged, so the last ones before the crash may be lost: {error}"
+                return
+
+    def _apply(self, transfer: Transfer, change: _Change) -> None:
+        if change.reason:
+            self._own.drop(transfer, change.reason, change.time)
+        else:
+            self._own.keep(transfer, change.time)
+            self._own.defer(transfer)
+
+
+def _encoded(change: Pending | DroppedTransfer) -> _Change:
+    if isinstance(change, Pending):
+        return _Change(change.transfer.raw, change.since)
+    return _Change(change.transfer.raw, change.time, change.reason)
+
+
+def _entries(segment: bytes) -> Iterator[bytes]:
+    """The entries of a segment. The last one is left out if it was cut off, since its requests were never answered."""
+    start = 0
+    while start + _LENGTH_BYTES <= len(segment):
+        end = start + _LENGTH_BYTES + int.from_bytes(segment[start : start + _LENGTH_BYTES], "big")
+        if end <= len(segment):
+            yield segment[start + _LENGTH_BYTES : end]
+        start = end

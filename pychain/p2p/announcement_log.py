@@ -1,0 +1,149 @@
+"""The tables behind the announcements of transactions, which all peers share.
+
+So a new transaction costs the same with one peer as with a hundred.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final
+
+_SWEPT_AT_ONCE: Final = 2_000
+"""Entries that one sweep checks beside those for the new ones: a fraction of a millisecond."""
+_SPARE: Final = 256
+"""Obsolete entries that are not worth a sweep."""
+
+
+class AnnouncementLog:
+    """The transactions of the mempool that may be announced, numbered in the order in which they were added.
+
+    Each peer has a position in the log. Because the log keeps a transaction as long as it is pending, a slow peer
+    misses nothing, and announcing the whole mempool again only means reading the log from its start.
+    """
+
+    def __init__(self, pending: Collection[bytes]) -> None:
+        """`pending` is the mempool's own table of txids."""
+        self._pending = pending
+        self._numbers = array("Q")
+        self._txids: list[bytes] = []
+        self._latest_number: dict[bytes, int] = {}
+        """A transaction that is added again has several entries, of which only the latest counts."""
+        self._swept = 0
+        """The index at which the next sweep begins."""
+        self.end = 0
+        """The number of the next transaction."""
+        self.last = b""
+        """The latest transaction."""
+
+    def __len__(self) -> int:
+        return len(self._txids)
+
+    def add(self, txids: Sequence[bytes]) -> None:
+        """Append at least one transaction."""
+        numbers = range(self.end, self.end + len(txids))
+        self._numbers.extend(numbers)
+        self._txids += txids
+        self._latest_number.update(zip(txids, numbers, strict=True))
+        self.end, self.last = numbers.stop, txids[-1]
+        if len(self._txids) > 2 * len(self._pending) + _SPARE:
+            self._sweep(_SWEPT_AT_ONCE + 2 * len(txids))
+
+    def read(self, start: int, stop: int, count: int) -> tuple[list[bytes], int]:
+        """Read up to `count` entries with numbers from `start` to before `stop`.
+
+        Returns the pending transactions among them, and the number at which to continue.
+        """
+        first = bisect_left(self._numbers, start)
+        last = bisect_left(self._numbers, stop, first)
+        if last - first > count:
+            last = first + count
+            stop = self._numbers[last]
+        return self._current(first, last), stop
+
+    def _current(self, first: int, last: int) -> list[bytes]:
+        """The transactions at these indexes that are pending and have no later entry."""
+        entries = zip(self._txids[first:last], self._numbers[first:last], strict=True)
+        return [txid for txid, number in entries if txid in self._pending and self._latest_number.get(txid) == number]
+
+    def _sweep(self, count: int) -> None:
+        """Remove the obsolete entries among the next `count`."""
+        first, last = self._swept, self._swept + count
+        reaches_end = last >= len(self._txids)
+        current = self._current(first, last)
+        for txid in self._txids[first:last]:
+            if txid not in self._pending:
+                self._latest_number.pop(txid, None)
+        self._txids[first:last] = current
+        self._numbers[first:last] = array("Q", map(self._latest_number.__getitem__, current))
+        self._swept = 0 if reaches_end else first + len(current)
+
+
+class Holders:
+    """Records which peers have which of the latest transactions: one integer for a transaction, one bit for a peer.
+
+    It remembers at least the last `capacity` transactions, and at most twice as many, in two generations.
+    """
+
+    __slots__ = ("_capacity", "_old", "_used", "_young")
+
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._young: dict[bytes, int] = {}
+        self._old: dict[bytes, int] = {}
+        self._used = 0
+        """The bits of all peers."""
+
+    def __len__(self) -> int:
+        return len(self._young) + len(self._old)
+
+    def join(self) -> int:
+        """The bit of a new peer, which has nothing yet."""
+        bit = ~self._used & (self._used + 1)
+        self._used |= bit
+        return bit
+
+    def leave(self, bit: int) -> None:
+        """A peer is gone; another one may get its bit."""
+        self._used &= ~bit
+        for generation in (self._young, self._old):
+            for txid, holders in generation.items():
+                if holders & bit:
+                    generation[txid] = holders ^ bit
+
+    def add(self, txids: Iterable[bytes], bit: int) -> list[bytes]:
+        """A peer has these. Returns those that it was not known to have, each once."""
+        young, new = self._young, []
+        for txid in txids:
+            if txid in young:
+                holders = young[txid]
+            else:
+                if len(young) >= self._capacity:
+                    self._old = young
+                    self._young = young = {}
+                holders = young[txid] = self._old.pop(txid, 0)
+            if not holders & bit:
+                young[txid] = holders | bit
+                new.append(txid)
+        return new
+
+    def forget(self, txids: Iterable[bytes]) -> None:
+        """Forget which peers have these transactions."""
+        for txid in txids:
+            if self._young.pop(txid, None) is None:
+                self._old.pop(txid, None)
+
+    def of(self, txid: bytes) -> int:
+        """The bits of the peers that have a transaction."""
+        holders = self._young.get(txid)
+        return self._old.get(txid, 0) if holders is None else holders
+
+    def of_all(self, txids: Iterable[bytes]) -> int:
+        """The bits of the peers that have all of these."""
+        holders = self._used
+        for txid in txids:
+            holders &= self._young.get(txid) or self.of(txid)
+            if not holders:
+                break
+        return holders

@@ -1,0 +1,305 @@
+"""Announcing transactions to peers: each new one once, and the whole mempool again when a peer may lack some of it.
+
+All transactions of the mempool are in one log (`announcement_log`), and a peer has three positions in it:
+
+    0 ──── replayed ──── position ──── released ──── end
+           old ones      sent         may be sent    wait for the random delay
+
+New transactions are released to a peer after a random delay, so that the order in which peers hear of one says little
+about where it came from. The delay is drawn for each outbound peer, and once for all inbound peers, so that a monitor
+with many connections learns no more than with one (as in Bitcoin Core). Released transactions are sent as fast as the
+peer's window allows (`inv_window`).
+
+A replay announces the transactions before `position` again, whether or not the peer is thought to have them. It starts
+after the same random delay and never passes `position`, so it shows no transaction earlier than the usual way does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from itertools import islice
+from typing import Final
+
+from pychain.base.deadlines import NEVER
+from pychain.base.entropy import WAIT_BITS, Random
+from pychain.base.rate import TokenBucket
+from pychain.base.time import Now
+from pychain.ledger.pending import Pending, fee_rate
+from pychain.p2p import limits
+from pychain.p2p.announcement_log import AnnouncementLog, Holders
+from pychain.p2p.inv_window import InvWindow
+from pychain.p2p.manager import Handler, Manager
+from pychain.p2p.messages import FeeFilter, Fields, GetMempool, Inv, InvAck, Kind
+from pychain.p2p.peer import Peer
+from pychain.p2p.wire import Wire
+
+MAX_URGENT: Final = 10_000
+"""Transactions that wait to be announced to one peer without a delay."""
+_BATCHES_A_TURN: Final = 16
+"""Announcements made in one turn: a few milliseconds even at full length."""
+_INBOUND: Final = -1
+"""Key of the timer that all inbound peers share; those of outbound peers have the numbers of the peers."""
+_WAITS_AT_ONCE: Final = 64
+"""Delays that are drawn together: a few kilobytes, for a dozen transactions."""
+_REPLAY_TOKEN_NS: Final = limits.REPLAY_RATE.period_ns // limits.REPLAY_RATE.tokens
+_TRANSACTION: Final = Kind.TRANSACTION
+
+
+class _Receiver:
+    """One peer as a receiver of announcements."""
+
+    __slots__ = (
+        "bit",
+        "delay_ns",
+        "fee_filter",
+        "peer_id",
+        "position",
+        "released",
+        "replay_end",
+        "replayed",
+        "timer",
+        "urgent",
+        "wants_replay",
+        "window",
+    )
+
+    def __init__(self, peer: Peer, window: InvWindow, delay_ns: int, bit: int, position: int) -> None:
+        self.peer_id = peer.peer_id
+        self.window = window
+        self.timer = _INBOUND if peer.inbound else peer.peer_id
+        """The key of its timer."""
+        self.delay_ns = delay_ns
+        """The mean of its random delays."""
+        self.bit = bit
+        """Its bit among the holders of transactions."""
+        self.fee_filter = 0
+        self.position = self.released = position
+        self.replayed = self.replay_end = 0
+        self.wants_replay = False
+        """Whether a replay is to start, after the one that is running."""
+        self.urgent: dict[bytes, None] = {}
+        """Transactions that it hears of first, without a delay."""
+
+    @property
+    def has_backlog(self) -> bool:
+        return self.position < self.released or self.replayed < self.replay_end or bool(self.urgent)
+
+
+class TransferAnnouncer(Manager):
+    """Sends `inv` for transactions."""
+
+    talks = frozenset((FeeFilter, GetMempool, InvAck))
+    polls_to_talk = True
+
+    def __init__(
+        self,
+        wire: Wire,
+        random: Random,
+        pending: Mapping[bytes, Pending],
+        ping: Callable[[int, Now], None],
+        *,
+        hides_origins: bool = True,
+        trickle: float = 1,
+    ) -> None:
+        """Create an announcer without peers.
+
+        pending: the mempool's own table.
+        ping: pings a peer.
+        hides_origins: whether the delays are long enough to hide where a transaction came from.
+        trickle: a factor on those delays.
+        """
+        self._wire = wire
+        self._random = random
+        self._waits: list[int] = []
+        """The next delays, last first, as `Random.waits` gives them."""
+        self._pending = pending
+        self._ping = ping
+        self._hides_origins = hides_origins
+        self._trickle = trickle
+        self._receivers: dict[int, _Receiver] = {}
+        self._holders = Holders(limits.KNOWN_TXS)
+        self._log = AnnouncementLog(pending)
+        self._replay_bucket = TokenBucket(limits.REPLAY_RATE, 0)
+        self._release_ns: dict[int, int] = {}
+        """When the random delays end, by the keys of their timers: too few for a heap."""
+        self._send_ns: dict[int, int] = {}
+        """When to try to send, for the peers that have a backlog. The peer that has waited longest is the first."""
+
+    def handlers(self) -> Mapping[type[Fields], Handler]:
+        return {FeeFilter: self.on_fee_filter, GetMempool: self.on_get_mempool, InvAck: self.on_inv_ack}
+
+    # --- peers
+
+    def peer_ready(self, peer: Peer, now: Now) -> None:
+        delay_ns = limits.TRICKLE_INBOUND_NS if peer.inbound else limits.TRICKLE_OUTBOUND_NS
+        delay_ns = round(delay_ns * self._trickle) if self._hides_origins else limits.TRICKLE_DEV_NS
+        if peer.role.relays:
+            window = InvWindow(peer, self._ping, now)
+            self._receivers[peer.peer_id] = _Receiver(peer, window, delay_ns, self._holders.join(), self._log.end)
+            self.replay(peer.peer_id, now)
+
+    def peer_closed(self, peer: Peer, now: Now) -> None:
+        receiver = self._receivers.pop(peer.peer_id, None)
+        if receiver is not None:
+            self._holders.leave(receiver.bit)
+            self._release_ns.pop(peer.peer_id, None)
+            self._send_ns.pop(peer.peer_id, None)
+
+    def on_fee_filter(self, peer: Peer, message: FeeFilter, now: Now) -> None:
+        """The peer wants no announcements of transactions that pay less."""
+        receiver = self._receivers.get(peer.peer_id)
+        if receiver is not None:
+            receiver.fee_filter = message.fee_per_kb
+
+    def on_get_mempool(self, peer: Peer, message: GetMempool, now: Now) -> None:
+        self.replay(peer.peer_id, now)
+
+    def on_inv_ack(self, peer: Peer, message: InvAck, now: Now) -> None:
+        receiver = self._receivers.get(peer.peer_id)
+        if receiver is not None:
+            receiver.window.on_acknowledged(message.count)
+            self._send_soon(receiver, now)
+
+    def on_requested(self, peer_id: int, count: int, now: Now) -> None:
+        """A peer has requested so many transactions."""
+        receiver = self._receivers.get(peer_id)
+        if receiver is not None:
+            receiver.window.on_requested(count, now)
+            self._send_soon(receiver, now)
+
+    def mark_known(self, peer_id: int, txids: Collection[bytes]) -> None:
+        """Record that a peer has sent or announced these transactions, so that only a replay announces them to it."""
+        receiver = self._receivers.get(peer_id)
+        if receiver is None:
+            return
+        self._holders.add(txids, receiver.bit)
+        # If the only transaction that waits for the peer is among them, its timer can go.
+        if self._log.last in txids and receiver.position == self._log.end - 1:
+            receiver.position = receiver.released = self._log.end
+            if receiver.timer != _INBOUND and not receiver.wants_replay:
+                self._release_ns.pop(receiver.timer, None)
+
+    def forget_holders(self, txids: Iterable[bytes]) -> None:
+        """Assume that no peer has these transactions, the next time that they are announced."""
+        self._holders.forget(txids)
+
+    # --- what to announce
+
+    def announce(self, txids: Sequence[bytes], now: Now) -> None:
+        """Announce transactions to the peers that do not have them: after a random delay, or at once if they fill a
+        message, which hides their origin as well."""
+        if not txids:
+            return
+        before = self._log.end
+        self._log.add(txids)
+        end, have_all = self._log.end, self._holders.of_all(txids)
+        for receiver in self._receivers.values():
+            if receiver.bit & have_all and receiver.position == before:
+                receiver.position = receiver.released = end
+            elif end - receiver.released >= limits.MAX_INV:
+                receiver.released = end
+                self._send_soon(receiver, now)
+            elif receiver.timer not in self._release_ns:
+                self._start_delay(receiver, now)
+
+    def announce_first(self, peer_id: int, txids: Sequence[bytes], now: Now) -> bool:
+        """Announce transactions to one peer without a delay. Returns False if it is too far behind for that."""
+        receiver = self._receivers.get(peer_id)
+        if receiver is None or len(receiver.urgent) >= MAX_URGENT:
+            return False
+        receiver.urgent.update(dict.fromkeys(txids))
+        self._send_soon(receiver, now)
+        return True
+
+    def replay(self, peer_id: int, now: Now) -> None:
+        """Announce the whole mempool to a peer again."""
+        receiver = self._receivers.get(peer_id)
+        if receiver is not None and self._pending:
+            receiver.wants_replay = True
+            if receiver.timer not in self._release_ns:
+                self._start_delay(receiver, now)
+
+    def replay_to_all(self, now: Now) -> None:
+        for peer_id in self._receivers:
+            self.replay(peer_id, now)
+
+    # --- when
+
+    def _start_delay(self, receiver: _Receiver, now: Now) -> None:
+        """Exponential delays are memoryless, so a timer that runs only while something waits looks from outside like
+        one that always runs."""
+        if not self._waits:
+            self._waits = self._random.waits(_WAITS_AT_ONCE)[::-1]
+        at_ns = self._release_ns[receiver.timer] = now.mono_ns + (receiver.delay_ns * self._waits.pop() >> WAIT_BITS)
+        self.wake(at_ns)
+
+    def _send_soon(self, receiver: _Receiver, now: Now) -> None:
+        if receiver.has_backlog:
+            self._send_ns[receiver.peer_id] = now.mono_ns
+            self.wake(now.mono_ns)
+
+    def poll(self, now: Now) -> None:
+        """End the delays that are over, and send the announcements that are due."""
+        mono_ns = now.mono_ns
+        for timer in [timer for timer, at_ns in self._release_ns.items() if at_ns <= mono_ns]:
+            del self._release_ns[timer]
+            for receiver in self._receivers.values() if timer == _INBOUND else (self._receivers[timer],):
+                if receiver.timer == timer:
+                    self._release(receiver, mono_ns)
+        for peer_id in [peer_id for peer_id, at_ns in self._send_ns.items() if at_ns <= mono_ns][:_BATCHES_A_TURN]:
+            del self._send_ns[peer_id]
+            retry_ns = self._send(self._receivers[peer_id], now)
+            if retry_ns != NEVER:
+                self._send_ns[peer_id] = retry_ns
+
+    def deadline(self) -> int | None:
+        return min([*self._release_ns.values(), *self._send_ns.values()], default=None)
+
+    def _release(self, receiver: _Receiver, mono_ns: int) -> None:
+        receiver.released = self._log.end
+        if receiver.fee_filter == limits.NO_TRANSACTIONS:
+            receiver.position, receiver.wants_replay = receiver.released, False
+        # A replay that is running is not restarted, or frequent requests could keep it from ever reaching its end.
+        if receiver.wants_replay and receiver.replayed >= receiver.replay_end:
+            receiver.replayed, receiver.replay_end, receiver.wants_replay = 0, receiver.position, False
+        if receiver.has_backlog:
+            self._send_ns[receiver.peer_id] = mono_ns
+
+    # --- sending
+
+    def _send(self, receiver: _Receiver, now: Now) -> int:
+        """Send one `inv` if the window allows it. Returns when to try again."""
+        closed_until = receiver.window.closed_until(now)
+        if closed_until is not None:
+            return closed_until
+        is_replaying = receiver.replayed < receiver.replay_end
+        # New transactions and a replay each get half of a message, so that neither holds up the other.
+        txids = self._next_new(receiver, limits.MAX_INV // 2 if is_replaying else limits.MAX_INV)
+        if is_replaying and self._replay_bucket.take(1, now.mono_ns):
+            old, receiver.replayed = self._log.read(receiver.replayed, receiver.replay_end, limits.MAX_INV - len(txids))
+            txids = self._above_filter(receiver, old) + txids  # an account's earlier transfers come first
+        if txids:
+            self._wire.send(receiver.peer_id, Inv(_TRANSACTION, tuple(txids)))
+            receiver.window.on_sent(len(txids), now)
+        if receiver.position < receiver.released or receiver.urgent:
+            return now.mono_ns
+        if receiver.replayed < receiver.replay_end:
+            return now.mono_ns + _REPLAY_TOKEN_NS
+        if receiver.wants_replay:
+            self.replay(receiver.peer_id, now)
+        return NEVER
+
+    def _next_new(self, receiver: _Receiver, count: int) -> list[bytes]:
+        """Take up to `count` of the released and the urgent transactions, without those that the peer has."""
+        txids, receiver.position = self._log.read(receiver.position, receiver.released, count)
+        if receiver.urgent:
+            for txid in list(islice(receiver.urgent, count - len(txids))):
+                del receiver.urgent[txid]
+                if txid in self._pending:
+                    txids.append(txid)
+        return self._holders.add(self._above_filter(receiver, txids), receiver.bit)
+
+    def _above_filter(self, receiver: _Receiver, txids: list[bytes]) -> list[bytes]:
+        if not receiver.fee_filter:
+            return txids
+        return [txid for txid in txids if fee_rate(self._pending[txid].transfer) >= receiver.fee_filter]

@@ -1,0 +1,131 @@
+"""The receiver's side of reliable relay: acknowledging announcements, and asking again for what was missed.
+
+A node has good reasons to ignore or lose an announced transaction: it is syncing, a table is full, or a request timed
+out. It does not remember which transactions those were, because that memory would have no bound. It only remembers the
+peer, and later sends it `get_mempool`. Only that peer is asked, so a hostile peer cannot make honest ones work.
+
+Both messages go only to peers whose hello has the name `transfer_recovery`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import Raw, Struct, msgpack
+
+from pychain.base.time import Now
+from pychain.ledger.ledger import Ledger
+from pychain.p2p import limits
+from pychain.p2p.manager import Manager
+from pychain.p2p.messages import GetMempool, InvAck
+from pychain.p2p.peer import Peer
+from pychain.p2p.timers import Timers
+from pychain.p2p.wire import Wire
+
+HELLO_NAME: Final = "transfer_recovery"
+
+
+def hello_value() -> dict[str, Raw]:
+    """The named value by which our hello announces `get_mempool` and `inv_ack`."""
+    return {HELLO_NAME: Raw(msgpack.encode(True))}
+
+
+def supports_recovery(peer: Peer) -> bool:
+    return peer.hello is not None and HELLO_NAME in peer.hello.named
+
+
+class _Source(Struct):
+    """A peer that announces transactions to us."""
+
+    announced: int = 0
+    acknowledged: int = 0
+    has_missed: bool = False
+    """Whether a transaction from it was ignored or lost since our last `get_mempool`."""
+    next_request_ns: int = 0
+
+
+class TransferRecovery(Manager):
+    """Sends `inv_ack` and `get_mempool`."""
+
+    polls_to_talk = True
+
+    def __init__(self, wire: Wire, ledger: Ledger, tracked: Callable[[int], int]) -> None:
+        """`tracked` returns how many of a peer's announcements are still being worked on."""
+        self._wire = wire
+        self._ledger = ledger
+        self._tracked = tracked
+        self._sources: dict[int, _Source] = {}
+        self._unacknowledged: dict[int, _Source] = {}
+        """The sources that have announced enough for an acknowledgement."""
+        self._timers: Timers[int] = Timers()
+
+    def peer_ready(self, peer: Peer, now: Now) -> None:
+        if supports_recovery(peer) and peer.role.relays:
+            self._sources[peer.peer_id] = _Source()
+
+    def peer_closed(self, peer: Peer, now: Now) -> None:
+        self._sources.pop(peer.peer_id, None)
+        self._unacknowledged.pop(peer.peer_id, None)
+        self._timers.cancel(peer.peer_id)
+
+    # --- acknowledgements
+
+    def on_announced(self, peer_id: int, count: int) -> None:
+        """A peer has announced so many transactions, and those that this node needs are being tracked."""
+        source = self._sources.get(peer_id)
+        if source is not None:
+            source.announced += count
+            if source.announced - source.acknowledged >= limits.ACKNOWLEDGED_AT_ONCE:
+                self._unacknowledged[peer_id] = source
+                self.acknowledge()
+
+    def acknowledge(self) -> None:
+        """Send the acknowledgements that are due. Call this when tracked transactions were received or given up."""
+        for peer_id, source in list(self._unacknowledged.items()):
+            done = source.announced - self._tracked(peer_id)
+            if done - source.acknowledged >= limits.ACKNOWLEDGED_AT_ONCE:
+                source.acknowledged = done
+                self._wire.send(peer_id, InvAck(done))
+                if source.announced - done < limits.ACKNOWLEDGED_AT_ONCE:
+                    del self._unacknowledged[peer_id]
+
+    # --- asking again
+
+    def on_missed(self, peer_id: int, now: Now) -> None:
+        """A transaction that a peer announced or sent was ignored or lost."""
+        source = self._sources.get(peer_id)
+        if source is not None:
+            source.has_missed = True
+            self._ask_later(peer_id, source, now)
+            self.acknowledge()
+
+    def on_gap(self, peer_id: int, now: Now) -> None:
+        """A transaction from a peer waits for an earlier one of its account, which that peer must have."""
+        source = self._sources.get(peer_id)
+        if source is not None:
+            self._ask_later(peer_id, source, now)
+
+    def _ask_later(self, peer_id: int, source: _Source, now: Now) -> None:
+        if peer_id not in self._timers:
+            at_ns = max(now.mono_ns + limits.GET_MEMPOOL_DELAY_NS, source.next_request_ns)
+            self._timers.set(peer_id, at_ns)
+            self.wake(at_ns)
+
+    def poll(self, now: Now) -> None:
+        transfers = self._ledger.transfers
+        for peer_id in self._timers.due(now.mono_ns):
+            source = self._sources[peer_id]
+            if self._ledger.is_behind():  # the answer would be ignored too
+                self._ask_later(peer_id, source, now)
+                continue
+            has_gap = transfers.has_gap(peer_id)
+            if has_gap:
+                transfers.forget_rejections()  # the missing transfer may be among them
+            if has_gap or source.has_missed:
+                source.has_missed = False
+                source.next_request_ns = now.mono_ns + limits.GET_MEMPOOL_INTERVAL_NS
+                self._wire.send(peer_id, GetMempool())
+
+    def deadline(self) -> int | None:
+        return self._timers.deadline()

@@ -1,0 +1,97 @@
+"""The write-ahead log of own transfers as files, one for each segment (`ledger.store.TransferLog`)."""
+
+from __future__ import annotations
+
+import os
+import re
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from pychain.ledger.store import StoreError
+from pychain.system.files import open_own, sync_directory, sync_file
+
+SYNC_DELAY_S: Final = 0.5
+"""Time from an append until a thread syncs it. The system alone would keep it in memory for up to 30 s."""
+
+_NAME: Final = "own-transfers-v1.{}.log"
+"""The format's version is in the name, so that this version leaves the files of a later one alone."""
+_NAME_PATTERN: Final = re.compile(r"own-transfers-v1\.(\d{1,18})\.log")
+
+
+class FileLog:
+    """The segments in a directory."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._open: tuple[int, int] | None = None
+        """The number and the file descriptor of the segment that was last appended to."""
+        self._lock = threading.Lock()
+        self._unsynced: dict[int, None] = {}
+        """Segments that `_timer` will sync. The lock protects this."""
+        self._timer: threading.Timer | None = None
+
+    def segments(self) -> dict[int, bytes]:
+        try:
+            return {number: self._path(number).read_bytes() for number in self._numbers()}
+        except OSError as error:
+            raise self._failure("read", error) from error
+
+    def append(self, segment: int, data: bytes) -> None:
+        try:
+            if self._open is None or self._open[0] != segment:
+                self._close_file()
+                self._open = segment, open_own(self._path(segment), os.O_WRONLY | os.O_APPEND)
+            while data:
+                data = data[os.write(self._open[1], data) :]
+        except OSError as error:
+            raise self._failure("write", error) from error
+        with self._lock:
+            if not self._unsynced:
+                self._timer = threading.Timer(SYNC_DELAY_S, self._sync)
+                self._timer.start()
+            self._unsynced[segment] = None
+
+    def discard(self, before: int) -> None:
+        try:
+            if self._open is not None and self._open[0] < before:
+                self._close_file()
+            for number in self._numbers():
+                if number < before:
+                    self._path(number).unlink()
+        except OSError as error:
+            raise self._failure("shorten", error) from error
+
+    def close(self) -> None:
+        """Sync what is left, and close the file."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer.join()
+        self._sync()
+        self._close_file()
+
+    def _sync(self) -> None:
+        with self._lock:
+            segments, self._unsynced = self._unsynced, {}
+        for segment in segments:
+            # The segment may have been discarded. A failing disk stops the node at its next commit.
+            with suppress(OSError), self._path(segment).open("rb") as file:
+                sync_file(file.fileno())
+                sync_directory(self._directory)
+
+    def _close_file(self) -> None:
+        if self._open is not None:
+            (_, descriptor), self._open = self._open, None
+            os.close(descriptor)
+
+    def _path(self, segment: int) -> Path:
+        return self._directory / _NAME.format(segment)
+
+    def _numbers(self) -> list[int]:
+        matches = map(_NAME_PATTERN.fullmatch, os.listdir(self._directory))
+        return sorted([int(match[1]) for match in matches if match])
+
+    def _failure(self, verb: str, error: OSError) -> StoreError:
+        text = f"cannot {verb} the log of own transfers in {self._directory}: {error.strerror}"
+        return StoreError(text, error.errno)

@@ -1,0 +1,389 @@
+"""A node keeps the transfers that were submitted to it until they are deep in the chain, or says why it does not."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.base.errors import DecodeError
+from pychain.ledger.mempool import MempoolLimits
+from pychain.ledger.store import Batch, StoreError
+from pychain.node import own_table
+from pychain.node.config import NodeConfig
+from pychain.node.effects import Commit, VerifyTransfers
+from pychain.node.events import Notice, TransferDropped
+from pychain.node.inputs import Stop
+from pychain.node.requests import DropTransfer, DropTransfers, Refused, SubmitBlock, SubmitTransfer
+from pychain.p2p import saved
+from pychain.testing.chainspec.forge import forge, genesis
+from pychain.testing.chainspec.keys import signer
+from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.wire import sha256d as txid
+from tests.support.puppet import TRANSACTION, Stage, grow
+
+COLD, HOT, SHOP, OTHER = map(signer, ("cold", "hot", "shop", "other"))
+NETWORK = Network(allocations=((COLD.key, 10_000_000), (OTHER.key, 10_000_000)))
+ROOT = genesis(NETWORK)
+HOURS = 3600
+
+
+def pay(sender, sequence, recipient=SHOP, amount=1, fee=1000):
+    return sender.transfer(NETWORK.genesis_hash, sequence, recipient.key, amount, fee)
+
+
+FUNDING, SPENDING = pay(COLD, 0, HOT, 500_000), pay(HOT, 0, SHOP, 100_000)
+
+
+class Chain:
+    """A node, and the blocks that the test makes for it."""
+
+    def __init__(self, **limits):
+        self.config = lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(**limits))
+        self.stage = Stage(NETWORK, config=self.config)
+        self.blocks, self.made = [ROOT], 0
+
+    @property
+    def queries(self):
+        return self.stage.node.queries
+
+    def submit(self, *raws):
+        for raw in raws:
+            assert self.stage.ask(SubmitTransfer(raw)) == txid(raw)
+
+    def mine(self, *raws):
+        self.made += 1
+        self.blocks.append(forge(NETWORK, f"block {self.made}", self.blocks[-1], list(raws)))
+        self.stage.ask(SubmitBlock(self.blocks[-1].raw))
+
+    def reorganise(self, depth, *raws):
+        """Replace the last blocks by a longer branch, whose first block has `raws`."""
+        del self.blocks[-depth:]
+        self.mine(*raws)
+        for _ in range(depth):
+            self.mine()
+        assert self.queries.tip.hash == self.blocks[-1].hash
+
+    def restart(self, how="crash"):
+        if how == "stop":
+            self.stage.feed(Stop())
+        self.stage.store.crash()
+        self.stage = Stage(NETWORK, store=self.stage.store, config=self.config, wall_s=self.stage.wall_s)
+
+    def pool(self):
+        return [pending.transfer.raw for pending in self.queries.mempool.entries()]
+
+    def pending(self, sender):
+        return [pending.transfer.raw for pending in self.queries.pending.queue(sender.key)]
+
+    def reason(self, raw):
+        dropped = self.queries.dropped(txid(raw))
+        return dropped and dropped.reason
+
+    def reported(self):
+        return [(each.transfer.raw, each.reason) for each in self.stage.events if isinstance(each, TransferDropped)]
+
+    def defer_spending(self):
+        """Mine the funding and the spending, and undo both."""
+        for raw in (FUNDING, SPENDING):
+            self.submit(raw)
+            self.mine(raw)
+        self.reorganise(2)
+        assert (self.pool(), self.pending(HOT)) == ([FUNDING], [SPENDING])
+
+
+restarts = pytest.mark.parametrize("restart", [None, "crash", "stop"])
+
+
+# --- reorganisations
+
+
+@restarts
+def test_an_unfunded_transfer_stays_pending_and_returns_with_its_funding(restart):
+    chain = Chain()
+    chain.defer_spending()
+    assert chain.reported() == []
+    if restart:
+        chain.restart(restart)
+    assert chain.queries.pending.next_sequence(HOT.key) == 1
+    assert txid(SPENDING) in chain.queries.pending
+    chain.submit(SPENDING)
+    assert chain.pending(HOT) == [SPENDING]
+    listener = chain.stage.puppet()
+    chain.mine(FUNDING)
+    chain.stage.wait(30)
+    assert chain.pool() == [SPENDING]
+    assert listener.all("inv") == [[TRANSACTION, [txid(SPENDING)]]]
+
+
+@restarts
+def test_more_than_a_queue_returns_block_by_block(restart):
+    chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(150)]
+    for start in range(0, 150, 50):
+        chain.submit(*raws[start : start + 50])
+        chain.mine(*raws[start : start + 50])
+    if restart:
+        chain.restart(restart)
+    chain.reorganise(3)
+    assert chain.pending(COLD) == raws
+    assert chain.queries.pending.next_sequence(COLD.key) == 150
+    for start in (0, 64, 128):
+        assert chain.pool() == raws[start : start + 64]
+        chain.mine(*chain.pool())
+    assert (chain.pending(COLD), chain.reported()) == ([], [])
+
+
+@pytest.mark.parametrize(("depth", "is_kept"), [(100, True), (101, False)])
+def test_a_mined_transfer_is_kept_for_100_blocks(depth, is_kept):
+    chain = Chain()
+    chain.mine(FUNDING)
+    chain.submit(SPENDING)
+    chain.mine(SPENDING)
+    for _ in range(depth - 1):
+        chain.mine()
+    chain.restart("stop")
+    chain.reorganise(depth + 1)
+    assert chain.pending(HOT) == [SPENDING] * is_kept
+
+
+@pytest.mark.parametrize("when", ["in the reorganisation", "in a later block", "in the mempool"])
+def test_a_conflict_of_its_funding_drops_a_transfer_and_those_that_it_funds(when):
+    chain, onward, second = Chain(), pay(SHOP, 0, OTHER, 50_000), pay(HOT, 1, OTHER)
+    for raws in ([FUNDING], [SPENDING], [onward, second]):
+        chain.submit(*raws)
+        chain.mine(*raws)
+    double_spend = pay(COLD, 0, OTHER, 500_000, fee=5000)
+    if when == "in the reorganisation":
+        chain.reorganise(3, double_spend)
+    else:
+        chain.reorganise(3)
+        assert chain.reported() == []
+        chain.mine(double_spend) if when == "in a later block" else chain.submit(double_spend)
+    expected = {FUNDING: "replaced" if when == "in the mempool" else "conflict"}
+    expected |= dict.fromkeys((SPENDING, second, onward), "bad-tx-balance")
+    assert sorted(chain.reported()) == sorted(expected.items())
+    chain.restart()
+    assert {raw: chain.reason(raw) for raw in expected} == expected
+    chain.mine(pay(OTHER, 0, HOT, 500_000))
+    assert (chain.pending(HOT), chain.queries.pending.next_sequence(HOT.key)) == ([], 0)
+
+
+def test_a_higher_fee_for_its_funding_drops_nothing_else():
+    chain, bumped = Chain(), pay(COLD, 0, HOT, 500_000, fee=5000)
+    chain.defer_spending()
+    chain.submit(bumped)
+    chain.mine(bumped)
+    assert (chain.pool(), chain.reported()) == ([SPENDING], [(FUNDING, "replaced")])
+
+
+def test_a_deferred_transfer_is_replaced_only_by_a_higher_fee():
+    chain = Chain()
+    chain.defer_spending()
+    chain.mine(pay(OTHER, 0, HOT, 10_000))
+    assert chain.stage.ask(SubmitTransfer(pay(HOT, 0))).code == "insufficient-fee"
+    refused = chain.stage.ask(SubmitTransfer(pay(HOT, 1)))
+    assert refused.code == "bad-tx-sequence-gap"
+    assert "keeps sequence 0" in refused.text
+    chain.submit(pay(HOT, 0, fee=2000))
+    assert (chain.pending(HOT), chain.reason(SPENDING)) == ([pay(HOT, 0, fee=2000)], "replaced")
+
+
+def test_transfers_that_peers_mined_and_a_reorganisation_undid_return_too():
+    chain = Chain()
+    chain.mine(FUNDING)
+    chain.mine(SPENDING)
+    chain.reorganise(2)
+    assert chain.pending(HOT) == []
+    chain.mine(FUNDING)
+    assert chain.pool() == [SPENDING]
+
+
+# --- giving up
+
+
+@restarts
+def test_a_deferred_transfer_expires_after_72_hours(restart):
+    chain = Chain()
+    chain.defer_spending()
+    chain.stage.move_clock(chain.stage.wall_s + 71 * HOURS)
+    if restart:
+        chain.restart(restart)
+    assert chain.pending(HOT) == [SPENDING]
+    chain.stage.move_clock(chain.stage.wall_s + 2 * HOURS)
+    assert [chain.reason(raw) for raw in (FUNDING, SPENDING)] == ["expired"] * 2
+    assert chain.pending(HOT) == chain.pool() == []
+
+
+def test_a_dropped_transfer_comes_back_only_by_a_new_submission():
+    chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(3)]
+    chain.submit(*raws)
+    chain.stage.wait(61)  # the table of the mempool has them now
+    assert chain.stage.ask(DropTransfer(txid(raws[1]))) is None
+    chain.restart()
+    chain.mine()
+    peer = chain.stage.puppet()
+    peer.say("inv", TRANSACTION, [txid(raws[1])])
+    peer.say("txs", raws)
+    assert (chain.pool(), peer.wanted(TRANSACTION)) == (raws[:1], [])
+    assert [chain.reason(raw) for raw in raws] == [None, "dropped", "dropped"]
+    chain.submit(raws[1])
+    assert (chain.pool(), chain.reason(raws[1])) == (raws[:2], None)
+
+
+def test_the_operator_drops_a_deferred_transfer():
+    chain = Chain()
+    chain.defer_spending()
+    assert chain.stage.ask(DropTransfer(txid(SPENDING))) is None
+    chain.mine(FUNDING)
+    assert (chain.pool(), chain.reported()) == ([], [(SPENDING, "dropped")])
+
+
+def test_a_revert_forgets_them_also_after_a_crash():
+    chain = Chain()
+    chain.defer_spending()
+    chain.stage.ask(DropTransfers(10))
+    chain.restart()
+    assert chain.pending(HOT) == chain.pool() == []
+    chain.stage.puppet().say("txs", [FUNDING])
+    assert chain.pool() == [FUNDING]
+
+
+def test_an_evicted_transfer_has_its_reason_and_does_not_return():
+    chain, cheap = Chain(max_bytes=155), pay(COLD, 0)
+    chain.submit(cheap, pay(OTHER, 0, fee=2000))
+    chain.mine(*chain.pool())
+    assert (chain.pool(), chain.reason(cheap)) == ([], "mempool-full")
+
+
+def test_deferred_transfers_count_against_the_limit():
+    chain = Chain(max_bytes=3 * 155)
+    chain.defer_spending()
+    chain.submit(pay(COLD, 1))
+    refused = chain.stage.ask(SubmitTransfer(pay(COLD, 2)))
+    assert refused.code == "mempool-full"
+    assert "max_mempool_bytes" in refused.text
+    chain.submit(pay(COLD, 1, fee=2000))
+
+
+# --- crashes
+
+
+def test_a_transfer_whose_block_was_lost_in_a_crash_is_pending():
+    chain = Chain()
+    chain.submit(FUNDING)
+    chain.stage.held_back = (Commit,)
+    chain.stage.ask_later(SubmitBlock(forge(NETWORK, "lost", ROOT, [FUNDING]).raw))
+    chain.stage.wait(61)
+    assert chain.pool() == []
+    chain.restart()
+    assert (chain.queries.tip.height, chain.pool()) == (0, [FUNDING])
+
+
+def test_a_transfer_from_a_peer_becomes_an_own_one_when_it_is_submitted():
+    chain = Chain()
+    chain.stage.puppet().say("txs", [FUNDING, pay(OTHER, 0)])
+    chain.submit(FUNDING)
+    chain.restart()
+    assert chain.pool() == [FUNDING]
+
+
+def test_a_turn_is_one_write(monkeypatch):
+    chain, writes = Chain(), []
+    monkeypatch.setattr(chain.stage.store.transfer_log, "append", lambda segment, data: writes.append(data))
+    chain.stage.held_back = (VerifyTransfers,)
+    for sequence in range(30):
+        chain.stage.ask_later(SubmitTransfer(pay(COLD, sequence)))
+    chain.stage.release()
+    assert len(chain.stage.answers) == 30
+    assert len(writes) == 2, "the first signature is checked at once, and the others together"
+
+
+def test_a_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypatch):
+    def fail(segment, data):
+        raise StoreError("the disk is full")
+
+    chain = Chain()
+    peer = chain.stage.puppet(inbound=False)
+    monkeypatch.setattr(chain.stage.store.transfer_log, "append", fail)
+    assert isinstance(chain.stage.ask(SubmitTransfer(FUNDING)), Refused)
+    assert (chain.stage.stopped.fault, peer.all("inv")) == ("the disk is full", [])
+
+
+@pytest.mark.parametrize("cut", [1, 100, 185])
+def test_a_log_that_a_crash_has_cut_off_keeps_what_was_answered(cut):
+    chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(3)]
+    chain.submit(*raws[:2])
+    log = chain.stage.store.transfer_log
+    ((number, data),) = log.segments().items()
+    log.discard(number + 1)
+    log.append(number, data[:-cut])
+    chain.restart()
+    assert chain.pool() == raws[:1]
+    assert not [each for each in chain.stage.events if isinstance(each, Notice) and each.level == "warning"]
+    chain.submit(*raws[1:])
+    chain.restart()
+    assert chain.pool() == raws
+
+
+def test_a_damaged_log_is_reported():
+    chain = Chain()
+    chain.submit(FUNDING)
+    chain.stage.store.transfer_log.append(0, (5).to_bytes(4, "big") + b"noise")
+    chain.restart()
+    assert chain.pool() == [FUNDING]
+    assert any(isinstance(each, Notice) and "log of own transfers" in each.text for each in chain.stage.events)
+
+
+def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
+    monkeypatch.setattr(own_table, "MIN_LOG_BYTES", 2000)
+    chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(60)]
+    for raw in raws:
+        chain.submit(raw)
+        chain.mine(raw)
+        assert sum(map(len, chain.stage.store.transfer_log.segments().values())) < 2500
+    chain.restart()
+    chain.reorganise(60)
+    assert len(chain.stage.node._parts.ledger.transfers.own.unmined) == 60
+    chain.stage.feed(Stop())
+    assert chain.stage.store.transfer_log.segments() == {}
+
+
+def test_the_log_stays_until_its_checkpoint_is_durable():
+    chain = Chain()
+    chain.stage.held_back = (Commit,)
+    chain.stage.ask_later(SubmitBlock(grow(NETWORK, ROOT, 1)[0].raw))
+    chain.submit(FUNDING)
+    chain.stage.wait(61)
+    chain.stage.step()  # the commit of the block, after which that of the checkpoint is under way
+    chain.restart()
+    assert chain.pool() == [FUNDING]
+
+
+def test_a_reorganisation_that_the_log_has_lost_is_noticed_at_the_start():
+    chain = Chain()
+    chain.mine(FUNDING)
+    chain.submit(SPENDING)
+    chain.mine(SPENDING)
+    chain.restart("stop")
+    chain.reorganise(2)
+    chain.stage.store.transfer_log.discard(2**32)
+    chain.restart()
+    chain.stage.wait(1)
+    assert chain.pending(HOT) == [SPENDING]
+
+
+def test_the_table_of_version_1_names_the_own_transfers_of_the_mempool():
+    chain = Chain()
+    tables = {
+        "own": saved.dump(b"pychain own transfers 1\n", [txid(FUNDING)]),
+        "mempool": saved.dump(b"pychain mempool 1\n", [FUNDING, pay(OTHER, 0)]),
+    }
+    chain.stage.store.commit(Batch(tables=tables))
+    chain.restart()
+    assert chain.pool() == [FUNDING, pay(OTHER, 0)]
+    assert list(chain.stage.node._parts.ledger.transfers.own.unmined) == [txid(FUNDING)]
+
+
+@pytest.mark.parametrize("content", [[b"short"], 7, [0, [[b"no transfer", 0]], []], [0, [], [[b"hash", 1, []]]]])
+@pytest.mark.parametrize("version", [1, 2])
+def test_a_forged_table_raises_decode_error(version, content):
+    with pytest.raises(DecodeError):
+        Chain().stage.node._parts.tables.own.load(saved.dump(b"pychain own transfers %d\n" % version, content))

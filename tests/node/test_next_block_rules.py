@@ -1,0 +1,177 @@
+"""The mempool holds only what the next block may have, wherever the tip moves, and a refused template is repaired."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from pychain import native
+from pychain.ledger import transfers
+from pychain.ledger.mempool import MempoolLimits
+from pychain.node.config import NodeConfig
+from pychain.node.effects import Commit, StartMining, VerifyTransfers
+from pychain.node.events import Notice
+from pychain.node.inputs import BlockMined, Stop, TransfersVerified
+from pychain.node.requests import InvalidateBlock, SubmitBlock, SubmitTransfer
+from pychain.testing.chainspec import wire
+from pychain.testing.chainspec.cases_shared import spend
+from pychain.testing.chainspec.forge import forge, genesis
+from pychain.testing.chainspec.keys import signer
+from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.wire import sha256d as txid
+from tests.support.puppet import Stage, grow
+
+ALICE, BOB = signer("alice"), signer("bob")
+PLAIN = Network(allocations=((ALICE.key, 10_000_000),))
+FIRST_HEIGHT = 4
+"""Of the first block that may have the multisig transfer."""
+
+
+def pay(network, sequence, recipient=BOB.key, amount=1):
+    return ALICE.transfer(network.genesis_hash, sequence, recipient, amount, 1000)
+
+
+def pool(stage):
+    return [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]
+
+
+class Multisig:
+    """A node, a chain that funds a 2-of-2 account, and a transfer that an upgrade or a timelock delays."""
+
+    def __init__(self, obstacle):
+        activation, lock = (FIRST_HEIGHT, (0, 0)) if obstacle == "needs-newer-version" else (1, (1, FIRST_HEIGHT))
+        self.obstacle = obstacle
+        self.network = network = replace(PLAIN, upgrades=({"height": activation, "shared_accounts": True},))
+        self.condition = wire.condition(wire.Way(2, (ALICE.key, BOB.key), *lock, b""))
+        funding = pay(network, 0, wire.shared_account(self.condition), 100_000)
+        first = forge(network, "funding", genesis(network), [funding])
+        self.blocks = [first, *grow(network, first, FIRST_HEIGHT - 2)]
+        self.raw = self.spend(0)
+        self.stage = Stage(network, config=lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(relay_fee=0)))
+
+    def spend(self, sequence):
+        return spend(SimpleNamespace(network=self.network), self.condition, 0, {0: ALICE, 1: BOB}, sequence)
+
+    def peer(self):
+        """A peer with the same upgrades as the node."""
+        peer = self.stage.puppet(ready=False)
+        peer.greet(named=peer.all("hello")[0][9])
+        return peer
+
+    def connect(self, blocks):
+        for block in blocks:
+            assert self.stage.ask(SubmitBlock(block.raw)) is None
+
+
+@pytest.fixture(params=["needs-newer-version", "non-final"])
+def multisig(request):
+    return Multisig(request.param)
+
+
+def test_one_block_early_the_api_refuses_it_and_one_from_a_peer_waits(multisig):
+    stage = multisig.stage
+    multisig.connect(multisig.blocks[:-1])
+    assert stage.ask(SubmitTransfer(multisig.spend(1))).code == multisig.obstacle
+    peer = multisig.peer()
+    peer.say("txs", [multisig.raw])
+    assert (pool(stage), peer.closed) == ([], None)
+    multisig.connect(multisig.blocks[-1:])
+    assert pool(stage) == [multisig.raw]
+
+
+@pytest.mark.parametrize("was_mined", [False, True])
+def test_it_leaves_the_mempool_when_the_tip_goes_back_and_returns_later(multisig, was_mined):
+    stage, network = multisig.stage, multisig.network
+    multisig.connect(multisig.blocks)
+    assert stage.ask(SubmitTransfer(multisig.raw)) == txid(multisig.raw)
+    if was_mined:
+        multisig.connect([forge(network, "mined", multisig.blocks[-1], [multisig.raw])])
+    stage.ask(InvalidateBlock(multisig.blocks[-1].hash))
+    assert (pool(stage), stage.node._parts.ledger.mempool.shared) == ([], {})
+    assert txid(multisig.raw) in stage.node.queries.pending
+    multisig.connect([forge(network, "other", multisig.blocks[-2])])
+    assert pool(stage) == [multisig.raw]
+
+
+def test_it_is_refused_if_the_tip_goes_back_during_its_signature_check(multisig):
+    stage = multisig.stage
+    multisig.connect(multisig.blocks)
+    stage.held_back = (VerifyTransfers,)
+    request = stage.ask_later(SubmitTransfer(multisig.raw))
+    stage.ask(InvalidateBlock(multisig.blocks[-1].hash))
+    stage.release()
+    assert (stage.answers[request].code, pool(stage)) == (multisig.obstacle, [])
+
+
+def test_each_signature_of_a_multisig_transfer_counts_for_the_size_of_a_job(multisig, monkeypatch):
+    monkeypatch.setattr(transfers, "BATCH", 10)
+    multisig.connect(multisig.blocks)
+    multisig.stage.held_back = (VerifyTransfers,)
+    multisig.peer().say("txs", [multisig.spend(sequence) for sequence in range(20)])
+    assert [len(job.transfers) for job in multisig.stage.held] == [5]
+
+
+def test_transfers_that_are_returning_at_a_stop_are_saved():
+    stage, raw = Stage(PLAIN), pay(PLAIN, 0)
+    block = forge(PLAIN, "block", genesis(PLAIN), [raw])
+    stage.ask(SubmitBlock(block.raw))
+    stage.held_back = (Commit,)
+    stage.ask_later(InvalidateBlock(block.hash))
+    assert pool(stage) == []
+    stage.feed(Stop())
+    stage.release()
+    assert pool(Stage(PLAIN, store=stage.store)) == [raw]
+
+
+# --- mining
+
+
+def miner():
+    return Stage(PLAIN, config=lambda rulebook: NodeConfig(rulebook, mine_to=BOB.key))
+
+
+def template(stage):
+    return [effect for effect in stage.effects if isinstance(effect, StartMining)][-1].template
+
+
+def mine(stage):
+    latest = template(stage)
+    coinbase = latest.coinbase(BOB.key, bytes(32))
+    nonce, _ = native.search(latest.header_prefix(coinbase, latest.time), latest.target, 0, 2**32)
+    stage.feed(BlockMined(latest.block(coinbase, latest.time, nonce).raw))
+
+
+def test_a_transfer_from_a_peer_reaches_the_template_and_the_disk():
+    stage, raw = miner(), pay(PLAIN, 0)
+    stage.wait(200)  # nothing is left to save, so the timer for that has stopped
+    stage.puppet().say("txs", [raw])
+    stage.wait(61)
+    assert [transfer.raw for transfer in template(stage).transfers] == [raw]
+    assert pool(Stage(PLAIN, store=stage.store)) == [raw]
+
+
+def test_a_transfer_that_makes_the_own_block_invalid_is_dropped_and_mining_goes_on():
+    stage, good, forged = miner(), pay(PLAIN, 0), pay(PLAIN, 1)[:-64] + bytes(64)
+    stage.ask(SubmitTransfer(good))
+    stage.held_back = (VerifyTransfers,)
+    stage.ask_later(SubmitTransfer(forged))
+    stage.feed(TransfersVerified(stage.held.pop().job, (True,)))  # a fault of the runtime
+    stage.wait(3)
+    assert len(template(stage).transfers) == 2
+    mine(stage)
+    assert (stage.node.queries.tip.height, pool(stage)) == (0, [good])
+    assert stage.node.queries.dropped(txid(forged)).reason == "invalid-in-block"
+    warnings = [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"]
+    assert [wire.shown(txid(forged)) in text for text in warnings] == [True]
+    mine(stage)
+    assert (stage.node.queries.tip.height, pool(stage)) == (1, [])
+
+
+def test_an_invalid_block_of_another_program_costs_no_transfer():
+    stage, raw = miner(), pay(PLAIN, 0)
+    stage.ask(SubmitTransfer(raw))
+    stage.wait(3)
+    assert stage.ask(SubmitBlock(forge(PLAIN, "twice", genesis(PLAIN), [raw, pay(PLAIN, 5)]).raw)) == "bad-tx-sequence"
+    assert pool(stage) == [raw]

@@ -1,0 +1,249 @@
+"""A node gets the transfers that it has missed, and helps its peers to get theirs, within bounds."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.ledger.mempool import MempoolLimits
+from pychain.node.config import NodeConfig
+from pychain.node.requests import SubmitBlock
+from pychain.p2p import limits
+from pychain.testing.chainspec.forge import forge, genesis
+from pychain.testing.chainspec.keys import signer
+from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.wire import sha256d as txid
+from tests.p2p.recording import digest
+from tests.support.puppet import TRANSACTION, Puppet, Stage, grow
+
+ALICE, BOB, POOR = signer("alice"), signer("bob"), signer("poor")
+NETWORK = Network(allocations=((ALICE.key, 10_000_000), (BOB.key, 10_000_000)))
+ROOT = genesis(NETWORK)
+
+
+def pay(sender, sequence, recipient=BOB, amount=1):
+    return sender.transfer(NETWORK.genesis_hash, sequence, recipient.key, amount, 1000)
+
+
+class Source(Puppet):
+    """A peer of this version that has some transfers, and announces them when it is asked."""
+
+    raws = ()
+
+    def on_message(self, said):
+        if said.name == "get_mempool":
+            self.say("inv", TRANSACTION, list(map(txid, self.raws)))
+        elif said.name == "want" and said.fields[0] == TRANSACTION:
+            self.say("txs", [raw for raw in self.raws if txid(raw) in said.fields[1]])
+
+
+def source(stage, raws=()):
+    peer = stage.connect(Source, ready=False)
+    peer.raws = raws
+    peer.greet(named={"transfer_recovery": True})
+    return peer
+
+
+def pool(stage):
+    return [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]
+
+
+def told(peer):
+    return [each for fields in peer.all("inv") if fields[0] == TRANSACTION for each in fields[1]]
+
+
+@pytest.fixture
+def stage():
+    return Stage(NETWORK)
+
+
+def test_hello_announces_the_messages_and_an_old_peer_gets_none(stage):
+    old = stage.puppet()
+    assert old.all("hello")[0][9]["transfer_recovery"] is True
+    old.say("txs", [pay(ALICE, 1)])
+    for start in range(0, 7000, 1000):
+        old.say("inv", TRANSACTION, list(map(digest, range(start, start + 1000))))
+    stage.wait(60)
+    assert old.all("get_mempool") == old.all("inv_ack") == []
+
+
+# --- asking again
+
+
+def test_a_gap_is_asked_for_and_only_from_the_peer_that_showed_it(stage):
+    raws = [pay(ALICE, sequence) for sequence in range(3)]
+    peer, other = source(stage, raws), source(stage)
+    peer.say("txs", raws[2:])
+    stage.wait(60)
+    assert pool(stage) == raws
+    assert (len(peer.all("get_mempool")), other.all("get_mempool")) == (1, [])
+
+
+def test_a_gap_that_closes_by_itself_costs_nothing(stage):
+    peer = source(stage)
+    peer.say("txs", [pay(ALICE, 1)])
+    stage.wait(1)
+    peer.say("txs", [pay(ALICE, 0)])
+    stage.wait(60)
+    assert peer.all("get_mempool") == []
+
+
+def test_announcements_during_a_sync_are_asked_for_after_it(stage):
+    chain, raws = grow(NETWORK, ROOT, 20), [pay(ALICE, 0)]
+    lazy = stage.chain_puppet(chain, ready=False)
+    lazy.silent = {"want"}
+    lazy.greet()
+    peer = source(stage, raws)
+    peer.say("inv", TRANSACTION, [txid(raws[0])])
+    stage.wait(5)
+    assert peer.all("get_mempool") == []
+    for block in chain:
+        lazy.serve(block.hash)
+    stage.wait(5)
+    assert pool(stage) == raws
+
+
+def test_a_request_that_timed_out_is_made_again(stage):
+    peer = source(stage)
+    peer.say("inv", TRANSACTION, [txid(pay(ALICE, 0))])
+    peer.raws = [pay(ALICE, 0)]
+    stage.wait(10)
+    assert pool(stage) == peer.raws
+
+
+def test_a_waiting_transfer_that_was_evicted_is_asked_for(stage):
+    raws = [pay(POOR, 0)]
+    peer = source(stage, raws)
+    peer.say("txs", raws + [pay(signer(f"unfunded {number}"), 0) for number in range(256)])
+    stage.ask(SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, 0, POOR, 5000)]).raw))
+    assert pool(stage) == []
+    stage.wait(10)
+    assert pool(stage) == raws
+
+
+def test_a_peer_that_keeps_showing_gaps_is_asked_once_in_ten_seconds(stage):
+    peer = source(stage)
+    for sequence in range(1, 61):
+        peer.say("txs", [pay(ALICE, sequence)])
+        stage.wait(1)
+    assert len(peer.all("get_mempool")) == 6
+
+
+# --- checking again
+
+
+def test_a_transfer_that_comes_before_its_funding_is_accepted_with_it(stage):
+    stage.puppet().say("txs", [pay(POOR, 0), pay(POOR, 1)])
+    stage.ask(SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, 0, POOR, 5000)]).raw))
+    assert pool(stage) == [pay(POOR, 0), pay(POOR, 1)]
+
+
+def test_a_transfer_beyond_a_full_queue_is_accepted_after_the_next_block(stage):
+    raws = [pay(ALICE, sequence) for sequence in range(70)]
+    stage.puppet().say("txs", raws)
+    assert pool(stage) == raws[:64]
+    stage.ask(SubmitBlock(forge(NETWORK, "some", ROOT, raws[:10]).raw))
+    assert pool(stage) == raws[10:]
+
+
+# --- acknowledgements
+
+
+def test_announcements_are_acknowledged_once_they_are_worked_through(stage):
+    peer, txids = source(stage), list(map(digest, range(2000)))
+    for start in (0, 1000):
+        peer.say("inv", TRANSACTION, txids[start : start + 1000])
+    assert peer.all("inv_ack") == []
+    peer.say("missing", TRANSACTION, txids[:999])
+    assert peer.all("inv_ack") == []
+    peer.say("missing", TRANSACTION, txids[999:1100])
+    assert peer.all("inv_ack") == [[1100]]
+
+
+def test_known_transfers_are_acknowledged_at_once(stage):
+    peer = source(stage)
+    peer.say("txs", [pay(ALICE, 0)])
+    peer.say("inv", TRANSACTION, [txid(pay(ALICE, 0))] * 1000)
+    assert peer.all("inv_ack") == [[1000]]
+
+
+def test_a_liar_cannot_make_the_node_flood_an_honest_peer_with_requests(stage):
+    """The liar answers `missing` for one transfer at a time, each of which is then requested from the honest peer."""
+    liar, honest = stage.puppet(), stage.connect(Refuser)
+    for start in range(0, 1500, 250):
+        txids = list(map(digest, range(start, start + 250)))
+        for peer in (liar, honest):
+            peer.say("inv", TRANSACTION, txids)
+        for each in txids:
+            liar.say("missing", TRANSACTION, [each])
+    assert len(honest.all("want")) <= limits.WANT_SEND_RATE.burst
+    stage.wait(1)
+    assert len(honest.wanted(TRANSACTION)) == 1500
+
+
+class Refuser(Puppet):
+    """Answers each request at once."""
+
+    def on_message(self, said):
+        if said.name == "want":
+            self.say("missing", *said.fields)
+
+
+# --- transfers that a block has left out
+
+
+@pytest.mark.parametrize(("age_s", "has_room", "times"), [(30, True, 2), (10, True, 1), (30, False, 1)])
+def test_an_old_transfer_that_a_block_had_room_for_is_announced_again(age_s, has_room, times):
+    network = Network(allocations=NETWORK.allocations, max_block_bytes=2000)
+    stage = Stage(network)
+    raw = ALICE.transfer(network.genesis_hash, 0, BOB.key, 1, 1000)
+    others = [BOB.transfer(network.genesis_hash, sequence, BOB.key, 1, 1000) for sequence in range(11)]
+    listener = stage.puppet()
+    stage.puppet().say("txs", [raw])
+    stage.wait(age_s)
+    assert stage.ask(SubmitBlock(forge(network, "block", genesis(network), [] if has_room else others).raw)) is None
+    stage.wait(60)
+    assert told(listener) == [txid(raw)] * times
+
+
+def test_a_mined_transfer_causes_no_replay(stage):
+    listener, raws = stage.puppet(), [pay(ALICE, 0), pay(BOB, 0)]
+    for raw, wait_s in zip(raws, (30, 5), strict=True):
+        stage.puppet().say("txs", [raw])
+        stage.wait(wait_s)
+    stage.ask(SubmitBlock(forge(NETWORK, "block", ROOT, raws[:1]).raw))
+    stage.wait(60)
+    assert told(listener) == list(map(txid, raws))
+
+
+def test_empty_blocks_cause_a_replay_every_twenty_seconds_at_most(stage):
+    listener = stage.puppet()
+    stage.puppet().say("txs", [pay(ALICE, 0)])
+    for block in grow(NETWORK, ROOT, 100):
+        stage.ask(SubmitBlock(block.raw))
+        stage.wait(1)
+    assert len(told(listener)) == 1 + 4
+
+
+def test_a_transfer_that_was_evicted_is_announced_again_when_it_returns():
+    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(max_bytes=155)))
+    listener, peer, cheap = stage.puppet(), stage.puppet(), pay(ALICE, 0)
+    dear = BOB.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 5000)
+    for raw in (cheap, dear):
+        peer.say("txs", [raw])
+        stage.wait(5)
+    stage.ask(SubmitBlock(forge(NETWORK, "block", ROOT, [dear]).raw))
+    peer.say("txs", [cheap])
+    stage.wait(5)
+    assert told(listener) == [txid(cheap), txid(dear), txid(cheap)]
+
+
+def test_a_request_that_is_refused_because_the_peer_reads_slowly_is_announced_again(stage):
+    raw, slow = pay(ALICE, 0), stage.puppet()
+    stage.puppet().say("txs", [raw])
+    stage.wait(5)
+    (peer,) = [each for each in stage.node.queries.peers() if each.peer_id == slow.peer]
+    peer.sent.bytes += limits.UNSENT_PAUSE
+    slow.say("want", TRANSACTION, [txid(raw)])
+    peer.sent.bytes -= limits.UNSENT_PAUSE
+    stage.wait(5)
+    assert (slow.all("missing"), told(slow)) == ([[TRANSACTION, [txid(raw)]]], [txid(raw)] * 2)

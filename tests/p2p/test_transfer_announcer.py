@@ -1,0 +1,354 @@
+"""Announcements of transactions: once to each peer, after a random delay, within its limits, and again on request."""
+
+from __future__ import annotations
+
+from collections import Counter
+from random import Random as Draw
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec import structs
+
+from pychain.base.entropy import Random
+from pychain.base.time import NS, Now
+from pychain.p2p import limits
+from pychain.p2p.announcement_log import AnnouncementLog
+from pychain.p2p.buckets import Buckets
+from pychain.p2p.messages import FeeFilter, GetMempool, InvAck
+from pychain.p2p.transfer_announcer import TransferAnnouncer
+from pychain.p2p.transfer_recovery import hello_value
+from tests.p2p.recording import RecordingWire, digest, make_hello, make_peer, pending_with_rate
+
+
+class Bench:
+    """An announcer with peers 1, 2, ... and a clock. The peers in `acking` acknowledge everything at once."""
+
+    def __init__(self, peers=1, *, inbound=False, old=False, trickle=1):
+        self.wire, self.pool, self.pinged, self.now = RecordingWire(), {}, [], Now(0, 0)
+        self.announcer = TransferAnnouncer(
+            self.wire, Random(1), self.pool, lambda peer_id, now: self.pinged.append(peer_id), trickle=trickle
+        )
+        self.acking, self.totals, self.log = set(), Counter(), []
+        for peer_id in range(1, peers + 1):
+            self.join(peer_id, inbound=inbound, old=old)
+
+    def join(self, peer_id, *, inbound=False, old=False):
+        hello = make_hello() if old else structs.replace(make_hello(), named=hello_value())
+        self.announcer.peer_ready(make_peer(peer_id, inbound=inbound, hello=hello, wire=self.wire), self.now)
+        if not old:
+            self.acking.add(peer_id)
+
+    def add(self, numbers, rate=1000, *, announce=True):
+        txids = [digest(number) for number in numbers]
+        self.pool.update({txid: pending_with_rate(txid, rate) for txid in txids})
+        if announce:
+            self.announcer.announce(txids, self.now)
+        return txids
+
+    def wait(self, seconds=30):
+        until_ns = self.now.mono_ns + int(seconds * NS)
+        while (deadline := self.announcer.deadline()) is not None and deadline <= until_ns:
+            self.now = Now(max(deadline, self.now.mono_ns), 0)
+            self.announcer.poll(self.now)
+            for peer_id, inv in self.wire.take_sent():
+                self.log.append((self.now.mono_ns, peer_id, inv))
+                self.totals[peer_id] += len(inv.hashes)
+                if peer_id in self.acking:
+                    self.ack(peer_id, self.totals[peer_id])
+        self.now = Now(until_ns, 0)
+
+    def ack(self, peer_id, count):
+        self.announcer.on_inv_ack(self.wire.peers[peer_id], InvAck(count), self.now)
+
+    def ask(self, peer_id):
+        self.announcer.on_get_mempool(self.wire.peers[peer_id], GetMempool(), self.now)
+
+    def heard(self, peer_id):
+        return [txid for _, receiver, inv in self.log if receiver == peer_id for txid in inv.hashes]
+
+
+# --- once, and after a delay
+
+
+def test_a_transaction_goes_once_to_each_peer_that_lacks_it():
+    bench = Bench(3)
+    bench.announcer.mark_known(2, [digest(0)])
+    for _ in range(3):
+        txids = bench.add([0])
+        bench.wait()
+    assert [bench.heard(peer) for peer in (1, 2, 3)] == [txids, [], txids]
+
+
+def test_transactions_wait_and_go_together_in_order():
+    bench = Bench()
+    txids = [bench.add([number])[0] for number in range(50)]
+    bench.wait(0)
+    assert bench.log == []
+    bench.wait()
+    assert [list(inv.hashes) for _, _, inv in bench.log] == [txids]
+
+
+def test_a_full_message_goes_at_once():
+    bench = Bench(2)
+    txids = bench.add(range(999))
+    bench.wait(0)
+    assert bench.log == []
+    txids += bench.add(range(999, 2500))
+    bench.wait(0)
+    assert [len(inv.hashes) for _, peer, inv in bench.log if peer == 1] == [1000, 1000, 500]
+    assert bench.heard(1) == bench.heard(2) == txids
+
+
+@pytest.mark.parametrize(("trickle", "mean_s"), [(1, 0.2), (10, 2.0)], ids=["usual", "Bitcoin Core's"])
+def test_outbound_peers_hear_at_different_times_with_the_documented_mean(trickle, mean_s):
+    bench = Bench(1000, trickle=trickle)
+    bench.add([0])
+    bench.wait(100)
+    waits = {at_ns / NS for at_ns, _, _ in bench.log}
+    assert len(waits) == 1000
+    assert abs(sum(waits) / 1000 - mean_s) < 0.19 * mean_s  # six standard errors
+
+
+def test_inbound_peers_hear_together_with_the_documented_mean():
+    bench, waits = Bench(3, inbound=True), []
+    for number in range(1000):
+        began_ns = bench.now.mono_ns
+        bench.add([number])
+        bench.wait()
+        (at_ns,) = {at_ns for at_ns, _, _ in bench.log[3 * number :]}
+        waits.append((at_ns - began_ns) / NS)
+    assert len(bench.log) == 3000
+    assert abs(sum(waits) / 1000 - 0.5) < 0.19 * 0.5
+
+
+def test_many_inbound_peers_are_served_over_several_turns():
+    bench, sent = Bench(40, inbound=True), []
+    bench.add([0])
+    while (deadline := bench.announcer.deadline()) is not None:
+        bench.announcer.poll(Now(deadline, 0))
+        sent.append(len(bench.wire.sent))
+    assert sent == [16, 32, 40]
+
+
+@pytest.mark.parametrize("event", ["the peer announced it", "it left the mempool", "the peer filters it"])
+def test_a_transaction_is_judged_when_it_is_sent(event):
+    bench = Bench()
+    (first,), second = bench.add([0], 1000), bench.add([1], 1001)
+    match event:
+        case "the peer announced it":
+            bench.announcer.mark_known(1, [first])
+        case "it left the mempool":
+            del bench.pool[first]
+        case _:
+            bench.announcer.on_fee_filter(bench.wire.peers[1], FeeFilter(1001), bench.now)
+    bench.wait()
+    assert bench.heard(1) == second
+
+
+def test_a_closed_peer_is_forgotten():
+    bench = Bench(2)
+    txids = bench.add([0])
+    bench.announcer.announce_first(1, txids, bench.now)
+    bench.announcer.peer_closed(bench.wire.peers[1], bench.now)
+    bench.announcer.mark_known(1, txids)
+    bench.ask(1)
+    bench.ack(1, 5)
+    bench.wait()
+    assert (bench.heard(1), bench.heard(2)) == ([], txids)
+
+
+def test_one_peer_can_hear_first_and_does_not_hear_again():
+    bench = Bench(2)
+    txids = bench.add(range(1500), announce=False)
+    assert bench.announcer.announce_first(1, txids, bench.now)
+    assert not bench.announcer.announce_first(3, txids, bench.now), "there is no such peer"
+    bench.wait(0)
+    assert (bench.heard(1), bench.heard(2)) == (txids, [])
+    bench.announcer.announce(txids, bench.now)
+    bench.wait()
+    assert bench.heard(1) == bench.heard(2) == txids
+
+
+def test_a_peer_that_announces_the_latest_transaction_still_hears_of_earlier_ones():
+    bench = Bench()
+    earlier, latest = bench.add([0]), bench.add([1])
+    bench.announcer.mark_known(1, latest)
+    bench.wait()
+    assert bench.heard(1) == earlier
+
+
+@given(st.lists(st.tuples(st.sampled_from(("add", "know", "wait")), st.integers(1, 2), st.integers(0, 3)), max_size=40))
+def test_each_peer_hears_once_of_all_that_it_lacks(steps):
+    bench, known = Bench(2), {1: set(), 2: set()}
+    for action, peer_id, number in [*steps, ("wait", 1, 400)]:
+        if action == "add":
+            bench.add([number])
+        elif action == "know":
+            bench.announcer.mark_known(peer_id, [digest(number)])
+            known[peer_id].add(digest(number))
+        else:
+            bench.log.clear()
+            bench.wait(number / 10)
+            for each in (1, 2):
+                assert len(known[each] | set(bench.heard(each))) == len(known[each]) + len(bench.heard(each))
+                known[each].update(bench.heard(each))
+    assert known[1] >= set(bench.pool) <= known[2]
+
+
+# --- within the receiver's limits
+
+
+@pytest.mark.parametrize("inbound", [False, True])
+def test_a_silent_peer_hears_of_no_more_than_it_remembers_and_misses_nothing(inbound):
+    bench = Bench(2, inbound=inbound)
+    bench.acking.remove(2)
+    txids = bench.add(range(20_000))
+    bench.wait(3600)
+    assert bench.heard(1) == txids
+    assert 0 < len(bench.heard(2)) <= limits.MAX_ANNOUNCED_BY_PEER
+    bench.acking.add(2)
+    bench.ack(2, len(bench.heard(2)))
+    bench.wait()
+    assert bench.heard(2) == txids
+
+
+def test_an_acknowledgement_gives_no_credit_for_the_future():
+    bench = Bench()
+    bench.acking.clear()
+    bench.ack(1, 2**64 - 1)
+    bench.add(range(20_000))
+    bench.wait()
+    assert len(bench.heard(1)) == limits.MAX_UNACKNOWLEDGED
+
+
+def test_the_window_of_an_old_peer_opens_by_its_requests_or_its_pong_but_not_by_time():
+    bench = Bench(old=True)
+    bench.add(range(20_000))
+    bench.wait(40)
+    assert len(bench.heard(1)) == 3000
+    assert bench.pinged == [1]
+    bench.announcer.on_requested(1, 256, bench.now)
+    bench.wait(5)
+    assert len(bench.heard(1)) == 4000
+    bench.wire.peers[1].received.bytes += 14
+    bench.wait(5)
+    assert len(bench.heard(1)) == 7000
+
+
+def test_a_peer_that_does_not_read_hears_of_nothing_more():
+    bench = Bench()
+    bench.wire.peers[1].sent.bytes = limits.UNSENT_ANNOUNCEMENTS
+    txids = bench.add([0])
+    bench.wait()
+    assert bench.heard(1) == []
+    bench.wire.peers[1].drained(1)
+    bench.wait()
+    assert bench.heard(1) == txids
+
+
+def test_a_minute_of_single_announcements_fits_into_the_receivers_burst():
+    """A paused receiver reads all of them at the same moment."""
+    bench, buckets, txids = Bench(), Buckets(), []
+    for number in range(12_000):
+        txids += bench.add([number], announce=False)
+        bench.announcer.announce_first(1, txids[-1:], bench.now)
+        bench.wait(0.005)
+    bench.wait(1)
+    assert bench.heard(1) == txids
+    assert all(buckets.allow(inv, 100 * NS) for _, _, inv in bench.log)
+
+
+def test_a_large_mempool_is_announced_within_the_receivers_rate():
+    bench, buckets = Bench(), Buckets()
+    txids = bench.add(range(150_000))
+    bench.wait()
+    assert bench.heard(1) == txids
+    assert all(buckets.allow(inv, at_ns) for at_ns, _, inv in bench.log)
+
+
+# --- replays
+
+
+@pytest.mark.parametrize("old", [False, True])
+def test_a_new_peer_hears_of_the_mempool_before_new_transactions(old):
+    bench = Bench(0)
+    txids = bench.add(range(10))
+    del bench.pool[txids.pop(3)]
+    bench.join(1, old=old)
+    txids += bench.add([10])
+    bench.wait()
+    assert bench.heard(1) == txids
+
+
+def test_a_replay_has_what_the_peer_was_thought_to_have_but_nothing_that_is_held_back():
+    bench = Bench()
+    bench.announcer.mark_known(1, [digest(0)])
+    txids = bench.add([0])
+    bench.add([1], announce=False)
+    bench.ask(1)
+    bench.wait()
+    assert bench.heard(1) == txids
+
+
+def test_asking_does_not_show_a_new_transaction_sooner_than_other_inbound_peers_see_it():
+    bench = Bench(2, inbound=True)
+    bench.add([0])
+    bench.wait()
+    for number in range(1, 50):
+        bench.add([number])
+        bench.ask(1)
+        bench.wait(0.3)
+    bench.wait()
+    first = {}
+    for at_ns, peer_id, inv in bench.log:
+        for txid in inv.hashes:
+            first.setdefault((peer_id, txid), at_ns)
+    assert all(first[1, txid] == first[2, txid] for txid in bench.pool)
+
+
+def test_a_replay_ends_however_often_the_peer_asks_and_is_then_repeated():
+    bench = Bench(0)
+    txids = bench.add(range(120_000))
+    bench.join(1)
+    while len(bench.heard(1)) < len(txids):
+        bench.ask(1)
+        bench.wait(0.5)
+    bench.wait()
+    assert bench.heard(1)[: 2 * len(txids)] == txids * 2
+
+
+def test_replays_for_a_crowd_share_one_rate_and_do_not_hold_up_new_transactions():
+    bench = Bench(0)
+    bench.add(range(30_000))
+    for peer_id in range(1, 41):
+        bench.join(peer_id)
+    bench.wait(2)
+    assert len(bench.log) <= limits.REPLAY_RATE.burst + 2 * limits.REPLAY_RATE.tokens
+    (new,) = bench.add([30_000])
+    bench.wait(3)
+    assert all(new in bench.heard(peer_id) for peer_id in range(1, 41))
+
+
+# --- the log
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_log_agrees_with_a_dictionary_and_stays_small(seed):
+    draw, pending, order = Draw(seed), {}, {}
+    log = AnnouncementLog(pending)
+    for _ in range(400):
+        for txid in draw.sample(list(pending), draw.randrange(len(pending) + 1) // draw.choice((1, 8))):
+            del pending[txid]
+        added = list(dict.fromkeys(digest(draw.randrange(5000)) for _ in range(draw.randrange(1, 300))))
+        pending.update(dict.fromkeys(added))
+        log.add(added)
+        for txid in added:
+            order.pop(txid, None)
+            order[txid] = None
+        read, position = [], 0
+        while position < log.end:
+            txids, position = log.read(position, log.end, 700)
+            read += txids
+        assert read == [txid for txid in order if txid in pending]
+        assert len(log._latest_number) <= len(log) < 4000

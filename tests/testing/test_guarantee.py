@@ -1,0 +1,127 @@
+"""An accepted payment is mined or its sender gets the reason, as a program sees it through the API."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from pychain.api.errors import RpcError
+from pychain.chain import packaged_spec
+from pychain.consensus import Rulebook
+from pychain.sim import World
+from pychain.testing import network
+from pychain.wallet import Payment, dev_key, sign_transfer
+
+
+def status(node, txid):
+    answer = node.call("gettransferstatus", txid)
+    return answer["status"], answer["reason"]
+
+
+def spend_and_reorganise(net, **how):
+    """Fund an account, pay from it, and replace both blocks by others that differ in the funding."""
+    node = net[0]
+    hot = node.wallet("hot")
+    funding = node.wallet(0).send(hot, 10**6)
+    node.mine()
+    txid = hot.send(node.wallet("shop"), 500)
+    node.mine()
+    net.reorg(depth=2, **{name: [funding] for name in how})
+    return hot, txid
+
+
+@pytest.mark.parametrize("world", ["virtual", "real"])
+def test_a_kept_payment_is_pending_in_every_answer_also_after_a_kill(world):
+    with network(1, world=world, seed=1) as net:
+        node = net[0]
+        hot, txid = spend_and_reorganise(net, drop=True)
+        last = node.wallet(1).send(node.wallet("shop"), 7)
+        node.kill()
+        node.restart()
+        assert status(node, last) == status(node, txid) == ("pending", None)
+        assert txid not in node.call("getrawmempool")
+        assert [node.call("gettransferstatus", each)["waiting_for"] for each in (txid, last)] == [
+            "bad-tx-balance",
+            None,
+        ]
+        assert [each["txid"] for each in node.call("getaccountpending", hot.address)] == [txid]
+        assert txid in [each["txid"] for each in node.call("getaccounthistory", hot.address, 9, None, True)]
+        assert node.call("getrawtransaction", txid, True)["confirmations"] == 0
+        assert node.call("getmempoolentry", txid)["sequence"] == 0
+        assert node.call("getaccount", hot.address)["pending_sequence"] == 1
+        node.mine(2)
+        assert node.wallet("shop").balance() == 507
+        assert node.call("gettransferstatus", txid)["confirmations"] == 1
+
+
+def test_a_double_spend_of_its_funding_drops_it_on_every_node():
+    with network(2, world="virtual", seed=1) as net:
+        hot, txid = spend_and_reorganise(net, replace=True)
+        net.wait_converged()
+        net[0].kill()
+        net[0].restart()
+        assert status(net[0], txid) == ("dropped", "bad-tx-balance")
+        net[1].wallet(1).send(hot, 10**6)
+        for _ in range(3):
+            net.sleep(30)
+            net[1].mine()
+        net.wait_converged()
+        assert net[0].call("getaccount", hot.address)["pending_sequence"] == 0
+        assert net[0].wallet("shop").balance() == 0
+
+
+def test_a_revert_forgets_kept_payments():
+    with network(2, world="virtual", seed=1) as net:
+        snapshot = net.snapshot()
+        hot, txid = spend_and_reorganise(net, drop=True)
+        net.wait_converged()
+        net.revert(snapshot)
+        net[0].wallet(0).send(hot, 10**6)
+        for _ in range(3):
+            net.sleep(30)
+            net[1].mine()
+        net.wait_converged()
+        assert (hot.balance(), net[0].call("getaccountpending", hot.address)) == (10**6, [])
+        assert status(net[0], txid)[0] != "pending"
+
+
+def test_the_operator_drops_a_payment_on_any_network():
+    world = World(Rulebook(replace(packaged_spec("dev"), dev=False)), 1)
+    host = world.add("node")
+    world.start()
+    transfer = sign_transfer(dev_key(0), world.rulebook.spec.genesis_hash, 0, Payment(dev_key(1).public_key, 5, 1000))
+    txid = host.api.call("sendrawtransaction", transfer.raw.hex())
+    assert host.api.call("droptransaction", txid) is None
+    assert status(host.api, txid) == ("dropped", "dropped")
+    assert status(host.api, "00" * 32) == ("unknown", None)
+    with pytest.raises(RpcError, match="not in mempool"):
+        host.api.call("droptransaction", txid)
+
+
+@pytest.mark.parametrize("payer", [0, 2])
+@pytest.mark.parametrize("fault", ["kill", "pause", "partition", "gap"])
+def test_the_miner_has_a_payment_within_a_minute_of_a_fault(fault, payer):
+    with network(3, world="virtual", topology="line", seed=1) as net:
+        miner, hot = net[2 - payer], net[payer].wallet(0)
+        match fault:
+            case "kill":
+                miner.kill()
+            case "pause":
+                miner.pause()
+            case "partition":
+                net.partition([payer], [1, 2 - payer])
+        txids = [hot.send(net[payer].wallet("shop"), 500)]
+        net.sleep(100)
+        match fault:
+            case "kill":
+                miner.restart()
+            case "pause":
+                miner.resume()
+            case "partition":
+                net.heal()
+            case "gap":
+                miner.call("droptransaction", txids[0])
+                txids.append(hot.send(net[payer].wallet("shop"), 500))
+        net.sleep(60)
+        assert miner.call("getrawmempool") == txids
