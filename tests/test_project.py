@@ -61,4 +61,4 @@ def test_the_example_that_is_a_project_of_its_own(tmp_path: Path) -> None:
     subprocess.run(["git", "clone", "-q", ROOT, clone], check=True)
     shutil.copytree(ROOT / "examples" / "exchange", clone / "examples" / "exchange", dirs_exist_ok=True)
     commands = "python3 -m venv .venv\n. .venv/bin/activate\npip install -r requirements.txt\npytest"
-    assert "5 passed" in typed(commands, clone / "examples" / "exchange")
+    assert "17 passed" in typed(commands, clone / "examples" / "exchange")

@@ -1,23 +1,41 @@
-"""A small exchange: it watches deposit addresses over JSON-RPC and credits what is deep enough in the chain.
+"""A small exchange: it credits deposits that are deep enough in the chain, and pays out withdrawals.
 
     python exchange.py http://127.0.0.1:33701 USER:PASSWORD exchange.json alice=dpyc1...
+    python exchange.py ... --hot-key hot.key --network dev --requests requests.jsonl
+
+The second form also pays out. The exchange's web site appends a line to the file of requests for each withdrawal:
+
+    {"id": "w-17", "customer": "alice", "address": "dpyc1...", "amount": 150000000}
 
 It survives what happens to such programs: blocks are replaced by others, the node is restarted or answers nonsense, and
 the exchange itself is killed at any moment. Its state is one file, written whole.
+
+Each withdrawal is made exactly once, by three rules:
+
+1. It gets one sequence (nonce) of the hot wallet. A chain can hold only one transfer with that sequence, so it is safe
+   to send the transfer again, or to sign it again with a higher fee.
+2. The signed transfer is on the disk before any node sees it. After a crash, the exchange sends the same one.
+3. Only the blocks decide whether it is made. No answer or error of a node ever leads to a second sequence.
 """
 
 from __future__ import annotations
 
+import argparse
 import base64
+import fcntl
 import http.client
 import json
 import os
 import sys
 import time
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from hot_wallet import HotWallet
 
 CONFIRMATIONS = 3
 """A deposit counts once its block has this many, its own included."""
@@ -26,7 +44,13 @@ KEPT = 1_000
 TIMEOUT_S = 10.0
 PAUSE_S = 0.1
 """Between two looks, while nothing is new."""
-
+MAX_PENDING = 64
+"""A node accepts so many pending transfers of one account."""
+PATIENCE = 3
+"""The fee of a withdrawal is doubled when so many blocks came without it."""
+LEAST_FEE, MOST_FEE = 1_000, 1_000_000
+"""The range of a withdrawal's fee, in base units. The exchange pays it."""
+MAX_ID_BYTES = 64
 
 UNKNOWN_BLOCK = -5
 
@@ -44,21 +68,38 @@ class RefusedError(NodeError):
 
 
 class Exchange:
-    """Deposit addresses by customer, and what was credited to each."""
+    """Deposit addresses by customer, what was credited to each, and what each has withdrawn."""
 
-    def __init__(self, url: str, login: str, addresses: Mapping[str, str], state: Path) -> None:
-        self._url, self._login, self._file = url, login, state
+    def __init__(
+        self, url: str, login: str, addresses: Mapping[str, str], state: Path, hot_wallet: HotWallet | None = None
+    ) -> None:
+        self._url, self._login, self._file, self._hot_wallet = url, login, state, hot_wallet
         self._customers = {address: customer for customer, address in addresses.items()}
-        known = json.loads(state.read_text()) if state.exists() else {"blocks": []}
+        known = json.loads(state.read_text(), object_pairs_hook=_unique) if state.exists() else {"blocks": []}
         self.blocks: list[dict[str, Any]] = known["blocks"]
-        """Height, hash and deposits of each block since the first, or of the last `KEPT`."""
+        """Height, hash, deposits and the hot wallet's transfers of each of the last `KEPT` blocks."""
         self.settled: dict[str, int] = known.get("settled", {})
         """What blocks have paid that are no longer remembered."""
+        self._settled_height: int = self.blocks[0]["height"] - 1 if self.blocks else known.get("settled_height", 0)
+        self.withdrawals: dict[str, dict[str, Any]] = known.get("withdrawals", {})
+        """By id. Each has its request; once it is signed, also `sequence`, `fee`, `raw` and the `height` of that time;
+        and in the end a `result`."""
+        self._next_sequence: int = known.get("next_sequence", 0)
+        self._hot_address: str | None = known.get("hot_address") or (hot_wallet.address if hot_wallet else None)
+        if hot_wallet is not None and hot_wallet.address != self._hot_address:
+            raise ValueError(f"{state} belongs to the hot wallet {self._hot_address}")
+        self._sent_at = ""
+        """The tip at which all unmined withdrawals were last sent."""
 
     def credit(self, customer: str) -> int:
         """A customer's deposits with enough confirmations."""
         deep = self.blocks[: len(self.blocks) - CONFIRMATIONS + 1] if len(self.blocks) >= CONFIRMATIONS else []
         return self.settled.get(customer, 0) + sum(block["deposits"].get(customer, 0) for block in deep)
+
+    def balance(self, customer: str) -> int:
+        """A customer's credit, less the withdrawals that were accepted."""
+        accepted = [each for each in self.withdrawals.values() if each.get("result") in (None, "paid")]
+        return self.credit(customer) - sum(each["amount"] for each in accepted if each["customer"] == customer)
 
     def look(self) -> bool:
         """Follow the chain by one step; False if there is nothing new. An error of the node changes nothing."""
@@ -67,16 +108,138 @@ class Exchange:
         except NodeError:
             return False
         if changed:
-            part = self._file.with_suffix(".part")
-            part.write_text(json.dumps({"blocks": self.blocks, "settled": self.settled}))
-            os.replace(part, self._file)
+            self._save()
         return changed
+
+    def is_up_to_date(self) -> bool:
+        """Whether the node answers, has caught up with its peers, and has no block that we have not read."""
+        try:
+            info = self._call("getblockchaininfo")
+        except NodeError:
+            return False
+        is_synced = not info["initialblockdownload"]
+        return is_synced and bool(self.blocks) and info["bestblockhash"] == self.blocks[-1]["hash"]
+
+    # --- withdrawals
+
+    def withdraw(self, id: str, customer: str, address: str, amount: int) -> None:
+        """Accepts or refuses a request, finally. `statuses` has the answer. The same request again changes nothing.
+
+        Raises ValueError if the request is malformed, and NodeError if it cannot be checked now.
+        """
+        if not all(isinstance(each, str) for each in (id, customer, address)) or type(amount) is not int:
+            raise ValueError("id, customer and address must be strings, and the amount a whole number")
+        if not 0 < len(id.encode()) <= MAX_ID_BYTES:
+            raise ValueError(f"an id has 1 to {MAX_ID_BYTES} bytes")
+        request: dict[str, Any] = {"customer": customer, "address": address.lower(), "amount": amount}
+        if id in self.withdrawals:
+            if not request.items() <= self.withdrawals[id].items():
+                raise ValueError(f"the id {id!r} belongs to another withdrawal")
+            return
+        if not 0 < amount <= self.balance(customer):
+            request["result"] = "refused: the amount is not available"
+        elif len(address) > 90 or self._call("validateaddress", address).get("address") != address.lower():
+            request["result"] = "refused: the address is invalid"
+        self.withdrawals[id] = request
+        self._save()
+
+    def statuses(self) -> dict[str, str]:
+        """Returns the state of each withdrawal: `queued`, `sent`, `paid`, or `refused: ...` with the reason."""
+        deep = self._mined(self.blocks[: max(0, len(self.blocks) - CONFIRMATIONS + 1)])
+        states = {}
+        for id, each in self.withdrawals.items():
+            is_paid = deep.get(each.get("sequence", -1)) == _payment(id, each)
+            states[id] = each.get("result") or ("paid" if is_paid else "sent" if "raw" in each else "queued")
+        return states
+
+    def pay_out(self) -> None:
+        """Signs and sends what is due. Call it whenever `look` has nothing new. An error of the node loses nothing."""
+        mined = self._mined(self.blocks)
+        due = {id: each for id, each in self.withdrawals.items() if "result" not in each}
+        due = {id: each for id, each in due.items() if each.get("sequence") not in mined}
+        if not due or not self.is_up_to_date():
+            return
+        order = sorted(due, key=lambda id: due[id].get("sequence", float("inf")))[:MAX_PENDING]
+        try:
+            rate = self._call("estimatesmartfee", PATIENCE)["feerate"]
+            first_free = self._call("getaccount", self._hot_address)["next_sequence"]
+            self._next_sequence = max(self._next_sequence, first_free)
+            if [id for id in order if self._sign(id, rate)]:
+                self._save()
+            self._send([due[id] for id in order])
+        except NodeError:
+            return
+
+    def _sign(self, id: str, rate: int) -> bool:
+        """Signs a new withdrawal, or one that has waited too long with a higher fee. Returns True if it did."""
+        assert self._hot_wallet is not None
+        withdrawal, height = self.withdrawals[id], self.blocks[-1]["height"]
+        if "raw" not in withdrawal:
+            withdrawal["sequence"], self._next_sequence = self._next_sequence, self._next_sequence + 1
+        elif height < withdrawal["height"] + PATIENCE or withdrawal["fee"] == MOST_FEE:
+            return False
+        fee = min(MOST_FEE, max(LEAST_FEE, rate // 4, 2 * withdrawal.get("fee", 0)))  # a transfer has under 250 bytes
+        raw = self._hot_wallet.sign(
+            withdrawal["sequence"], withdrawal["address"], withdrawal["amount"], fee, id.encode()
+        )
+        withdrawal |= {"fee": fee, "raw": raw, "height": height}
+        return True
+
+    def _send(self, withdrawals: list[dict[str, Any]]) -> None:
+        """Sends those that the node lacks. After each block it sends all, because a miner may have missed one."""
+        tip = self.blocks[-1]["hash"]
+        pending = {(each["sequence"], each["fee"]) for each in self._call("getaccountpending", self._hot_address)}
+        for withdrawal in withdrawals:
+            if tip != self._sent_at or (withdrawal["sequence"], withdrawal["fee"]) not in pending:
+                # The node may have it already, or the hot wallet may be empty. Either way, we only try again later.
+                with suppress(RefusedError):
+                    self._call("sendrawtransaction", withdrawal["raw"])
+        self._sent_at = tip
+
+    @staticmethod
+    def _mined(blocks: list[dict[str, Any]]) -> dict[int, list[Any]]:
+        """Returns the hot wallet's payments in these blocks, by sequence."""
+        return {sequence: payment for block in blocks for sequence, payment in block.get("sent", ())}
+
+    def _settle(self, block: dict[str, Any]) -> None:
+        """Books a block that is too deep to be replaced."""
+        self._settled_height = block["height"]
+        for customer, amount in block["deposits"].items():
+            self.settled[customer] = self.settled.get(customer, 0) + amount
+        mined = self._mined([block])
+        for id, each in self.withdrawals.items():
+            if "result" in each or each.get("sequence") not in mined:
+                continue
+            request = {key: each[key] for key in ("customer", "address", "amount")}
+            # If another program used the key and the sequence, our transfer can never be mined now. So only here may a
+            # withdrawal go back to the queue.
+            is_ours = mined[each["sequence"]] == _payment(id, each)
+            self.withdrawals[id] = request | {"result": "paid"} if is_ours else request
+
+    # --- the chain and the disk
+
+    def _save(self) -> None:
+        """Replaces the state file. It returns only when the new file would survive a power cut."""
+        state = {"blocks": self.blocks, "settled": self.settled, "withdrawals": self.withdrawals}
+        state |= {"settled_height": self._settled_height, "hot_address": self._hot_address}
+        part = self._file.with_suffix(".part")
+        with part.open("w") as file:
+            json.dump(state | {"next_sequence": self._next_sequence}, file)
+            file.flush()
+            os.fsync(file.fileno())
+        os.replace(part, self._file)
+        directory = os.open(self._file.parent, os.O_RDONLY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)
 
     def _step(self) -> bool:
         if self.blocks and not self._is_on_the_chain(self.blocks[-1]["hash"]):
             self.blocks.pop()  # it was replaced: the blocks before it may have been, too
             return True
-        height = self.blocks[-1]["height"] + 1 if self.blocks else 1
+        # A node that syncs from scratch knows none of our blocks. Those that are settled must not be credited again.
+        height = 1 + (self.blocks[-1]["height"] if self.blocks else self._settled_height)
         if height > self._call("getblockcount"):
             return False
         found = self._call("getblockhash", height)
@@ -89,10 +252,14 @@ class Exchange:
             customer = self._customers.get(transaction["recipient"])
             if customer is not None:
                 deposits[customer] = deposits.get(customer, 0) + transaction["amount"]
-        self.blocks.append({"height": height, "hash": found, "deposits": deposits})
+        sent = [
+            [each["sequence"], [each["recipient"], each["amount"], each["memo"]]]
+            for each in block["tx"]
+            if each["type"] == "transfer" and each["sender"] == self._hot_address
+        ]
+        self.blocks.append({"height": height, "hash": found, "deposits": deposits, "sent": sent})
         if len(self.blocks) > KEPT:
-            for customer, amount in self.blocks.pop(0)["deposits"].items():
-                self.settled[customer] = self.settled.get(customer, 0) + amount
+            self._settle(self.blocks.pop(0))
         return True
 
     def _is_on_the_chain(self, block_hash: str) -> bool:
@@ -118,17 +285,76 @@ class Exchange:
         return answer["result"]
 
 
-def main(url: str, login: str, state: str, *customers: str) -> None:
-    """Follow the chain for ever; each change of the credits is a line of JSON."""
-    addresses = dict(customer.split("=", 1) for customer in customers)
-    exchange, told = Exchange(url, login, addresses, Path(state)), None
+def _payment(id: str, withdrawal: dict[str, Any]) -> list[Any]:
+    """Returns the recipient, amount and memo by which a withdrawal is recognised in a block, whatever its fee."""
+    return [withdrawal["address"], withdrawal["amount"], id.encode().hex()]
+
+
+def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Builds a JSON object. Raises ValueError if it has a key twice, because one of the values would be lost."""
+    found: dict[str, Any] = {}
+    for key, value in pairs:
+        if key in found:
+            raise ValueError(f"the key {key!r} appears twice")
+        found[key] = value
+    return found
+
+
+def read_requests(exchange: Exchange, file: Path, offset: int) -> int:
+    """Hands the requests from a byte offset on to the exchange. Returns the offset at which to go on later."""
+    with suppress(FileNotFoundError, NodeError), file.open("rb") as lines:
+        lines.seek(offset)
+        for line in lines:
+            if not line.endswith(b"\n"):  # it is still being written
+                break
+            try:
+                if line.strip():
+                    exchange.withdraw(**json.loads(line, object_pairs_hook=_unique))
+            except (ValueError, TypeError) as error:
+                print(f"{file}: the request at byte {offset} is ignored: {error}", file=sys.stderr)
+            offset += len(line)
+    return offset
+
+
+def main(*words: str) -> None:
+    """Follow the chain for ever. Each change of the credits is a line of JSON, and so is each of a withdrawal."""
+    parser = argparse.ArgumentParser(description="Credit deposits, and pay out withdrawals.")
+    for name in ("url", "login", "state"):
+        parser.add_argument(name)
+    parser.add_argument("customers", nargs="*", metavar="CUSTOMER=ADDRESS")
+    parser.add_argument("--hot-key", type=Path, help="the file with the private key that pays withdrawals")
+    parser.add_argument("--network", help="the name of a packaged network, or the path of a chain spec")
+    parser.add_argument("--requests", type=Path, help="the file with a line of JSON for each withdrawal")
+    given = parser.parse_args(words)
+    if len({option is None for option in (given.hot_key, given.network, given.requests)}) > 1:
+        parser.error("--hot-key, --network and --requests are needed together")
+    hot_wallet = None
+    if given.hot_key:
+        from hot_wallet import HotWallet
+
+        hot_wallet = HotWallet.from_file(given.hot_key, given.network)
+    addresses = dict(customer.split("=", 1) for customer in given.customers)
+    with Path(given.state).with_suffix(".lock").open("w") as lock:
+        try:  # a second exchange on this state would give a withdrawal a second sequence
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit(f"another exchange is using {given.state}")
+        _serve(Exchange(given.url, given.login, addresses, Path(given.state), hot_wallet), addresses, given.requests)
+
+
+def _serve(exchange: Exchange, customers: Iterable[str], requests: Path | None) -> None:
+    credits, statuses, offset = None, exchange.statuses(), 0
     while True:
         if exchange.look():
             continue
-        credits = {customer: exchange.credit(customer) for customer in addresses}
-        if credits != told:
+        if requests is not None and exchange.is_up_to_date():
+            offset = read_requests(exchange, requests, offset)
+            exchange.pay_out()
+        if credits != (credits := {customer: exchange.credit(customer) for customer in customers}):
             print(json.dumps(credits), flush=True)
-            told = credits
+        before, statuses = statuses, exchange.statuses()
+        for id in [id for id in statuses if statuses[id] != before.get(id)]:
+            print(json.dumps({"withdrawal": id, "status": statuses[id]}), flush=True)
         time.sleep(PAUSE_S)
 
 

@@ -15,12 +15,19 @@ from tests.testing.runtimes import PATIENCE_S, run_pytest
 PROJECT = Path(__file__).parents[2] / "examples" / "exchange"
 
 
-@pytest.mark.parametrize("world", [pytest.param("real", marks=pytest.mark.long), "virtual"])
-def test_the_exchange(world: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("world", "chosen", "passed"),
+    [
+        ("virtual", "not seed1 and not seed2 and not at_once", 14),
+        pytest.param("virtual", "", 17, marks=pytest.mark.long),
+        pytest.param("real", "", 17, marks=pytest.mark.long),
+    ],
+)
+def test_the_exchange(world: str, chosen: str, passed: int, tmp_path: Path) -> None:
     here = shutil.copytree(PROJECT, tmp_path / "exchange", ignore=shutil.ignore_patterns("__pycache__"))
-    done = run_pytest(here, f"--pychain-world={world}")
+    done = run_pytest(here, f"--pychain-world={world}", "-k", chosen)
     assert done.returncode == 0, done.stdout
-    assert "5 passed" in done.stdout
+    assert f"{passed} passed" in done.stdout
 
 
 @pytest.mark.foreign

@@ -1,0 +1,27 @@
+"""The key from which the exchange pays withdrawals. Only this file needs the package pychain."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pychain.chain import ChainSpec, decode_address, encode_address, packaged_spec, parse_spec
+from pychain.wallet import Payment, PrivateKey, sign_transfer
+
+
+class HotWallet:
+    """Signs transfers. Nothing else should pay from its account, because the exchange counts the sequences."""
+
+    def __init__(self, key: PrivateKey, spec: ChainSpec) -> None:
+        self._key, self._spec = key, spec
+        self.address = encode_address(spec.hrp, key.public_key)
+
+    @classmethod
+    def from_file(cls, key_file: Path, network: str) -> HotWallet:
+        """Reads the file of `pychain wallet export --account LABEL --output FILE`. `network` is a name or a spec."""
+        spec = parse_spec(Path(network).read_text()) if network.endswith(".toml") else packaged_spec(network)
+        return cls(PrivateKey(bytes.fromhex(key_file.read_text())), spec)
+
+    def sign(self, sequence: int, address: str, amount: int, fee: int, memo: bytes) -> str:
+        """Returns a signed transfer in hex."""
+        payment = Payment(decode_address(self._spec.hrp, address), amount, fee, memo)
+        return sign_transfer(self._key, self._spec.genesis_hash, sequence, payment).raw.hex()
