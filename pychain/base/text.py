@@ -10,7 +10,7 @@ _RATE_UNITS = ((1e12, "TH/s"), (1e9, "GH/s"), (1e6, "MH/s"), (1e3, "kH/s"))
 _JOINING = frozenset("\u00ad\u200c\u200d")
 """The soft hyphen, and what Persian, Hindi and many emoji are written with: invisible, and harmless."""
 _PLAIN = re.compile(r"[A-Za-z0-9 ._/-]")
-_MAX_STEM_BYTES = 128
+_MAX_STEM_BYTES = 210
 """File systems allow 255 bytes, and a number and a suffix follow."""
 MAX_NAME = 64
 """Longer words are compared with known names by their beginning: that takes time that grows with the square."""
@@ -54,8 +54,11 @@ def shell_path(path: str) -> str:
 
 
 def file_stem(name: str) -> str:
-    """Turns any name into a harmless part of a file name, which is no path, no option and not hidden."""
-    stem = re.sub(r"[^\w.-]+", "-", name).strip(".-")
+    """Turns any name into the beginning of a file name that is no path, no option and not hidden.
+
+    Blanks and punctuation stay, because scripts expect an account's file to have the account's name.
+    """
+    stem = re.sub(r"[/\\]", "-", readable(name)).lstrip(".-")
     return stem.encode()[:_MAX_STEM_BYTES].decode(errors="ignore") or "account"
 
 

@@ -105,6 +105,11 @@ def get_passphrase(file: str | None) -> str:
             "wallet is missing, put a second one before it)",
             err=True,
         )
+    return warned_of_blanks(passphrase)
+
+
+def warned_of_blanks(passphrase: str) -> str:
+    """Returns a passphrase unchanged, with a warning if it has blanks that an editor may have added."""
     if passphrase != passphrase.strip():
         click.echo("warning: the passphrase has a blank at its beginning or end, which counts", err=True)
     return passphrase

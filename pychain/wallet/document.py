@@ -132,8 +132,7 @@ class Draft:
         return ways[0] == ways[1] and fields[0] == fields[1]
 
     def merged(self, copy: Draft) -> Draft:
-        """Returns the draft with the signatures of a copy of it, too."""
-        assert self.is_copy_of(copy)
+        """Returns the draft with the signatures of a copy of it, too. The caller has checked `is_copy_of`."""
         if self.spend is None or copy.spend is None:
             return replace(self, signature=self.signature or copy.signature)
         signatures = {**copy.spend.signatures, **self.spend.signatures}

@@ -79,6 +79,13 @@ def test_a_key_file_that_contradicts_itself_is_refused(user: Member) -> None:
     assert "'private_key' appears twice" in user.refused("import", "old", "--key-file", "key")
 
 
+def test_an_edited_export_is_not_taken_silently(user: Member) -> None:
+    Path("file").write_text(f"mnemonic  {WORDS}\npassphrase  Zurich \n")
+    assert "has a blank" in user("restore", *RESTORE, "file", "--passphrase-file", "file").err
+    Path("file").write_text(f'{{"mnemonic": "{WORDS}",}}')
+    assert "not the JSON that" in user.refused("restore", "other", *RESTORE, "file")
+
+
 def test_export_names_the_accounts_that_the_words_do_not_cover(user: Member) -> None:
     user.json("restore", *RESTORE, "words")
     user.json("import", "old", "--dev-key", 3)

@@ -16,7 +16,7 @@ from pychain.system.files import write_whole
 
 WALLET = json.dumps({"accounts": ["x" * 100_000], "format": "pychain-wallet", "version": 9})
 PHRASE = "abandon amount liar amount expire adjust cage candy arch gather drum buyer"
-NAMES = ["R&D $(date)", "../up", "it's", "-rf", "x\x1b]0;T\a", "caf\udce9", "..", "\u5bc6" * 64]
+NAMES = ["R&D $(date)", "../up", "it's", "-rf", "x\x1b]0;T\a", "caf\udce9", "..", "\U0001f511" * 64]
 
 
 @pytest.mark.parametrize(
@@ -59,8 +59,12 @@ def test_a_name_is_harmless_in_advice_and_as_a_file_name(name: str) -> None:
     echoed = subprocess.run(["bash", "-c", f"printf %s {quoted}"], capture_output=True, check=True).stdout
     assert echoed.removeprefix(b"./") == name.encode("utf-8", "surrogateescape")
     stem = file_stem(name)
-    assert (Path(stem).name, shell_path(stem).strip("'")) == (stem, stem)
-    assert 0 < len(stem.encode()) < 200
+    assert (Path(stem).name, is_line(stem), stem[0] in ".-") == (stem, True, False)
+    assert len(f"{stem}-{2**64}-99.json.part".encode()) <= 255
+
+
+def test_a_harmless_name_is_its_own_file_name() -> None:
+    assert file_stem("Bob's club & co.") == "Bob's club & co."
 
 
 @pytest.mark.parametrize("text", ['{"a": 1, "a": 1}', '{"b": [{"a": 1, "\\u0061": 2}]}'])

@@ -22,7 +22,16 @@ from pychain.base.formats import refuse_repeated_keys
 from pychain.base.input import pasted, visible
 from pychain.chain.address import decode_address
 from pychain.cli.output import warn
-from pychain.cli.secret import STANDARD_INPUT, checked, get_passphrase, is_empty, is_terminal, read_line, secret_input
+from pychain.cli.secret import (
+    STANDARD_INPUT,
+    checked,
+    get_passphrase,
+    is_empty,
+    is_terminal,
+    read_line,
+    secret_input,
+    warned_of_blanks,
+)
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import SEED_BYTES, PrivateKey
 from pychain.wallet.mnemonic import WORD_COUNTS, parse_mnemonic
@@ -37,6 +46,7 @@ _FACT = re.compile(
     r"(wallet|account|address|kind|path|mnemonic|passphrase|private[_ ]key)(?:  +| *[:=] *)(\S.*)", re.IGNORECASE
 )
 """A line of `wallet export` or `wallet create`."""
+_JSON_SECRET = re.compile(r'"(?:mnemonic|private_key)"\s*:')
 _BETWEEN_DIGITS = re.compile(r"[\s\"'`,.:;_-]|\b0x")
 
 
@@ -79,7 +89,7 @@ def passphrase_in(file: str | None) -> str:
     if facts := _facts_in(text):
         if "passphrase" not in facts:
             raise WalletError("the passphrase file holds a recovery phrase or a key, and no passphrase")
-        return facts["passphrase"]
+        return warned_of_blanks(facts["passphrase"]) if "address" not in facts else facts["passphrase"]
     passphrase = get_passphrase(file)
     if sum(bool(line.strip()) for line in text.split("\n")) > 1:
         warn("only the first line of the passphrase file is the passphrase")
@@ -124,7 +134,7 @@ def _facts_in(text: str) -> dict[str, str]:
 
     The passphrase is returned exactly as it is written, because each of its characters counts.
     """
-    if visible(text).lstrip().startswith("{"):
+    if _JSON_SECRET.search(text):
         return _facts_in_json(text)
     facts: dict[str, str] = {}
     repeated = None
@@ -156,8 +166,8 @@ def _facts_in_json(text: str) -> dict[str, str]:
             refuse_repeated_keys(data, "an exported wallet")
         except DecodeError as error:
             raise WalletError(str(error)) from None
-        return facts if facts.keys() & {"mnemonic", "private_key"} else {}
-    return {}
+        return facts
+    raise WalletError("this is not the JSON that `wallet export` wrote: remove what was added, or give only the secret")
 
 
 def get_secret(kind: Kind[T], file: str | None, *later: str | None) -> T:
