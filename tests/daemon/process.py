@@ -39,6 +39,16 @@ class RpcFailedError(Exception):
     """The API answered with an error object."""
 
 
+def _call(method: str, *params: Any) -> dict[str, Any]:
+    return {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
+
+
+def _result(answer: dict[str, Any]) -> Any:
+    if "error" in answer:
+        raise RpcFailedError(answer["error"]["message"])
+    return answer["result"]
+
+
 class Daemon:
     """A node process on loopback and free ports. As a context manager it is killed at the end, whatever happened."""
 
@@ -120,20 +130,24 @@ class Daemon:
         return address
 
     def rpc(self, method: str, *params: Any) -> Any:
+        return _result(self._post(_call(method, *params)))
+
+    def batch(self, calls: Sequence[Sequence[Any]]) -> list[Any]:
+        """The results of a JSON-RPC batch. Each call is a method and its parameters."""
+        return [_result(answer) for answer in self._post([_call(*call) for call in calls])]
+
+    def _post(self, content: Any) -> Any:
         assert self.ready is not None
         request = urllib.request.Request(
             f"{self.ready['api']}/rpc",
-            data=json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).encode(),
+            data=json.dumps(content).encode(),
             headers={
                 "Content-Type": "application/json",
                 "Authorization": "Basic " + base64.b64encode(self._cookie.encode()).decode(),
             },
         )
         with urllib.request.urlopen(request, timeout=TIMEOUT_S) as response:
-            answer = json.load(response)
-        if "error" in answer:
-            raise RpcFailedError(answer["error"]["message"])
-        return answer["result"]
+            return json.load(response)
 
     @property
     def height(self) -> int:
