@@ -69,14 +69,18 @@ class StoredRules:
         self._overlay = overlay
         self._spec = tree.rulebook.spec
         self._upgrades = self._spec.upgrades
-        self._record = _load(store)
-        self._saved = msgspec.msgpack.encode(self._record)
+        stored = store.table(TABLE)
+        self._record = _decode(stored)
+        self._saved = stored or msgspec.msgpack.encode(self._record)
+        is_of_0_3 = self._saved != msgspec.msgpack.encode(self._record)
         before = [Adopted(*line) for line in self._record.lines]
         if before != list(self._upgrades.judging):
             self._adopt(before)
         else:
             # A version without upgrades ignores the table, and may have extended the chain since it was written.
             self._refuse_unmarked(before, [self._active_at(height) for height in self._upgrades.required_marks])
+        if is_of_0_3 and self._upgrades.retargets:  # it adopted a retarget rule without checking the stored headers
+            self._refuse_headers(self._upgrades.retargets[-1].height)
         self._note_unmarked(before)
         self._disconnected = self._describe_disconnected()
         self._cut = self._review_cut()
@@ -371,9 +375,8 @@ def _how_to_go_back(entry: Entry) -> str:
     )
 
 
-def _load(store: Store) -> _Record:
+def _decode(content: bytes | None) -> _Record:
     """Returns the stored table. Versions before 0.3 knew no upgrades and wrote none."""
-    content = store.table(TABLE)
     if content is None:
         return _Record()
     try:

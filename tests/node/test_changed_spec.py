@@ -152,6 +152,13 @@ def test_a_retarget_rule_from_block_1_refuses_the_whole_chain() -> None:
     assert tip(restarted(stage, PLAIN)) == TRUNK[-1].hash
 
 
+def test_a_retarget_rule_that_0_3_adopted_without_a_check_is_checked_once() -> None:
+    stage = node_with(PLAIN, *TRUNK)
+    stage.store.commit(Batch(tables={TABLE: Stage(retarget_at(1)).store.table(TABLE) or b""}))
+    stage.store.advance()
+    assert tip(restarted(as_written_by_0_3(stage), retarget_at(1))) == ROOT.hash
+
+
 def test_the_first_header_that_a_new_rule_refuses_may_come_after_its_height() -> None:
     """Under asert the bits stay the same while the blocks come on time."""
     early = forge(PLAIN, "early", TRUNK[-1], time=TRUNK[-1].time + 1)

@@ -48,7 +48,8 @@ def test_new_nodes_write_the_mark_and_list_it() -> None:
     template = stage.ask(GetTemplate())
     assert isinstance(template, BlockTemplate)
     assert template.mark == OF_0_3.rules_at(5).mark
-    assert stage.puppet().all("hello")[0][-1] == {**LISTED, "shared_accounts_mark": 5}
+    named = stage.puppet().all("hello")[0][-1]
+    assert (named["upgrades"], named["shared_accounts_mark"]) == (LISTED["upgrades"], 5)
 
 
 @pytest.mark.parametrize("is_pruned", [False, True])

@@ -108,6 +108,15 @@ def test_blocks_are_pushed_again_once_the_peer_has_the_headers_after_a_jump(chai
     assert [fields[0] for fields in listener.take("compact_block")] == [chain[21].header]
 
 
+def test_a_burst_of_blocks_is_not_pushed_one_by_one(chain: list[Forged]) -> None:
+    """A peer that withdraws its request counts the pushed blocks that are still on their way."""
+    stage = Stage(NETWORK)
+    listener = stage.puppet()
+    listener.say("push_blocks", True)
+    submit(stage, chain[:300])
+    assert len(listener.all("compact_block")) == limits.new_blocks_pace(is_dev=False).burst
+
+
 def test_requests_for_headers(chain: list[Forged]) -> None:
     """Each announcement of an unknown block leads to a request, which this peer answers at once."""
     stage = Stage(NETWORK)

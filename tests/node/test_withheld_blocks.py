@@ -111,6 +111,16 @@ def test_several_heavier_branches_hide_nothing(stage: Stage) -> None:
     assert tip(stage) == LIGHT[-1].hash
 
 
+def test_a_stalled_branch_is_fetched_when_a_peer_has_it_although_a_lighter_one_is_the_target(stage: Stage) -> None:
+    submit(stage, TRUNK)
+    withholder(stage).leave()
+    stage.wait(TIMEOUT_S)
+    withholder(stage, LIGHT)
+    stage.chain_puppet(HEAVY)
+    stage.wait(1)
+    assert stage.node.queries.tip.height > len(TRUNK)
+
+
 def test_a_pending_request_for_headers_does_not_keep_the_lighter_peer_from_being_asked(stage: Stage) -> None:
     withholder(stage).leave()
     stage.puppet(ready=False).greet(work=MOST_WORK)
