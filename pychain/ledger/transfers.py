@@ -170,11 +170,12 @@ class TransferIntake:
         self._arrived.forget(peer)
 
     def unsettled(self) -> list[bytes]:
-        """Raw transfers on the way into the mempool: from our disk, from disconnected blocks, and those whose
-        signatures are being checked.
+        """Raw transfers on the way into the mempool: from our disk, from disconnected blocks, those that wait to return
+        to it, and those whose signatures are being checked.
         """
-        undecided = [candidate.transfer for candidate in self._undecided()]
-        return [*self._arrived.own(), *self._returning.raws(), *(transfer.raw for transfer in undecided)]
+        transfers = [candidate.transfer for candidate in self._undecided()]
+        transfers += [waiting.transfer for waiting in self._holding.waiting.by_txid.values() if waiting.peer is None]
+        return [*self._arrived.own(), *self._returning.raws(), *(transfer.raw for transfer in transfers)]
 
     def requests(self) -> list[int]:
         """Requests that wait for a signature check."""

@@ -191,6 +191,7 @@ def test_transfers_that_peers_mined_and_a_reorganisation_undid_return_too():
     chain.mine(FUNDING)
     chain.mine(SPENDING)
     chain.reorganise(2)
+    chain.restart("stop")
     assert chain.pending(HOT) == []
     chain.mine(FUNDING)
     assert chain.pool() == [SPENDING]
