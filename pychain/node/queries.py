@@ -30,7 +30,7 @@ from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.external import ExternalAddress
 from pychain.p2p.isolation import Isolation
-from pychain.p2p.misbehaviour import Ban, Misbehaviour
+from pychain.p2p.misbehaviour import Ban, Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer, Traffic
 from pychain.p2p.peers import Peers
@@ -239,6 +239,10 @@ class Queries:
     def points(self, peer_id: int, now: Now) -> int:
         """A peer's misbehaviour points."""
         return self._misbehaviour.points(peer_id, now)
+
+    def offences(self, peer_id: int) -> tuple[Offence, ...]:
+        """The kinds of offences for which a peer has received points."""
+        return self._misbehaviour.offences(peer_id)
 
     def manual_peers(self) -> tuple[Endpoint, ...]:
         """The endpoints that the operator wants connected."""

@@ -77,10 +77,11 @@ class Ban(NamedTuple):
 
 
 class _Score:
-    __slots__ = ("points", "since_ns")
+    __slots__ = ("offences", "points", "since_ns")
 
     def __init__(self, mono_ns: int) -> None:
         self.points = 0
+        self.offences: dict[Offence, None] = {}
         self.since_ns = mono_ns
         """Forgiveness is counted up to here."""
 
@@ -117,6 +118,7 @@ class Misbehaviour(Manager):
         if score is None:
             score = self._scores[peer.peer_id] = _Score(now.mono_ns)
         score.add(POINTS[offence], now.mono_ns)
+        score.offences[offence] = None
         if score.points < limits.MISBEHAVIOUR_THRESHOLD:
             return
         broken_stream = offence is Offence.PROTOCOL_ERROR
@@ -138,6 +140,11 @@ class Misbehaviour(Manager):
         """A peer's points now."""
         score = self._scores.get(peer_id)
         return 0 if score is None else score.left(now.mono_ns)
+
+    def offences(self, peer_id: int) -> tuple[Offence, ...]:
+        """The kinds of offences that a peer has committed on this connection, also if they are forgiven."""
+        score = self._scores.get(peer_id)
+        return () if score is None else tuple(score.offences)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         self._scores.pop(peer.peer_id, None)

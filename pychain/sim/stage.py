@@ -133,7 +133,10 @@ class Stage:
 
     def pay(self, hosts: Sequence[Host], per_second: float) -> Traffic | None:
         """From now on the funded keys pay each other through these hosts, at regular intervals."""
-        return Traffic(self.world, hosts, self.random, seconds(1 / per_second)) if per_second else None
+        if not per_second:
+            return None
+        submit = self.inspector.payments.submit if self.inspector.checks_progress else _submit
+        return Traffic(self.world, hosts, self.random, seconds(1 / per_second), submit)
 
     # --- playing
 
@@ -189,10 +192,22 @@ def one_tip(hosts: Sequence[Host]) -> bool:
     return all(host.node.queries.tip.hash == tip for host in hosts)
 
 
+def _submit(host: Host, raw: bytes) -> None:
+    host.ask(SubmitTransfer(raw))
+
+
 class Traffic:
     """Small payments among the funded keys, in turn through each host, at regular intervals."""
 
-    def __init__(self, world: World, hosts: Sequence[Host], random: Random, period_ns: int) -> None:
+    def __init__(
+        self,
+        world: World,
+        hosts: Sequence[Host],
+        random: Random,
+        period_ns: int,
+        submit: Callable[[Host, bytes], None] = _submit,
+    ) -> None:
+        self._submit = submit
         self._world = world
         self._hosts = hosts
         self._random = random
@@ -213,6 +228,6 @@ class Traffic:
             return
         recipient = self._keys[self._random.below(DEV_KEYS)].public_key
         payment = Payment(recipient, 1 + self._random.below(MAX_AMOUNT), FEE + self._random.below(FEE))
-        sequence = host.node.queries.mempool.next_sequence(key.public_key)
+        sequence = host.node.queries.pending.next_sequence(key.public_key)
         transfer = sign_transfer(key, self._world.rulebook.spec.genesis_hash, sequence, payment)
-        host.ask(SubmitTransfer(transfer.raw))
+        self._submit(host, transfer.raw)

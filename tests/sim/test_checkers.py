@@ -17,6 +17,7 @@ from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer
+from tests.sim.genes import PLAIN
 from tests.sim.planted import FAULTS
 from tests.support.networks import Payer, end_mining, line_world
 
@@ -81,7 +82,7 @@ def test_a_planted_fault_is_found(name: str, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def swarm(seed: int) -> list[str]:
-    return play(SCENARIOS.named("swarm"), seed, {}).report.failures
+    return play(SCENARIOS.named("swarm"), seed, {"genes": PLAIN}).report.failures
 
 
 def test_a_look_after_every_event_finds_nothing_more_and_changes_nothing() -> None:

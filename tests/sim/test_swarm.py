@@ -16,8 +16,9 @@ from pychain.sim.scenarios.swarm import SWARM
 from pychain.sim.swarm.faults import FAULTS
 from pychain.sim.swarm.guide import MAX_SEED, Configuration, Guide
 from pychain.sim.swarm.plan import GENES, parse_genes, plan_of
+from tests.sim.genes import PLAIN
 
-PINNED = [
+PINNED_PLAIN = [
     (0, ""),
     (1, ""),
     (12, ""),
@@ -29,6 +30,11 @@ PINNED = [
     (1817106128, ""),
     (1968885706, "rules:1310922316"),
     (359614294, "faults:627545462/forgeries:875675622/links:1275059884/mining:1500252142/traffic:716540644"),
+]
+"""These were found before the swarm had its genes for payers, upgrades and settings."""
+PINNED = [
+    *[(seed, f"{PLAIN}/{genes}") for seed, genes in PINNED_PLAIN],
+    (102, ""),
 ]
 NEW_SEEDS = 4
 LONG_RUNS = 1_000
@@ -57,7 +63,7 @@ def test_new_seeds_long() -> None:
 
 
 def test_forged_blocks_in_the_chain_do_not_lower_the_stale_rate() -> None:
-    figures = play(SWARM, 1, {}).report.figures
+    figures = play(SWARM, 1, {"genes": PLAIN}).report.figures
     assert figures is not None
     assert figures.height > figures.found, "miners have not found all blocks of this run"
     assert 0 <= figures.stale <= figures.found

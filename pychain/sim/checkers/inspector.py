@@ -7,11 +7,13 @@ from collections.abc import Iterable
 from pychain.base.time import seconds
 from pychain.chain.block import Block
 from pychain.node.events import Event
+from pychain.sim.checkers.best_chain import BestChainChecker
 from pychain.sim.checkers.chains import ChainChecker
 from pychain.sim.checkers.hostility import HostilityChecker
 from pychain.sim.checkers.links import Links
 from pychain.sim.checkers.memory import MemoryChecker
 from pychain.sim.checkers.oracle import Oracle
+from pychain.sim.checkers.payments import PaymentChecker
 from pychain.sim.checkers.relay import RelayChecker
 from pychain.sim.checkers.transfers import TransferChecker
 from pychain.sim.checkers.violation import Case, Scene, Violation
@@ -40,6 +42,11 @@ class Inspector:
         self.relay = RelayChecker(case, self.links, self.chains, self.transfers)
         self.hostility = HostilityChecker(case, self.links)
         self.memory = MemoryChecker(case)
+        self.payments = PaymentChecker(case)
+        self.best_chain = BestChainChecker(case, self.links, self.chains)
+        self.checks_progress = False
+        """Set it before the start to also check accepted payments, the best chain and penalties. These checks visit
+        every link and every pending payment, which is too slow for large networks."""
         if self._distance_ns:
             scene.heap.after(self._distance_ns, self._look_again)
 
@@ -62,6 +69,8 @@ class Inspector:
         self.chains.published(host, event)
         self.transfers.published(host, event)
         self.relay.published(host, event)
+        if self.checks_progress:
+            self.payments.published(host, event)
         if not self._distance_ns:
             self.look()
 
@@ -80,6 +89,10 @@ class Inspector:
         self.transfers.look()
         self.relay.look()
         self.hostility.look()
+        if self.checks_progress:
+            self.links.check_penalties(running)
+            self.payments.look()
+            self.best_chain.look()
 
     def examine(self, hosts: Iterable[Host]) -> None:
         """Look at everything, and at all that these hosts have: at the end, and whenever a run gets stuck."""

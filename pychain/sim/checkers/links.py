@@ -8,11 +8,14 @@ from msgspec import Struct
 
 from pychain.base.time import NS
 from pychain.node.events import Event, NewTip, PeerDown, PeerUp
+from pychain.p2p.misbehaviour import Offence
 from pychain.sim.checkers.violation import Case, is_honest
 from pychain.sim.host import Host
 
 ACCUSATIONS = ("misbehaviour", "protocol_error")
 """Codes of goodbyes that blame the other side (docs/wire.md)."""
+BAD_LUCK = (Offence.UNCONNECTED_HEADERS, Offence.UNASKED)
+"""Offences that cost few points because they happen to honest peers, in a race of blocks or after a timeout."""
 REDIAL_NS = 120 * NS
 """After this a manual peer is connected again: it is dialled every 30 seconds at least."""
 
@@ -37,7 +40,7 @@ class Links:
         self._troubled_ns: dict[str, int] = {}
         """When a host was last seen down, paused, or with a slow or full disk."""
         self._caught_up_ns: dict[str, int] = {}
-        """When a host last moved by several blocks at once: it was behind, and nodes do not hear of transfers then."""
+        """When a host was last syncing, or moved by several blocks at once. Nodes ignore transfers while they sync."""
         self._cut_ns: dict[tuple[str, str], int] = {}
         """When a link was last seen cut."""
 
@@ -72,11 +75,23 @@ class Links:
         for host in hosts:
             if not host.is_running or host.is_paused or host.disk.store.full or host.disk.takes_ns(1) > 1:
                 self._troubled_ns[host.name] = now_ns
+            elif (queries := host.node.queries).best_header is not queries.tip and queries.sync().behind:
+                self._caught_up_ns[host.name] = now_ns
         if self._case.scene.network.has_cuts:
             for host in hosts:
                 for link in self.of(host):
                     if self._case.scene.network.is_cut(host.name, link.other.name):
                         self._cut_ns[host.name, link.other.name] = now_ns
+
+    def check_penalties(self, hosts: Iterable[Host]) -> None:
+        """No honest node gives an honest peer points for flooding or for invalid data. This also finds a flood that was
+        too short for a disconnection, or that came from a manual peer, which is never disconnected."""
+        for host in filter(is_honest, hosts):
+            for link in self.of(host):
+                for offence in host.node.queries.offences(link.peer):
+                    if offence not in BAD_LUCK and is_honest(link.other):
+                        text = f"it has penalised {link.other.name}, which is honest: {offence.value}"
+                        self._case.accuse("honest-peer-penalised", host, text)
 
     def examine(self, hosts: Iterable[Host]) -> None:
         """Every node is connected to the peers that its operator wants, once both have been undisturbed for a while."""

@@ -1,7 +1,8 @@
 """Swarm: a whole configuration drawn from the seed; a calm phase, faults and forged blocks, and the way back to rest.
 
-While it is calm, everybody must hear in time. While there are faults, nothing wrong may be believed and nothing durable
-lost. Once they have ended, all must agree, and mine what is pending.
+While it is calm, blocks and transfers must spread in time. While there are faults, no node may accept anything invalid
+or lose anything durable. Once the faults have ended, all nodes must reach the best chain of their rules, and every
+payment that a node has accepted must be mined or have a true reason why it is not.
 """
 
 from __future__ import annotations
@@ -11,21 +12,29 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import asdict
 
+from pychain.base.time import NS
 from pychain.node.requests import SetMining
 from pychain.sim.chronicle import Figures
 from pychain.sim.host import Host
 from pychain.sim.scenario import Parameters, Scenario
-from pychain.sim.stage import GENESIS_WORK, Stage, reward_key
+from pychain.sim.stage import TRAVEL_S, Stage, one_tip, reward_key
 from pychain.sim.swarm.coverage import Coverage
 from pychain.sim.swarm.faults import FAULTS, Faults
-from pychain.sim.swarm.hostile import Forger, Liar
+from pychain.sim.swarm.hostile import Forger
+from pychain.sim.swarm.layout import LIAR, Layout
+from pychain.sim.swarm.payers import EPISODES, Payers
 from pychain.sim.swarm.plan import Plan, parse_genes, plan_of
 
-LIAR = "liar"
 CALM_BLOCKS = 12
 REST_S = 600
 PATIENCE = 10
 """Difficulty may have risen that much by forged times."""
+RECOVERY_S = 60
+"""Peers recover the transfers that they have missed within this time."""
+IDLE_BLOCKS = 3
+"""Blocks after that time in which a waiting payment has to be mined."""
+MIN_STEP_S = 10
+"""Least time between two of the last blocks."""
 
 
 class Swarm(Parameters, frozen=True, kw_only=True):
@@ -36,39 +45,51 @@ class Swarm(Parameters, frozen=True, kw_only=True):
 
 class SwarmFigures(Figures, kw_only=True):
     """nodes; faults: how many came; forged: blocks and transfers that were made to test the rules; rules: how many
-    different answers they got."""
+    different answers they got; accepted: payments that nodes accepted from their users; dropped: those of them that
+    were dropped, each for a true reason."""
 
     nodes: int
     faults: int
     forged: int
     rules: int
+    accepted: int
+    dropped: int
 
 
 def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     """Calm, faults, rest."""
     plan = plan_of(stage.seed, parse_genes(swarm.genes), len(FAULTS))
-    hosts = build(stage, plan)
-    miners = [host for host in hosts if host.hash_rate]
+    layout = Layout(stage, plan)
+    world, payments = stage.world, stage.inspector.payments
+    stage.inspector.checks_progress = True
     forger = Forger(stage.inspector, stage.random)
-    faults = Faults(stage.world, hosts, stage.random, plan.faults)
+    payers = Payers(world, payments, forger, stage.random, layout.rich_keys)
+    payers.hosts = layout.paying
+    faults = Faults(world, layout.hosts, stage.random, plan.faults)
     coverage = Coverage()
-    stage.world.watchers.append(coverage)
-    stage.world.start()
-    traffic = stage.pay(hosts, 1 / plan.payments_s if plan.payments_s else 0)
-    stage.world.run_for(CALM_BLOCKS * plan.interval_s)
-    trouble(stage, plan, hosts, forger, faults, coverage)
+    world.watchers.append(coverage)
+    world.start()
+    traffic = stage.pay(layout.hosts, 1 / plan.payments_s if plan.payments_s else 0)
+    world.run_for(CALM_BLOCKS * plan.interval_s)
+    payers.crashes = True
+    trouble(stage, plan, layout.hosts, forger, payers, faults, coverage)
+    payers.crashes = False
     faults.end()
-    stage.world.run_for(1)
+    world.run_for(1)
     faults.end()  # some nodes were about to stop
-    if LIAR in stage.world.hosts:
-        stage.world.hosts[LIAR].stop()
-    stage.world.run_for(plan.interval_s)
+    if LIAR in world.hosts:
+        world.hosts[LIAR].stop()
+    world.run_for(plan.interval_s)
+    miners = [host for host in layout.hosts if host.hash_rate]
     for host in miners:
         host.ask(SetMining(reward_key(0)))
-    stage.world.run_for(3 * plan.interval_s)
-    stage.settle(miners, PATIENCE * plan.interval_s, [host for host in hosts if not host.hash_rate])
+    hosts = layout.end_fork()
+    world.run_for(3 * plan.interval_s)
+    payers.is_over = True
     if traffic is not None:
         traffic.is_over = True
+    stage.settle(miners, PATIENCE * plan.interval_s, [host for host in hosts if host not in miners])
+    mine_what_waits(stage, hosts, miners[-1], max(plan.interval_s, MIN_STEP_S))
     if plan.rests:
         rest(stage, hosts)
     figures = stage.close(hosts)
@@ -78,7 +99,28 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
         faults=sum(faults.happened.values()),
         forged=sum(forger.answers.values()),
         rules=len(forger.answers),
+        accepted=payments.accepted,
+        dropped=payments.dropped,
     )
+
+
+def mine_what_waits(stage: Stage, hosts: list[Host], miner: Host, step_s: int) -> None:
+    """One miner finds blocks until no accepted payment waits any more, or until that has stopped making progress."""
+    world, payments = stage.world, stage.inspector.payments
+    patience = IDLE_BLOCKS + -(-RECOVERY_S // step_s)
+    miner.set_hash_rate(0)
+    miner.ask(SetMining(reward_key(0)))
+    idle = 0
+    while (waiting := len(payments.waiting(hosts))) and idle < patience:
+        world.run_for(step_s)
+        block = miner.find_block()
+        world.run_for(1)
+        stage.until(lambda: one_tip(hosts), TRAVEL_S)
+        # A block with other transfers may have had no room, or may have brought the funding of those that wait.
+        is_progress = (block is not None and block.count > 1) or len(payments.waiting(hosts)) < waiting
+        idle = 0 if is_progress else idle + 1
+    miner.ask(SetMining(None))
+    payments.examine(hosts, idle)
 
 
 def rest(stage: Stage, hosts: list[Host]) -> None:
@@ -89,28 +131,14 @@ def rest(stage: Stage, hosts: list[Host]) -> None:
     stage.inspector.memory.wake()
 
 
-def build(stage: Stage, plan: Plan) -> list[Host]:
-    """The world of a plan, not started."""
-    world = stage.open(plan.spec, plan.delay_ms)
-    share = GENESIS_WORK / plan.interval_s / sum(plan.mined)
-    hosts = [
-        world.add(
-            f"n{i}", [f"n{j}" for j in dialled], mine_to=reward_key(i) if mined else None, hash_rate=share * mined
-        )
-        for i, (dialled, mined) in enumerate(zip(plan.links, plan.mined, strict=True))
-    ]
-    for host, offset_s in zip(hosts, plan.clocks, strict=True):
-        host.clock_offset_s = offset_s
-    if plan.has_liar:
-        world.add(LIAR, [host.name for host in hosts[:2]], participant=Liar(stage.inspector, hosts[:2]))
-        stage.chronicle.unheard = {LIAR}
-    return hosts
-
-
-def trouble(stage: Stage, plan: Plan, hosts: list[Host], forger: Forger, faults: Faults, coverage: Coverage) -> None:
-    """The rounds of faults, with forged blocks among them."""
-    random = stage.random
-    for number in range(max(plan.rounds, plan.forged)):
+def trouble(
+    stage: Stage, plan: Plan, hosts: list[Host], forger: Forger, payers: Payers, faults: Faults, coverage: Coverage
+) -> None:
+    """The rounds of faults, with forged blocks, payments and reorganisations among them."""
+    random, episodes, depths = stage.random, plan.payers.episodes, plan.payers.reorganisations
+    rounds = max(plan.rounds, plan.forged, len(episodes) + len(depths), 1)
+    flood_round = random.below(rounds) if plan.payers.flood else None
+    for number in range(rounds):
         stage.world.run_for(plan.interval_s * (1 + random.below(8)) / 4)
         if number < plan.forged:
             one, other, third = (hosts[random.below(len(hosts))] for _ in range(3))
@@ -119,16 +147,35 @@ def trouble(stage: Stage, plan: Plan, hosts: list[Host], forger: Forger, faults:
             forger.forge(one)
             forger.forge(other)
             forger.cheat(third)
+        if number < len(episodes):
+            name, size = episodes[number]
+            EPISODES[name](payers, size)
+        if rounds - number <= len(depths):
+            forger.reorganise(hosts[random.below(len(hosts))], depths[number - rounds])
+        if number == flood_round:
+            flood(stage, plan, hosts, payers)
         if number < plan.rounds:
             coverage.look(hosts, faults.next())
+            stage.inspector.payments.look()  # a node that has just restarted must know its payments at once
     for code in forger.answers:
         coverage.note("answered", code)
 
 
+def flood(stage: Stage, plan: Plan, hosts: list[Host], payers: Payers) -> None:
+    """Thousands of payments arrive at one node, while another one may be paused."""
+    source = payers.flood(plan.payers.flood, has_memos=plan.payers.overflows)
+    others = [host for host in hosts if host is not source]
+    if plan.payers.pause_s:
+        paused = others[stage.random.below(len(others))]
+        paused.pause()
+        stage.world.heap.after(plan.payers.pause_s * NS, paused.resume)
+    stage.world.run_for(plan.payers.pause_s + 1)
+
+
 SWARM = Scenario(
     "swarm",
-    "a random configuration with faults, forged blocks and liars: nothing wrong may happen",
+    "a random configuration with faults, forged blocks and liars: all checkers must pass",
     Swarm,
     play,
-    ("nodes", "faults", "forged", "rules"),
+    ("nodes", "faults", "forged", "rules", "accepted", "dropped"),
 )

@@ -14,10 +14,41 @@ from msgspec import Struct
 from pychain.base.entropy import Random
 from pychain.base.errors import ConfigError
 from pychain.chain.spec import ChainSpec
+from pychain.chain.upgrades import NO_UPGRADES, NewRetarget, Upgrade
 from pychain.sim.stage import spec_of
+from pychain.sim.swarm.payers import EPISODES, QUEUE
 
-GENES = ("rules", "links", "mining", "traffic", "faults", "forgeries")
+GENES = ("rules", "links", "mining", "traffic", "faults", "forgeries", "payers", "upgrade", "settings")
 MAX_NODES = 7
+LONG_PAST = 1_002
+"""From this many blocks before an upgrade on, nodes send peers with the old rules away. A node that starts further back
+gets the headers of the old branch first."""
+
+
+class Payments(Struct, frozen=True):
+    """The payments of users, besides the steady traffic.
+
+    episodes: names from `payers.EPISODES`, each with its most payments. reorganisations: the depth of each forged one.
+    flood: accounts that fill their queues at once, 0 for none. pause_s: how long another node is paused during the
+    flood. overflows: whether the flood is larger than the mempools.
+    """
+
+    episodes: list[tuple[str, int]]
+    reorganisations: list[int]
+    flood: int
+    pause_s: int
+    overflows: bool
+
+
+class HardFork(Struct, frozen=True):
+    """An upgrade, and a miner that has not followed it and has most of the hash rate.
+
+    past: blocks that the nodes have at the start. follows: whether that miner adopts the upgrade in the end.
+    """
+
+    upgrade: Upgrade
+    past: int
+    follows: bool
 
 
 class Plan(Struct, frozen=True):
@@ -26,7 +57,8 @@ class Plan(Struct, frozen=True):
     links: for each node those that it dials. mined: for each node its share of the hash rate, relative to the others.
     clocks: how far the nodes' clocks are off. payments: seconds between two, 0 for none. faults: the weight of each
     fault in `faults.FAULTS`. forged: blocks made to test the rules. has_liar: whether a hostile peer is there. rests:
-    whether the network rests for a while in the end.
+    whether the network rests for a while in the end. is_encrypted, discovers: whether nodes use the encrypted channel
+    and find further peers, as daemons do. fork: None where the rules never change.
     """
 
     spec: ChainSpec
@@ -41,6 +73,10 @@ class Plan(Struct, frozen=True):
     forged: int
     has_liar: bool
     rests: bool
+    payers: Payments
+    fork: HardFork | None
+    is_encrypted: bool
+    discovers: bool
 
 
 def parse_genes(text: str) -> dict[str, int]:
@@ -67,6 +103,14 @@ def plan_of(seed: int, genes: dict[str, int], faults: int) -> Plan:
     mined = [mining.below(4) for _ in links]
     if not any(mined):
         mined[mining.below(nodes)] = 1
+    settings = stream("settings")
+    is_daemon = settings.below(3) == 0
+    if is_daemon:
+        # A private network has no upgrades at first. A packaged one has multisig from block 1, and an optional mark.
+        packaged = replace(spec.upgrades, shared_accounts_mark=(2, 380_000)[settings.below(2)])
+        spec = replace(spec, dev=False, upgrades=packaged if settings.below(2) else NO_UPGRADES)
+    discovers = is_daemon and settings.below(3) == 0
+    fork = _fork(stream("upgrade"), spec)
     return Plan(
         spec=spec,
         interval_s=interval_s,
@@ -79,8 +123,42 @@ def plan_of(seed: int, genes: dict[str, int], faults: int) -> Plan:
         faults=[trouble.below(4) for _ in range(faults)],
         forged=forgeries.below(10),
         has_liar=forgeries.below(3) == 0,
-        rests=trouble.below(4) == 0,
+        rests=trouble.below(4) == 0 and not discovers,  # a node that looks for peers is never idle
+        payers=_payments(stream("payers"), spec),
+        fork=fork,
+        is_encrypted=is_daemon,
+        discovers=discovers,
     )
+
+
+def _payments(random: Random, spec: ChainSpec) -> Payments:
+    """Floods take seconds of CPU time, so they are rare. Small blocks get fewer payments, and no floods."""
+    has_room = spec.max_block_bytes >= 1_000_000
+    names = list(EPISODES)
+    sizes = (3, 20, QUEUE + 6, 150) if has_room else (3, 10, 20, QUEUE + 6)
+    episodes = [(names[random.below(len(names))], sizes[random.below(len(sizes))]) for _ in range(random.below(7))]
+    reorganisations = [1 + random.below(4) for _ in range(random.below(3))]
+    # 40 queues are more calls than a peer accepts messages at once, and 90 more transfers than it tracks at a time.
+    flood, overflows = ((40, False), (30, True), (90, False))[random.below(3)]
+    floods = has_room and random.below(16) == 0
+    return Payments(episodes, reorganisations, flood * floods, (0, 3, 30)[random.below(3)], overflows and floods)
+
+
+def _fork(random: Random, spec: ChainSpec) -> HardFork | None:
+    """Half of the runs have an upgrade. Most reach it, a few of them after a long chain."""
+    kind = random.below(32)
+    if kind >= 16:
+        return None
+    past = LONG_PAST + random.below(200) if kind < 2 else 0
+    height = (500, 5_000, 100_000)[kind - 2] if 2 <= kind < 5 else past + 3 + random.below(20)
+    upgrades = [
+        Upgrade(height, max_block_bytes=2 * spec.max_block_bytes),
+        Upgrade(height, max_block_bytes=max(1_500, spec.max_block_bytes // 2)),
+        Upgrade(height, retarget=NewRetarget("asert", {}, spec.half_life_s)),
+    ]
+    if spec.upgrades.shared_accounts is None:
+        upgrades.append(Upgrade(height, shared_accounts=True))
+    return HardFork(upgrades[random.below(len(upgrades))], past, follows=random.below(2) == 0)
 
 
 def _rules(random: Random) -> tuple[ChainSpec, int]:

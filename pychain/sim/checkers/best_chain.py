@@ -1,0 +1,101 @@
+"""Progress of the chain: every node reaches the best valid chain of its rules that its peers can deliver.
+
+Each node is judged by the oracle of its own rules, so this also holds on both sides of a hard fork.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from pychain.base.time import NS
+from pychain.consensus.rulebook import Rulebook
+from pychain.sim.checkers.chains import ChainChecker, has_body
+from pychain.sim.checkers.links import Link, Links
+from pychain.sim.checkers.oracle import Judged, Oracle
+from pychain.sim.checkers.violation import Case, Violation, about
+from pychain.sim.host import Host
+
+PATIENCE_NS = 180 * NS
+"""Time to catch up with a peer. It covers several timeouts of other peers that were asked first and do not answer."""
+BLOCK_NS = NS // 10
+"""Further time for each block that is missing."""
+
+
+class _Offer(Struct):
+    """Since `since_ns`, a peer has had a block that is valid for the node and heavier than the node's tip."""
+
+    block: Judged
+    since_ns: int
+    due_ns: int
+
+
+class BestChainChecker:
+    """Compares the tip of each node with those of its peers."""
+
+    def __init__(self, case: Case, links: Links, chains: ChainChecker) -> None:
+        self._case = case
+        self._chains = chains
+        self._links = links
+        self._oracles: list[tuple[Rulebook, Oracle]] = [(case.scene.rulebook, case.oracle)]
+        self._offers: dict[Link, _Offer] = {}
+
+    def look(self) -> None:
+        """Report nodes that have stayed behind a peer for too long while nothing disturbed either of them."""
+        offers, self._offers = self._offers, {}
+        for host in filter(_is_ordinary, self._case.scene.hosts.values()):
+            oracle = self._oracle_of(host)
+            tip = self._judge(oracle, host, host.node.queries.tip.hash)
+            if tip is None:
+                continue
+            for link in self._links.of(host):
+                offer = offers.get(link)
+                if offer is None or offer.block.weight <= tip.weight or not self._links.is_calm(link, offer.since_ns):
+                    offer = self._offer(oracle, link, tip)
+                elif offer.due_ns <= self._case.now_ns:
+                    self._report(link, tip, offer)
+                if offer is not None:
+                    self._offers[link] = offer
+
+    def _offer(self, oracle: Oracle, link: Link, tip: Judged) -> _Offer | None:
+        """The last block of a peer's chain that is valid by the node's rules, if it is heavier than the node's tip."""
+        if not _is_ordinary(link.other):
+            return None
+        theirs = self._judge(oracle, link.other, link.other.node.queries.tip.hash)
+        best = None if theirs is None else next(block for block in theirs.down() if block.fault is None)
+        if best is None or best.weight <= tip.weight:
+            return None
+        now_ns = self._case.now_ns
+        return _Offer(best, now_ns, now_ns + PATIENCE_NS + BLOCK_NS * max(0, best.height - tip.height))
+
+    def _report(self, link: Link, tip: Judged, offer: _Offer) -> None:
+        waited_s = (self._case.now_ns - offer.since_ns) // NS
+        text = (
+            f"it stays on block {tip.height}, though its peer {link.other.name} has had a better chain for {waited_s} s"
+        )
+        self._case.report(Violation("best-chain", link.host.name, text, self._case.now_ns, about(offer.block)))
+
+    def _oracle_of(self, host: Host) -> Oracle:
+        for rulebook, oracle in self._oracles:
+            if rulebook is host.rulebook:
+                return oracle
+        self._oracles.append((host.rulebook, Oracle(host.rulebook)))
+        return self._oracles[-1][1]
+
+    def _judge(self, oracle: Oracle, holder: Host, block_hash: bytes) -> Judged | None:
+        """Judge a block of a host, and the blocks before it. Returns None if the host cannot read one of them."""
+        judge = self._chains.learn if oracle is self._case.oracle else oracle.judge
+        raws, at = [], block_hash
+        while at not in oracle.blocks:
+            raw = holder.store.body(at) if has_body(holder, at) else None
+            if raw is None:
+                return None
+            raws.append(raw)
+            at = raw[4:36]
+        for raw in reversed(raws):
+            judge(raw)
+        return oracle.blocks[block_hash]
+
+
+def _is_ordinary(host: Host) -> bool:
+    """Whether a node is running, and no participant drives it."""
+    return host.is_running and not host.is_paused and getattr(host, "participant", None) is None

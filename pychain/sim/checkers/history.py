@@ -1,0 +1,125 @@
+"""The transfers of a run as the payment checker knows them: from the oracle and from events, without asking a node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from pychain.sim.checkers.oracle import Judged, Oracle
+from pychain.testing.specification.transactions import Payment
+
+Slot = tuple[bytes, int]
+"""An account and a sequence. A chain has at most one transfer in each slot."""
+
+
+def slot_of(transfer: Payment) -> Slot:
+    return transfer.sender, transfer.sequence
+
+
+class History:
+    """All valid transfers of a run: those that were submitted, accepted by a node, or put into a valid block."""
+
+    def __init__(self, oracle: Oracle) -> None:
+        self._oracle = oracle
+        self._indexed_blocks = 0
+        self._by_txid: dict[bytes, Payment] = {}
+        self._by_slot: dict[Slot, list[Payment]] = {}
+        self._by_recipient: dict[bytes, list[Payment]] = {}
+        self._blocks: dict[bytes, list[Judged]] = {}
+        self._contested: dict[bytes, int] = {}
+        """By account, the lowest sequence for which it has signed several transfers."""
+        self.bytes = 0
+        """The size of all transfers together."""
+
+    def get(self, txid: bytes) -> Payment | None:
+        return self._by_txid.get(txid)
+
+    def add(self, transfer: Payment) -> None:
+        if transfer.txid in self._by_txid:
+            return
+        self._by_txid[transfer.txid] = transfer
+        self._by_recipient.setdefault(transfer.recipient, []).append(transfer)
+        self.bytes += len(transfer.raw)
+        in_slot = self._by_slot.setdefault(slot_of(transfer), [])
+        in_slot.append(transfer)
+        if len(in_slot) > 1:
+            lowest = self._contested.get(transfer.sender, transfer.sequence)
+            self._contested[transfer.sender] = min(lowest, transfer.sequence)
+
+    def index_new_blocks(self) -> None:
+        """Add the transfers of the valid blocks that the oracle has judged since the last call."""
+        blocks = self._oracle.blocks
+        for judged in islice(reversed(blocks.values()), len(blocks) - self._indexed_blocks):
+            if judged.fault is None and judged.block is not None:
+                for transfer in judged.block.transfers:
+                    self.add(transfer)
+                    self._blocks.setdefault(transfer.txid, []).append(judged)
+        self._indexed_blocks = len(blocks)
+
+    def blocks_with(self, transfer: Payment) -> list[Judged]:
+        """The valid blocks, on any branch, that contain a transfer."""
+        return self._blocks.get(transfer.txid, [])
+
+    def up_to(self, transfer: Payment) -> list[Payment]:
+        """A transfer, and all transfers of its account with lower sequences."""
+        slots = [self._by_slot.get((transfer.sender, sequence), []) for sequence in range(transfer.sequence)]
+        return [transfer, *[each for in_slot in slots for each in in_slot]]
+
+    def rivals(self, transfer: Payment) -> list[Payment]:
+        """The other transfers in the same slot."""
+        return [each for each in self._by_slot[slot_of(transfer)] if each.txid != transfer.txid]
+
+    def funding(self, transfer: Payment) -> list[Payment]:
+        """The transfers to the sender, if its allocation in genesis cannot pay for this and all earlier transfers."""
+        allocated = self._oracle.state(self._oracle.genesis).account(transfer.sender).balance
+        slots = [self._by_slot.get((transfer.sender, sequence), []) for sequence in range(transfer.sequence + 1)]
+        spent = sum([max([each.amount + each.fee for each in in_slot], default=0) for in_slot in slots])
+        return self._by_recipient.get(transfer.sender, []) if spent > allocated else []
+
+    def ancestry(self, transfer: Payment) -> Iterator[Payment]:
+        """A transfer, its funding, the funding of that, and so on."""
+        waiting, seen = [transfer], {transfer.txid: None}
+        while waiting:
+            yield (each := waiting.pop())
+            new = [source for source in self.funding(each) if source.txid not in seen]
+            seen.update({source.txid: None for source in new})
+            waiting += new
+
+    def is_contested(self, transfer: Payment) -> bool:
+        """Whether a transfer or an earlier one of its account has a rival."""
+        return self._contested.get(transfer.sender, transfer.sequence + 1) <= transfer.sequence
+
+
+class ChainView:
+    """The transfers of one node's chain, by slot."""
+
+    def __init__(self, genesis: Judged) -> None:
+        self.tip = genesis
+        self.mined: dict[Slot, bytes] = {}
+
+    def move_to(self, tip: Judged) -> list[tuple[Payment, int]]:
+        """Follow the node to a valid block. Returns the transfers of disconnected blocks, with their former depths."""
+        old, new, connected, disconnected = self.tip, tip, [], []
+        while old is not new:
+            if old.height >= new.height:
+                disconnected += [(each, self.tip.height - old.height + 1) for each in _transfers(old)]
+                old = old.back(1)
+            else:
+                connected += _transfers(new)
+                new = new.back(1)
+        for transfer, _ in disconnected:
+            del self.mined[slot_of(transfer)]
+        self.mined.update({slot_of(transfer): transfer.txid for transfer in connected})
+        self.tip = tip
+        return disconnected
+
+    def has(self, transfer: Payment) -> bool:
+        return self.mined.get(slot_of(transfer)) == transfer.txid
+
+    def conflicts_with(self, transfer: Payment) -> bool:
+        """Whether the chain has another transfer in the same slot."""
+        return self.mined.get(slot_of(transfer), transfer.txid) != transfer.txid
+
+
+def _transfers(judged: Judged) -> list[Payment]:
+    return [] if judged.block is None else list(judged.block.transfers)

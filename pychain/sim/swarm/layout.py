@@ -1,0 +1,137 @@
+"""The hosts of a swarm: the nodes of its plan, the liar, and the nodes on the other side of a hard fork."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from nacl.signing import SigningKey
+
+from pychain.consensus.rulebook import Rulebook
+from pychain.ledger.mempool import MempoolLimits
+from pychain.libp2p.identity import Identity
+from pychain.node.config import NodeConfig
+from pychain.node.requests import SetMining
+from pychain.p2p.secure_channel import channels
+from pychain.sim.entropy import SeededEntropy
+from pychain.sim.host import Host
+from pychain.sim.stage import GENESIS_WORK, TRAVEL_S, Stage, reward_key
+from pychain.sim.swarm.hostile import Liar
+from pychain.sim.swarm.past import store_with_past
+from pychain.sim.swarm.payers import ALLOCATION, rich_keys
+from pychain.sim.swarm.plan import Plan
+
+LIAR = "liar"
+OLD_SHARE = 0.6
+"""The share of the hash rate that stays with the old rules in a hard fork."""
+SMALL_MEMPOOL = MempoolLimits(max_bytes=1_000_000)
+"""The smallest that a daemon allows."""
+NEAR_BLOCKS = 100
+"""An upgrade that is further ahead is not reached in a run."""
+FORK_PATIENCE = 1_000
+"""Block intervals that one side of a fork may take to pass the upgrade, or to overtake the other side."""
+
+
+class Layout:
+    """Builds the world of a plan, without starting it."""
+
+    def __init__(self, stage: Stage, plan: Plan) -> None:
+        self._stage = stage
+        self._plan = plan
+        self.rich_keys = rich_keys(len(plan.payers.episodes) + plan.payers.flood)
+        allocations = (*plan.spec.allocations, *[(key.public_key, ALLOCATION) for key in self.rich_keys])
+        before = replace(plan.spec, allocations=allocations)
+        fork = plan.fork
+        upgrades = replace(before.upgrades, all=(*before.upgrades.all, *([fork.upgrade] if fork else [])))
+        world = stage.open(replace(before, upgrades=upgrades), plan.delay_ms)
+        past = store_with_past(world, stage.inspector, fork.past, plan.interval_s) if fork and fork.past else None
+
+        hash_rate = GENESIS_WORK / plan.interval_s
+        share = hash_rate * (1 if fork is None else 1 - OLD_SHARE) / sum(plan.mined)
+        self.hosts = [
+            self._add(f"n{index}", [f"n{other}" for other in dialled], world.rulebook, share * mined)
+            for index, (dialled, mined) in enumerate(zip(plan.links, plan.mined, strict=True))
+        ]
+        """The nodes that have the current rules from the start."""
+        for host, offset_s in zip(self.hosts, plan.clocks, strict=True):
+            host.clock_offset_s = offset_s
+        self._old: list[Host] = []
+        """The miner with the old rules, and a node that follows it. No other node depends on them for a connection."""
+        if fork is not None:
+            rules = Rulebook(before, stage.plugins)
+            self._old = [
+                self._add("old0", ["n0"], rules, hash_rate * OLD_SHARE),
+                self._add("old1", ["old0", "n1"], rules),
+            ]
+        self.paying = [*self.hosts, *self._old[1:]] if fork and fork.follows else self.hosts
+        """The nodes that will have the current rules in the end."""
+        if plan.has_liar:
+            victims = self.hosts[:2]
+            world.add(LIAR, [host.name for host in victims], participant=Liar(stage.inspector, victims))
+            stage.chronicle.unheard = {LIAR}
+        if past is None:
+            return
+        for host in world.hosts.values():
+            host.disk.store = past.copy()
+            stage.inspector.chains.starts_on(host, stage.inspector.chains.heaviest)
+
+    def _add(self, name: str, connect: Sequence[str], rulebook: Rulebook, hash_rate: float = 0) -> Host:
+        plan, world = self._plan, self._stage.world
+        config = NodeConfig(rulebook, mine_interval_s=0 if hash_rate else None)
+        if plan.is_encrypted:
+            entropy = SeededEntropy(world.seed, f"{name}/identity")
+            identity = Identity(SigningKey(entropy.bytes(32)), entropy.bytes(32))
+            # A participant reads and writes plain frames, so the liar's victims have to accept those too.
+            config = replace(config, channel=channels(identity, accepts_plain=plan.has_liar))
+        if plan.payers.overflows:
+            config = replace(config, mempool=SMALL_MEMPOOL)
+        mine_to = reward_key(len(world.hosts)) if hash_rate else None
+        return world.add(name, connect, discover=plan.discovers, mine_to=mine_to, hash_rate=hash_rate, config=config)
+
+    def _until(self, condition: Callable[[], bool], limit_s: float) -> None:
+        """Run until a condition holds, or until a checker has failed, since it may then never hold."""
+        self._stage.until(lambda: bool(self._stage.inspector.violations) or condition(), limit_s)
+
+    def end_fork(self) -> list[Host]:
+        """Let a new node with the current rules join both sides of the fork, and then stop the old nodes.
+
+        If the plan says so, they are restarted with the current rules. Returns all nodes that have the
+        current rules.
+        """
+        stage, fork = self._stage, self._plan.fork
+        if fork is None:
+            return self.hosts
+        new, old, height = self.hosts[0], self._old[0], fork.upgrade.height
+        is_near = height <= fork.past + NEAR_BLOCKS
+        limit_s = FORK_PATIENCE * self._plan.interval_s
+        if is_near:
+            self._until(lambda: new.node.queries.tip.height >= height, limit_s)
+        # The upgraded miners wait until the new node has caught up. Otherwise their chain would soon have more work
+        # than the old one, and would free a node that is stuck on the old headers.
+        rates = [host.hash_rate for host in self.hosts]
+        for host in self.hosts:
+            host.set_hash_rate(0)
+        if is_near:
+            self._until(lambda: _weight(old) > max(map(_weight, self.hosts)), limit_s)
+        old.set_hash_rate(0)
+        old.ask(SetMining(None))
+        joiner = self._add("joiner", [host.name for host in stage.random.shuffled((new, old))], stage.world.rulebook)
+        joiner.start()
+        self._until(lambda: _weight(joiner) >= _weight(new), TRAVEL_S)
+        for host, rate in zip(self.hosts, rates, strict=True):
+            host.set_hash_rate(rate)
+        self._until(lambda: _weight(self._old[1]) >= _weight(old) or not is_near, TRAVEL_S)
+        for host in self._old:
+            host.stop()
+        stage.until(lambda: not any(host.is_running for host in self._old), TRAVEL_S)
+        if not fork.follows:
+            return [*self.hosts, joiner]
+        for host in self._old:
+            host.go_by(stage.world.rulebook)
+            host.start()
+        return [*self.hosts, *self._old, joiner]
+
+
+def _weight(host: Host) -> int:
+    tip = host.node.queries.tip
+    return host.rulebook.weight(tip.work, tip.height)

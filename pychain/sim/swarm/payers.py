@@ -1,0 +1,203 @@
+"""The users of a swarm: wallets that pay in bursts, spend coins at once, raise fees, cancel, and spend twice."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from hashlib import sha256
+from types import MappingProxyType
+
+from pychain.base.entropy import Random
+from pychain.base.time import NS
+from pychain.chain.transaction import MAX_MEMO_BYTES, Transfer
+from pychain.sim.checkers.payments import PaymentChecker
+from pychain.sim.host import Host
+from pychain.sim.swarm.hostile import Forger
+from pychain.sim.world import World
+from pychain.wallet.keys import PrivateKey, dev_key
+from pychain.wallet.payment import Payment, fee_for, sign_transfer
+
+ALLOCATION = 10**12
+"""The coins of each rich account in genesis."""
+FUNDING = 10**9
+"""What a rich account pays to a new one."""
+QUEUE = 64
+"""The transfers of one account that a node accepts at a time."""
+CALL_NS = 100_000
+"""Time between an answer and the next call, as in a batch of JSON-RPC calls."""
+RETRY_NS = NS
+FEE_RATE = 20_000
+SHOP = dev_key(0).public_key
+
+
+def account_key(name: str, index: int) -> PrivateKey:
+    return PrivateKey(sha256(f"swarm/{name}/{index}".encode()).digest())
+
+
+def rich_keys(count: int) -> list[PrivateKey]:
+    """The keys of the accounts that genesis funds for the payers."""
+    return [account_key("rich", index) for index in range(count)]
+
+
+class Wallet:
+    """Makes payments through one node, one after the other. It waits while the node is down or refuses a payment."""
+
+    def __init__(self, payers: Payers, host: Host, orders: Iterator[tuple[PrivateKey, Payment]]) -> None:
+        self.then: Callable[[Transfer], None] = lambda transfer: None
+        """Called with each transfer that the node has accepted."""
+        self._payers = payers
+        self._host = host
+        self._orders = orders
+        self._order = next(orders, None)
+        self._asked_life_ns: int | None = None
+        """When the node that owes an answer had started. A node that has crashed since will never answer."""
+        payers.world.heap.after(0, self._poll)
+
+    def _poll(self) -> None:
+        if self._order is not None and not self._payers.is_over:
+            self._pay()
+            self._payers.world.heap.after(RETRY_NS, self._poll)
+
+    def _pay(self) -> None:
+        host = self._host
+        if self._order is None or not host.is_running or host.is_paused or self._asked_life_ns == host.started_ns:
+            return
+        key, payment = self._order
+        if host.node.queries.account(key.public_key).balance:
+            transfer = self._payers.sign(key, host.node.queries.pending.next_sequence(key.public_key), payment)
+            self._asked_life_ns = host.started_ns
+            self._payers.checker.submit(host, transfer.raw, partial(self._answered, transfer))
+
+    def _answered(self, transfer: Transfer, is_accepted: bool) -> None:
+        self._asked_life_ns = None
+        if is_accepted:
+            self._order = None if self._payers.is_over else next(self._orders, None)
+            # A node must not be fed while it carries out its effects.
+            self._payers.world.heap.after(0, partial(self.then, transfer))
+            self._payers.world.heap.after(CALL_NS, self._pay)
+
+
+class Payers:
+    """Starts episodes of payments. Each episode has accounts of its own."""
+
+    def __init__(
+        self, world: World, checker: PaymentChecker, forger: Forger, random: Random, keys: Sequence[PrivateKey]
+    ) -> None:
+        """keys: of the rich accounts, one for each episode and as many as a flood needs."""
+        self.world = world
+        self.checker = checker
+        self.hosts: Sequence[Host] = ()
+        """The nodes through which payments are made."""
+        self.crashes = False
+        """Whether a node may be crashed right after its answer."""
+        self.is_over = False
+        """Set it to end all payments."""
+        self._forger = forger
+        self._random = random
+        self._rich = list(keys)
+        self._fresh = 0
+
+    def sign(self, key: PrivateKey, sequence: int, payment: Payment) -> Transfer:
+        return sign_transfer(key, self.world.rulebook.spec.genesis_hash, sequence, payment)
+
+    def _any_host(self) -> Host:
+        return self.hosts[self._random.below(len(self.hosts))]
+
+    def _payment(self, recipient: bytes = SHOP, amount: int = 1_000, memo: bytes = b"") -> Payment:
+        size = Payment(recipient, amount, 0, memo).size
+        return Payment(recipient, amount, fee_for(size, FEE_RATE + self._random.below(FEE_RATE)), memo)
+
+    def _wallet(self, host: Host, key: PrivateKey, count: int) -> Wallet:
+        return Wallet(self, host, ((key, self._payment()) for _ in range(count)))
+
+    def _soon(self, limit_s: int, action: Callable[[], None]) -> None:
+        """Do something at once, or at a random time within the limit."""
+        self.world.heap.after(self._random.below(2) * self._random.below(limit_s * NS), action)
+
+    def _crash(self, host: Host) -> None:
+        if self.crashes and host.is_running:
+            host.crash()
+            host.start()
+            self.checker.look()
+
+    # --- the episodes
+
+    def burst(self, size: int) -> None:
+        """One account pays as fast as its node allows. More than `QUEUE` payments take several blocks."""
+        self._wallet(self._any_host(), self._rich.pop(), size)
+
+    def crash_after_answer(self, size: int) -> None:
+        """A node crashes as soon as it has accepted a payment, before any peer has it."""
+        host, last = self._any_host(), self._random.below(min(size, 4))
+        wallet = self._wallet(host, self._rich.pop(), last + 1)
+        wallet.then = lambda transfer: self._crash(host) if transfer.sequence == last else None
+
+    def spend_at_once(self, size: int) -> None:
+        """Coins pass through a line of new accounts. Each account spends them as soon as its node has the block."""
+        self._pass_on(self._rich.pop(), 1 + self._random.below(3), size)
+
+    def _pass_on(self, source: PrivateKey, hops: int, size: int) -> Wallet:
+        """Returns the wallet of the last account, which makes several payments."""
+        for hop in range(hops):
+            self._fresh += 1
+            fresh = account_key("fresh", self._fresh)
+            Wallet(self, self._any_host(), iter([(source, self._payment(fresh.public_key, FUNDING >> hop))]))
+            source = fresh
+        return self._wallet(self._any_host(), source, 1 + self._random.below(min(size, 6)))
+
+    def undo_funding(self, size: int) -> None:
+        """A reorganisation takes back the funding of a payment. In half of the cases the new branch spends it twice."""
+        source, conflicts = self._rich.pop(), self._random.below(2)
+        wallet = self._pass_on(source, 1 + self._random.below(2), size)
+
+        def reorganise() -> None:
+            if not self.is_over:
+                self._forger.take_back(self._any_host(), source, conflicts=bool(conflicts))
+
+        wallet.then = lambda transfer: self._soon(30, reorganise) if transfer.sequence == 0 else None
+
+    def replace(self, size: int) -> None:
+        """A payment is signed a second time, with a higher fee or with the same, for the same node or for another."""
+        key, host, count = self._rich.pop(), self._any_host(), 1 + self._random.below(min(size, 6))
+        other = self._any_host() if self._random.below(2) else host
+
+        def again(first: Transfer) -> None:
+            rival = self.sign(key, first.sequence, Payment(SHOP, first.amount + 1, first.fee << self._random.below(2)))
+            if other.is_running and not self.is_over:
+                self.checker.submit(other, rival.raw)
+
+        chosen = self._random.below(count)
+        wallet = self._wallet(host, key, count)
+        wallet.then = lambda first: self._soon(3, partial(again, first)) if first.sequence == chosen else None
+
+    def cancel(self, size: int) -> None:
+        """The operator drops a payment, and in half of the cases the node crashes right after that."""
+        host, crashes = self._any_host(), self._random.below(2)
+
+        def drop(transfer: Transfer) -> None:
+            if host.is_running:
+                self.checker.cancel(
+                    host, transfer.txid, lambda: host.later(0, partial(self._crash, host)) if crashes else None
+                )
+
+        self._wallet(host, self._rich.pop(), 1).then = lambda transfer: self._soon(3, partial(drop, transfer))
+
+    def flood(self, accounts: int, has_memos: bool) -> Host:
+        """Many accounts fill their queues at one node, call after call. Returns that node."""
+        keys, host = [self._rich.pop() for _ in range(accounts)], self._any_host()
+        memo = bytes(MAX_MEMO_BYTES if has_memos else 0)
+        Wallet(self, host, ((key, self._payment(memo=memo)) for key in keys for _ in range(QUEUE)))
+        return host
+
+
+EPISODES: Mapping[str, Callable[[Payers, int], None]] = MappingProxyType(
+    {
+        "burst": Payers.burst,
+        "crash after answer": Payers.crash_after_answer,
+        "spend at once": Payers.spend_at_once,
+        "undo funding": Payers.undo_funding,
+        "replace": Payers.replace,
+        "cancel": Payers.cancel,
+    }
+)
+"""Each is called with the most payments that it may make."""

@@ -1,0 +1,33 @@
+"""Choosing parts of a swarm's configuration by what they contain."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import count
+
+from pychain.sim.swarm.faults import FAULTS
+from pychain.sim.swarm.plan import Plan, plan_of
+
+
+def gene(name: str, is_wanted: Callable[[Plan], object]) -> str:
+    """The first variant of a gene whose plan is as wanted, in the form `NAME:SEED`."""
+    return next(
+        f"{name}:{seed}" for seed in count() if is_wanted(plan_of(0, {"rules": ROOMY, name: seed}, len(FAULTS)))
+    )
+
+
+def episodes(*names: str) -> str:
+    """Payers that do only these things, each of them, without a flood or a further reorganisation."""
+
+    def is_wanted(plan: Plan) -> bool:
+        payers = plan.payers
+        return {name for name, _ in payers.episodes} == set(names) and not (payers.flood or payers.reorganisations)
+
+    return gene("payers", is_wanted)
+
+
+ROOMY = next(seed for seed in count() if plan_of(seed, {}, len(FAULTS)).spec.max_block_bytes > 1_000_000)
+"""A variant of the gene `rules` with large blocks, which floods need."""
+NO_FORK = gene("upgrade", lambda plan: plan.fork is None)
+PLAIN = "/".join([episodes(), NO_FORK, gene("settings", lambda plan: not plan.is_encrypted)])
+"""Only steady payments, no hard fork and no encryption: such a run takes a third of the usual time."""

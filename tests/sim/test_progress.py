@@ -1,0 +1,94 @@
+"""The checkers of progress fail when the part of the node that they check is taken out."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from pychain.ledger.holding import Holding
+from pychain.ledger.mempool import Policy
+from pychain.ledger.own import OwnTransfers
+from pychain.ledger.transfers import TransferIntake
+from pychain.node.own_table import OwnTable
+from pychain.p2p.buckets import Buckets
+from pychain.p2p.inv_window import InvWindow
+from pychain.p2p.messages import Ping
+from pychain.p2p.targets import Targets
+from pychain.p2p.transfer_announcer import TransferAnnouncer
+from pychain.sim.play import play
+from pychain.sim.scenarios.swarm import SWARM
+from tests.sim.genes import PLAIN, ROOMY, episodes, gene
+from tests.sim.planted import nothing
+
+MAX_RUNS = 20
+"""Each fault shows in one of the first few."""
+
+DROP = OwnTransfers.drop
+
+CRASH = episodes("crash after answer")
+UNDO = episodes("undo funding")
+TWO_NODES = gene("links", lambda plan: len(plan.links) == 2 and plan.delay_ms <= 30)
+NO_FAULTS = gene("faults", lambda plan: plan.rounds == 0 and not plan.rests)
+FLOOD = gene("payers", lambda plan: plan.payers.flood == 40 and not (plan.payers.episodes or plan.payers.pause_s))
+DAEMON = gene("settings", lambda plan: plan.is_encrypted and not plan.discovers)
+LONG_FORK = gene("upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes)
+
+
+def drop_without_log(self: OwnTransfers, *arguments: Any) -> None:
+    DROP(self, *arguments)
+    self.unlogged.pop()
+
+
+def drop_instead_of_deferring(self: Holding, transfer: Any, why: Policy, wall_s: int) -> None:
+    self.drop(transfer, why, wall_s)
+
+
+def refuse_pings(self: Buckets, message: object, mono_ns: int) -> bool:
+    return not isinstance(message, Ping)
+
+
+FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
+    "own transfers are not written": (OwnTable, "write_log", nothing, CRASH, "payment-lost"),
+    "own transfers are not read back": (OwnTransfers, "read_back", nothing, UNDO, "payment-lost"),
+    "the mempool is not announced again": (TransferAnnouncer, "replay", nothing, CRASH, "payment-not-mined"),
+    "deferred transfers are not offered": (TransferIntake, "offer_held", nothing, UNDO, "payment-not-mined"),
+    "a conflict of the funding is ignored": (Holding, "drop_unfundable", nothing, UNDO, "payment-not-mined"),
+    "a reorganisation drops": (Holding, "on_removed", drop_instead_of_deferring, UNDO, "false-drop-reason"),
+    "a conflict is ignored": (Holding, "drop", nothing, episodes("replace", "undo funding"), "payment-not-dropped"),
+    "drops are not written": (OwnTransfers, "drop", drop_without_log, episodes("cancel"), "dropped-payment-offered"),
+    "only the best header is followed": (
+        Targets,
+        "_heavier_than_tip",
+        lambda self: [],
+        f"{LONG_FORK}/{TWO_NODES}/{NO_FAULTS}",
+        "best-chain",
+    ),
+    "announcements have no rate": (
+        InvWindow,
+        "closed_until",
+        nothing,
+        f"{FLOOD}/rules:{ROOMY}/{TWO_NODES}/{DAEMON}/{NO_FAULTS}",
+        "honest-peer-accused",
+    ),
+    "pings count as a flood": (Buckets, "allow", refuse_pings, TWO_NODES, "honest-peer-penalised"),
+}
+"""By name: the method that is replaced, its replacement, the genes that provoke the fault, and the rule that breaks."""
+
+
+def broken_rules(seed: int, genes: str) -> list[str]:
+    failures = play(SWARM, seed, {"genes": f"{PLAIN}/{genes}"}).report.failures
+    return [line.split(": ")[1] for line in failures]
+
+
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.wide] * (FLOOD in genes)) for name, (*_, genes, _) in FAULTS.items()]
+)
+def test_a_missing_fix_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    owner, method, replacement, genes, rule = FAULTS[name]
+    with monkeypatch.context() as patch:
+        patch.setattr(owner, method, replacement)
+        seed = next((seed for seed in range(MAX_RUNS) if rule in broken_rules(seed, genes)), None)
+    assert seed is not None
+    assert broken_rules(seed, genes) == [], "the same run passes with the fix"
