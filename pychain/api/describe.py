@@ -26,9 +26,7 @@ directory has the port, `.cookie` a user and password for local programs:
 `pychain rpc METHOD [ARGS]` does the same and finds the port and the cookie itself.
 
 - `POST /rpc`; [http.md](http.md) describes access, and what else is on the port. `POST /` is for clients of Bitcoin
-  Core, such as `bitcoin-cli`, and differs only where Core's form contradicts what is promised here: a wrong number of
-  parameters is answered with -1 and the method's help, `help` for an unknown method is a result, a batch without calls
-  gets an empty list, and the `version` of `getnetworkinfo` is Core's. `warnings` are one text at both, as in Core 27.
+  Core, such as `bitcoin-cli`: see [the differences](#differences-from-bitcoin-core).
 - Requests with `"jsonrpc": "2.0"` follow that specification, including batches and notifications. Any other request is
   served as Bitcoin Core serves its 1.x clients: the answer has both `result` and `error`, and the HTTP status is 500
   for an error (404 for an unknown method, 400 for an invalid request).
@@ -37,6 +35,69 @@ directory has the port, `.cookie` a user and password for local programs:
 - Amounts are integers in base units, 100,000,000 per coin. Above 2^53 (90 million coins) they need a JSON parser with
   64-bit integers: JavaScript's `JSON.parse` and others that read numbers as floating-point lose the last digits.
 - A batch has at most 1,000 calls; they are executed one after the other. Each call of a longer one gets an error."""
+
+
+_CORE = """## Differences from Bitcoin Core
+
+`POST /` serves the same methods as `POST /rpc`, in Core's form where that differs. A wrong number of parameters is
+answered with -1 and the method's help, `help` for an unknown method is a result, and a batch without calls gets an
+empty list. The `version` of `getnetworkinfo` is that of Core 27, whose `warnings` are one text, as here. These fields
+exist only at `/`:
+
+- `getblockheader`: `nTx`, which is 0 if the block is not stored.
+- `getrawtransaction`: `time`, and `in_active_chain` if the call names a block.
+- `testmempoolaccept`: `vsize` and `fees.base`.
+- `getpeerinfo`: `bip152_hb_to` and `bip152_hb_from`, which are always false.
+
+Released fields keep their values, so the following differ from Core at both paths. Check them before you reuse a
+program that was written for Core.
+
+""" + "\n".join(
+    f"| {' | '.join(row)} |"
+    for row in (
+        ("call", "pychain", "Bitcoin Core", "what to do"),
+        ("---",) * 4,
+        (
+            "`getrawtransaction` in a block off the active chain",
+            "`confirmations: -1`, with `blocktime` and `time`",
+            "`confirmations: 0`, without them",
+            "test `confirmations > 0`, or read `in_active_chain`",
+        ),
+        ("`getrawtransaction` in the mempool", "`confirmations: 0`", "no such field", "test `confirmations > 0`"),
+        (
+            "`getblockstats`: `avgfeerate`, `minfeerate`, `maxfeerate`, `feerate_percentiles`",
+            "base units per kilobyte (1,000 bytes)",
+            "satoshis per byte",
+            "divide by 1,000",
+        ),
+        (
+            "other fee rates in results: `estimatesmartfee`, `relayfee`, `mempoolminfee` and the like",
+            "integers, base units per kilobyte",
+            "coins per kilobyte",
+            "divide by 100,000,000; the parameter `maxfeerate` is in coins, as in Core",
+        ),
+        ("amounts, such as `fees.base` and `total_fee`", "integers, base units", "coins", "divide by 100,000,000"),
+        (
+            "a second `setban ... add` of the same subnet",
+            "replaces the ban, and may shorten it",
+            "error -23, and the ban stays",
+            "read `listbanned` first",
+        ),
+        (
+            "`getpeerinfo`: `connection_type`",
+            "`outbound`; also `guest`, for a libp2p program",
+            "`outbound-full-relay`",
+            "accept both names",
+        ),
+        (
+            "`getnetworkinfo`: `localaddresses`",
+            "also private and loopback addresses; `score` is 0",
+            "public addresses only",
+            "set `external` for an address that strangers can dial",
+        ),
+        ("transactions", "`sender`, `recipient` and `amount`", "`vin` and `vout`", "read the account fields"),
+    )
+)
 
 
 def overview_text(groups: Iterable[Group], methods: Mapping[str, Method]) -> str:
@@ -63,7 +124,7 @@ def method_text(method: Method) -> str:
 
 def page(groups: Iterable[Group]) -> str:
     """The whole of docs/api.md."""
-    parts = [_INTRODUCTION, _codes()]
+    parts = [_INTRODUCTION, _codes(), _CORE]
     for group in groups:
         parts.append(f"## {group.title}")
         parts += [method_markdown(method) for method in group.methods]

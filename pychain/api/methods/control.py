@@ -81,8 +81,13 @@ def getrpcinfo(context: Context) -> RpcInfo:
 
 
 @group.method()
-def getindexinfo(context: Context) -> dict[str, IndexInfo]:
-    """The index of transactions, which every node has and which is always up to date."""
+def getindexinfo(context: Context, index_name: str | None = None) -> dict[str, IndexInfo]:
+    """The index of transactions, which every node has and which is always up to date.
+
+    Its name is `txindex`. For any other `index_name` the result is empty.
+    """
+    if index_name and index_name != "txindex":
+        return {}
     return {"txindex": IndexInfo(synced=True, best_block_height=context.queries.tip.height)}
 
 

@@ -6,15 +6,25 @@ Releases have promised both: `/rpc` to programs for this node, Core's form to Co
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
+from typing import Annotated
 
-from msgspec import UNSET, structs
+from msgspec import UNSET, Meta, UnsetType, field, structs
 
 from pychain.api.context import Context
 from pychain.api.errors import RpcError
+from pychain.api.feelimit import DEFAULT_MAX_FEE_RATE, MaxFeeRate
 from pychain.api.method import Group, Method, table
-from pychain.api.methods import control, network
+from pychain.api.methods import control, mempool, network
+from pychain.api.methods.lookups import known_block
+from pychain.api.methods.mempool import Acceptance, TestedTransfers
 from pychain.api.methods.network import NetworkInfo
+from pychain.api.types import Bytes, Count, HashHex, Hex, UnixTime
+from pychain.api.views.blocks import HeaderView, header_view
 from pychain.api.views.peers import PeerView
+from pychain.api.views.transactions import CoinbaseView, PendingFees, TransferView
+from pychain.base.codec import Reader
+from pychain.chain.header import HEADER_BYTES
 
 group = Group("core", "As Bitcoin Core answers")
 
@@ -28,6 +38,78 @@ class CorePeer(PeerView, kw_only=True):
 
     bip152_hb_to: bool = False
     bip152_hb_from: bool = False
+
+
+class CoreHeader(HeaderView, kw_only=True):
+    """A header with the number of its block's transactions, which is 0 if the block is not stored."""
+
+    tx_count: Count = field(name="nTx")
+
+
+class CoreTransfer(TransferView, kw_only=True, tag="transfer"):
+    """`time` is the same as `blocktime`. `in_active_chain` is there if the call has named a block."""
+
+    time: UnixTime | UnsetType = UNSET
+    in_active_chain: bool | UnsetType = UNSET
+
+
+class CoreCoinbase(CoinbaseView, kw_only=True, tag="coinbase"):
+    """A coinbase with the additional fields of `CoreTransfer`."""
+
+    time: UnixTime | UnsetType = UNSET
+    in_active_chain: bool | UnsetType = UNSET
+
+
+class CoreAcceptance(Acceptance, kw_only=True):
+    """An allowed transfer has its size and fee under Core's names too."""
+
+    vsize: Bytes | UnsetType = UNSET
+    fees: PendingFees | UnsetType = UNSET
+
+
+@group.method()
+async def getblockheader(context: Context, blockhash: HashHex, verbose: bool = True) -> CoreHeader | str:
+    """Adds `nTx`. Only the block itself has that number, so the block is read."""
+    entry = known_block(context, blockhash)
+    if not verbose:
+        return entry.header.raw.hex()
+    view = header_view(context.queries, entry)
+    raw = None
+    if entry.has_body:
+        with suppress(OSError):  # the header of a damaged block is still known
+            raw = context.queries.raw_block(entry) or await context.backend.body(entry.hash)
+    return CoreHeader(**structs.asdict(view), tx_count=0 if raw is None else Reader(raw, HEADER_BYTES).compact_size())
+
+
+@group.method(aliases={"verbosity": "verbose"}, settled=True)
+async def getrawtransaction(
+    context: Context,
+    txid: HashHex,
+    verbose: bool | Annotated[int, Meta(ge=0, le=2)] = False,
+    blockhash: HashHex | None = None,
+) -> CoreTransfer | CoreCoinbase | Hex:
+    """Adds `time` and `in_active_chain`."""
+    view = await mempool.getrawtransaction(context, txid, verbose, blockhash)
+    if isinstance(view, str):
+        return view
+    kind = CoreTransfer if isinstance(view, TransferView) else CoreCoinbase
+    is_active = UNSET if blockhash is None else view.confirmations != -1
+    return kind(**structs.asdict(view), time=view.blocktime, in_active_chain=is_active)
+
+
+@group.method()
+async def testmempoolaccept(
+    context: Context,
+    rawtxs: TestedTransfers,
+    maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE,  # noqa: PT028  # not a test
+) -> list[CoreAcceptance]:
+    """Adds `vsize` and `fees`."""
+    return [
+        CoreAcceptance(
+            **structs.asdict(each), vsize=each.size, fees=UNSET if each.fee is UNSET else PendingFees(base=each.fee)
+        )
+        for each in await mempool.testmempoolaccept(context, rawtxs, maxfeerate)
+    ]
 
 
 @group.method()

@@ -42,6 +42,7 @@ group = Group("mempool", "Transactions")
 
 MAX_TESTED = 25
 """As in Core."""
+TestedTransfers = Annotated[list[Hex], Meta(min_length=1, max_length=MAX_TESTED)]
 NOT_PENDING = {Code.INVALID_ADDRESS_OR_KEY: "it is not in the mempool"}
 NOT_DECODED = {Code.DESERIALIZATION_ERROR: "the hex is not a transaction"}
 UNSAFE_RECIPIENT = "unsafe-recipient"
@@ -188,7 +189,7 @@ async def droptransaction(context: Context, txid: HashHex) -> None:
 @group.method(errors={Code.INVALID_PARAMETER: f"none, or over {MAX_TESTED}"} | NOT_DECODED, example=(["00"],))
 async def testmempoolaccept(
     context: Context,
-    rawtxs: Annotated[list[Hex], Meta(min_length=1, max_length=MAX_TESTED)],
+    rawtxs: TestedTransfers,
     maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE,  # noqa: PT028  # not a test
 ) -> list[Acceptance]:
     """Whether the mempool would accept these. Each is checked by itself, signature included; nothing changes."""

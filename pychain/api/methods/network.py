@@ -39,8 +39,8 @@ HostText = Annotated[str, Meta(max_length=512, description="an IP address, or a 
 
 
 class LocalAddress(Struct, kw_only=True):
-    """Where peers can connect: where this node listens, and last the address at which several peers see it. `score` has
-    no meaning here: all are equal."""
+    """Where peers can connect: where this node listens, and last the address at which several peers see it. It is
+    never a wildcard such as 0.0.0.0. `score` has no meaning here: all are equal."""
 
     address: str
     port: int
@@ -302,7 +302,8 @@ async def setban(
 ) -> None:
     """Ban an address or subnet for `bantime` seconds (0: a day) from now on, or remove a ban.
 
-    `absolute` means that `bantime` is a Unix time. Existing connections are closed.
+    `absolute` means that `bantime` is a Unix time. Existing connections are closed. A second ban of the same subnet
+    replaces the first, even if it is shorter.
     """
     duration_s = 0
     if command == "add":

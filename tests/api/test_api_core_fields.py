@@ -1,0 +1,71 @@
+"""The fields that clients of Bitcoin Core get at `POST /`, and the differences that docs/api.md lists."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from pychain.wallet.keys import dev_key
+from tests.api.node import ApiNode, Caller
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
+    with ApiNode(tmp_path_factory.mktemp("core") / "node") as started:
+        yield started
+
+
+@pytest.fixture
+def core(node: ApiNode) -> Iterator[Caller]:
+    caller = node.another()
+    caller.path = "/"
+    yield caller
+    caller.close()
+
+
+def test_a_transfer_has_cores_fields_on_its_way_into_a_block_and_out(node: ApiNode, core: Caller) -> None:
+    raw = node.transfer(dev_key(0), dev_key(1), 5, fee=1000)
+    (tested,) = node.call("testmempoolaccept", [raw])
+    assert core.call("testmempoolaccept", [raw]) == [tested | {"vsize": len(raw) // 2, "fees": {"base": 1000}}]
+    txid = core.call("sendrawtransaction", raw)
+    assert core.call("getrawtransaction", txid) == raw
+    assert core.call("getrawtransaction", txid, 1) == node.call("getrawtransaction", txid, 1)
+
+    (block,) = node.generate(1)
+    header = node.call("getblockheader", block)
+    assert core.call("getblockheader", block) == header | {"nTx": 2}
+    assert core.call("getblockheader", block, False) == node.call("getblockheader", block, False)
+    assert core.call("getblockstats", block)["avgfeerate"] == 1000 * 1000 // tested["size"]
+    assert core.call("testmempoolaccept", [raw]) == node.call("testmempoolaccept", [raw]), "refused: no size, no fee"
+    for each in node.call("getblock", block)["tx"]:
+        mined = node.call("getrawtransaction", each, True) | {"time": header["time"]}
+        assert core.call("getrawtransaction", txid=each, verbosity=1) == mined
+        assert core.call("getrawtransaction", each, True, block) == mined | {"in_active_chain": True}
+
+    node.call("invalidateblock", block)
+    stale = core.call("getrawtransaction", txid, True, block)
+    assert (stale["in_active_chain"], stale["confirmations"]) == (False, -1)
+    node.call("reconsiderblock", block)
+
+
+def test_a_header_without_its_block_has_no_transactions(node: ApiNode, core: Caller) -> None:
+    snapshot = node.call("dev_snapshot")
+    (block,) = node.generate(1)
+    header = node.call("getblockheader", block, False)
+    node.call("dev_revert", snapshot)
+    node.call("setnetworkactive", True)
+    node.call("submitheader", header)
+    assert core.call("getblockheader", block)["nTx"] == 0
+    assert core.call("getblockheader", node.call("getblockhash", 0))["nTx"] == 1
+
+
+def test_an_index_can_be_asked_for_by_name(core: Caller) -> None:
+    assert core.call("getindexinfo", "txindex") == core.call("getindexinfo") != {}
+    assert core.call("getindexinfo", index_name="coinstatsindex") == {}
+
+
+def test_a_second_ban_replaces_the_first(core: Caller) -> None:
+    for seconds in (100_000, 1_000):
+        core.call("setban", "192.0.2.1", "add", seconds)
+    assert [ban["ban_duration"] for ban in core.call("listbanned")] == [1_000]
