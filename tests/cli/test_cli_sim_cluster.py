@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -137,3 +139,36 @@ def test_a_cluster_that_is_not_there(shell: Shell, tmp_path: Path, monkeypatch: 
     assert "needs tcp://HOST:PORT" in shell.fails(2, "sim", "sweep", "race", "--seeds", "1", "--scheduler", "here")
     both = ("sim", "sweep", "race", "--seeds", "1..2", "--scheduler", "tcp://127.0.0.1:1", "--jobs", "2")
     assert "--jobs is for this machine" in shell.fails(2, *both)
+
+
+@pytest.mark.parametrize(
+    ("lose", "expected"),
+    [
+        (DaskCluster.kill_worker, "the last worker of the Dask cluster has died after 0 of 2 runs"),
+        (DaskCluster.kill_scheduler, "no Dask scheduler answers at"),
+    ],
+    ids=["worker", "scheduler"],
+)
+def test_a_sweep_fails_when_it_loses_its_cluster(
+    tmp_path: Path, lose: Callable[[DaskCluster], None], expected: str
+) -> None:
+    from distributed import Client
+
+    cluster = DaskCluster(tmp_path)
+    try:
+        cluster.add_worker()
+        words = ("sim", "sweep", "race", "--seeds", "1..2", "--set", "blocks=100000", "--scheduler", cluster.address)
+        with Client(cluster.address, set_as_default=False) as client:
+            client.wait_for_workers(1, timeout=PATIENCE_S)
+            sweep = subprocess.Popen([sys.executable, "-m", "pychain", *words], stderr=subprocess.PIPE, text=True)
+            _until(lambda: any(client.processing().values()))
+        try:
+            lose(cluster)
+            _, error = sweep.communicate(timeout=PATIENCE_S)
+        finally:
+            sweep.kill()
+    finally:
+        cluster.close()
+    assert sweep.returncode == 1
+    assert expected in error
+    assert "Traceback" not in error

@@ -48,6 +48,9 @@ class DaskCluster:
         """Kill the one that was started last."""
         _kill(self._workers.pop())
 
+    def kill_scheduler(self) -> None:
+        self._scheduler.kill()
+
     def close(self) -> None:
         for process in (*self._workers, self._scheduler):
             _kill(process)

@@ -2,6 +2,7 @@
 
 All workers must run the same code as this process, or their results would not be comparable; each is asked before the
 first run, and says so again with every run, as workers may join later. A run whose worker dies is done by another.
+If no worker is left and none joins, the sweep fails.
 """
 
 from __future__ import annotations
@@ -25,14 +26,15 @@ from pychain.sim.play import Report
 from pychain.sim.registries import REGISTRIES
 
 if TYPE_CHECKING:
-    from distributed import Client
+    from distributed import Client, as_completed
 
 CONNECT_S = 10
-"""Time for the scheduler to answer, and for the first worker to be there."""
+"""Time for the scheduler to answer, and for a worker to join a cluster that has none."""
 _LOADING = Lock()
 """A worker may have several threads, but a user's file is executed once."""
 LOOK_S = 1.0
-"""A worker looks this often whether its run is still wanted."""
+"""A worker checks this often whether its run is still wanted, and a sweep whether the cluster still has workers."""
+_POLL_S = 0.02
 
 
 class OtherCodeError(PychainError):
@@ -80,7 +82,13 @@ def _run_all(client: Client, cells: Sequence[Cell], done: Callable[[Report], Non
     del futures  # workers keep results as long as somebody has their futures, and do them again when one dies
     finished: dict[int, Outcome] = {}
     try:
-        for future in results:
+        while waited:
+            if not _wait_for_result(client, results):
+                raise RunFailedError(
+                    f"the last worker of the Dask cluster has died after {len(finished)} of {len(cells)} runs, and no "
+                    f"other joined within {CONNECT_S} s: start a worker and run the sweep again"
+                )
+            future = next(results)
             place, _ = waited.pop(future.key)
             outcome = finished[place] = future.result()
             done(outcome.report)
@@ -91,12 +99,32 @@ def _run_all(client: Client, cells: Sequence[Cell], done: Callable[[Report], Non
     return [finished[place] for place in range(len(cells))]
 
 
-def _check_workers(client: Client, scheduler: str) -> None:
-    """RunFailedError if there are no workers, or one runs other code."""
+def _wait_for_result(client: Client, results: as_completed) -> bool:
+    """Wait until a run has ended. Returns False if the cluster has lost all its workers, because Dask would wait for
+    ever."""
+    check_at = time.monotonic() + LOOK_S
+    while not results.has_ready():
+        time.sleep(_POLL_S)
+        if time.monotonic() >= check_at:
+            if not _wait_for_worker(client):
+                return False
+            check_at = time.monotonic() + LOOK_S
+    return True
+
+
+def _wait_for_worker(client: Client) -> bool:
+    """Returns True as soon as the cluster has a worker, and False if none joins in time."""
     try:
         client.wait_for_workers(1, timeout=CONNECT_S)
     except TimeoutError:
-        raise RunFailedError(f"the Dask cluster at {scheduler} has no workers") from None
+        return False
+    return True
+
+
+def _check_workers(client: Client, scheduler: str) -> None:
+    """RunFailedError if there are no workers, or one runs other code."""
+    if not _wait_for_worker(client):
+        raise RunFailedError(f"the Dask cluster at {scheduler} has no workers")
     mine = own_code()
     for worker, code in sorted(client.run(own_code, on_error="return").items()):
         if code != mine:
