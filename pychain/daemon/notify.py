@@ -13,6 +13,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from subprocess import DEVNULL
+from typing import NamedTuple
 
 from pychain.api.backend import Backend
 from pychain.chain.block import decode_block
@@ -40,6 +41,16 @@ RETRY_S = 1.0
 _log = logging.getLogger(__name__)
 
 
+class _Command(NamedTuple):
+    """A shell command, and the name of the setting that it comes from."""
+
+    setting: str
+    line: str
+
+    def __str__(self) -> str:
+        return f"{self.setting}: the command `{self.line}`"
+
+
 class Notifier:
     """Runs the commands. During a sync there are none for blocks, and for transactions only if the node was away."""
 
@@ -53,11 +64,11 @@ class Notifier:
     ) -> None:
         """block, transaction: shell commands, None for none; they are ended after `timeout_s`. watched: public keys."""
         self._backend = backend
-        self._block = block
-        self._transaction = transaction
+        self._block = None if block is None else _Command("blocknotify", block)
+        self._transaction = None if transaction is None else _Command("walletnotify", transaction)
         self._watched = frozenset(watched)
         self._timeout_s = timeout_s
-        self._waiting: deque[tuple[str, bytes]] = deque()
+        self._waiting: deque[tuple[_Command, bytes]] = deque()
         """Commands, and what each is run for."""
         self._running = 0
         self._slow = 0
@@ -101,7 +112,7 @@ class Notifier:
             try:
                 raw = await self._backend.body(block_hash)
             except OSError as error:
-                _log.warning("no command is run for the transactions of a block that cannot be read: %s", error)
+                _log.warning("walletnotify is not run for the transactions of a block that cannot be read: %s", error)
                 continue
             for txid in [] if raw is None else await self._backend.aside(partial(self._found, raw)):
                 self._start(self._transaction, txid)
@@ -112,11 +123,11 @@ class Notifier:
         transactions = decode_block(raw).transactions
         return [each.txid for each in transactions if not self._watched.isdisjoint(_accounts(each))]
 
-    def _start(self, command: str | None, name: bytes) -> None:
+    def _start(self, command: _Command | None, name: bytes) -> None:
         if command is None:
             return
         if len(self._waiting) >= MAX_WAITING:
-            _log.warning("%d commands are waiting: none is run for %s", MAX_WAITING, hash_hex(name))
+            _log.warning("%d commands are waiting: %s is not run for %s", MAX_WAITING, command.setting, hash_hex(name))
             return
         self._waiting.append((command, name))
         self._go_on()
@@ -125,24 +136,24 @@ class Notifier:
         while self._waiting and self._running < MAX_RUNNING:
             command, name = self._waiting.popleft()
             self._running += 1
-            self._backend.spawn(self._run(command.replace(NAME, hash_hex(name))))
+            self._backend.spawn(self._run(_Command(command.setting, command.line.replace(NAME, hash_hex(name)))))
 
-    async def _run(self, command: str) -> None:
+    async def _run(self, command: _Command) -> None:
         """Run one command. The next one begins when it has ended, or has run for a minute."""
         process = await _begun(command)
         code = await _code(process, min(SLOW_S, self._timeout_s))
-        is_slow = code is None and self._slow < MAX_SLOW
+        is_slow = code is None and self._timeout_s > SLOW_S and self._slow < MAX_SLOW
         if is_slow:
-            _log.warning("the command `%s` is still running after %g s", command, SLOW_S)
+            _log.warning("%s is still running after %g s", command, SLOW_S)
             self._slow += 1
             self._leave()
         if code is None:
             code = await _code(process, max(0, self._timeout_s - SLOW_S))
         if code is None:
-            _log.warning("the command `%s` is ended after %g s", command, self._timeout_s)
+            _log.warning("%s is ended after %g s (notify_timeout_s)", command, self._timeout_s)
             await _stopped(process)
         elif code:
-            _log.warning("the command `%s` ended with %d", command, code)
+            _log.warning("%s ended with %d", command, code)
         if is_slow:
             self._slow -= 1
         else:
@@ -153,15 +164,15 @@ class Notifier:
         self._go_on()
 
 
-async def _begun(command: str) -> Process:
+async def _begun(command: _Command) -> Process:
     """The process of a command, with those that it starts in one group."""
     while True:
         try:
             return await asyncio.create_subprocess_shell(
-                command, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True
+                command.line, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True
             )
         except OSError as error:
-            _log.warning("the command `%s` cannot be started yet: %s", command, error.strerror)
+            _log.warning("%s cannot be started yet: %s", command, error.strerror)
             await asyncio.sleep(RETRY_S)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -55,7 +56,7 @@ def test_a_command_for_each_tip_and_each_transaction_of_the_watched_accounts(tmp
 def test_a_command_that_fails_is_told(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev", blocknotify="exit 3").wait_ready() as node:
         node.rpc("generatetoaddress", 1, MINER)
-        node.until(lambda: "the command `exit 3` ended with 3" in node.log)
+        node.until(lambda: "blocknotify: the command `exit 3` ended with 3" in node.log)
         assert node.stop() == 0
 
 
@@ -71,14 +72,24 @@ def test_commands_that_hang_hold_up_no_others(tmp_path: Path) -> None:
         assert node.stop() == 0
 
 
+def test_the_log_names_the_setting_of_a_command_that_hangs(tmp_path: Path) -> None:
+    hanging = {"blocknotify": "sleep 600", "walletnotify": "sleep 601", "watch": [MINER], "notify_timeout_s": 1}
+    with Daemon(tmp_path / "node", network="dev", **hanging).wait_ready() as node:
+        node.rpc("generatetoaddress", 1, MINER)
+        node.until(lambda: "blocknotify: the command `sleep 600` is ended after 1 s" in node.log)
+        node.until(lambda: "walletnotify: the command `sleep 601` is ended after 1 s" in node.log)
+        assert "still running after" not in node.log
+        assert node.stop() == 0
+
+
 def commands(monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, behind: bool, age_s: int) -> list[str]:
     """What is run for a block with these payments. behind: whether the node is syncing; age_s: that of its last block
     when it started. The processes themselves are left out."""
     header = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)
     begun: list[str] = []
 
-    async def begin(command: str) -> Mock:
-        begun.append(command)
+    async def begin(command: Any) -> Mock:
+        begun.append(command.line)
         return Mock(wait=AsyncMock(return_value=0))
 
     async def tell() -> None:
