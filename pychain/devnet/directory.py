@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -13,6 +13,7 @@ from pychain.devnet.errors import DevnetError
 from pychain.devnet.processes import NodeProcess
 from pychain.devnet.record import NodeRecord, Record, change_record, exclusive, read_record, the_record
 from pychain.devnet.relay import CONTROL_SOCKET
+from pychain.devnet.stores import remove_stores
 
 
 def running_nodes(directory: Path) -> list[NodeProcess]:
@@ -72,6 +73,7 @@ def clear(directory: Path) -> None:
     if record is None:
         return
     for node in record.nodes:
-        shutil.rmtree(directory / Path(node.directory).name, ignore_errors=True)
+        with suppress(OSError):
+            remove_stores(directory / Path(node.directory).name)
     for name in (RELAY_LOG, CONTROL_SOCKET):
         (directory / name).unlink(missing_ok=True)

@@ -77,8 +77,9 @@ def _look_linux(pid: int) -> _Look | None:
 
 
 def _look_posix(pid: int) -> _Look | None:
-    ps = subprocess.run(
-        ["ps", "-o", "state=,lstart=", "-p", str(pid)], capture_output=True, text=True, check=False, timeout=10
-    )
+    # `ps` prints the start time in the caller's time zone and language, and every caller must get the same text.
+    environment = os.environ | {"TZ": "UTC", "LC_ALL": "C"}
+    command = ["ps", "-o", "state=,lstart=", "-p", str(pid)]
+    ps = subprocess.run(command, capture_output=True, text=True, check=False, timeout=10, env=environment)
     state, _, started = ps.stdout.strip().partition(" ")
     return _Look(state[:1], started.strip()) if started else None

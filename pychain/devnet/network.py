@@ -277,7 +277,9 @@ class Devnet:
     async def pause(self, index: int) -> None:
         """Pause one node; its connections stay open. DevnetError if it does not run."""
         async with self._turn():
-            await self._running(index).process.pause()
+            node = self._running(index)
+            await self._revive_relay()  # only the relay can resume the node if the devnet's owner is killed
+            await node.process.pause()
 
     async def resume(self, index: int) -> None:
         """Resume a paused node. DevnetError if it does not run."""

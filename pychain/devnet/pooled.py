@@ -7,7 +7,6 @@ A node that cannot, as it was killed or has lost the snapshot, is started afresh
 from __future__ import annotations
 
 import asyncio
-import shutil
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -20,6 +19,7 @@ from pychain.devnet.errors import DevnetError
 from pychain.devnet.links import Link, Quality, heal
 from pychain.devnet.network import KILL_TIMEOUT_S, Devnet, DevnetNode, Plan
 from pychain.devnet.record import NodeRecord, change_record
+from pychain.devnet.stores import remove_stores
 from pychain.devnet.topology import Links
 
 CONNECT_TIMEOUT_S = 30.0
@@ -95,9 +95,15 @@ class PooledDevnet(Devnet):
     async def clean(self, indexes: Iterable[int]) -> None:
         """Return nodes to their empty chain, without peers; those that cannot are started afresh."""
         nodes = [self.nodes[index] for index in indexes]
-        for node, is_clean in zip(nodes, await asyncio.gather(*map(self._revert, nodes)), strict=True):
-            if not is_clean:
-                await self._renew(node)
+        reverted = await asyncio.gather(*map(self._revert, nodes))
+        used = [node for node, is_clean in zip(nodes, reverted, strict=True) if not is_clean]
+        # All used nodes end before any starts again, because a new node would download the chain of a used one.
+        for node in used:
+            await node.close()
+            node.process.kill()
+            await node.process.wait(KILL_TIMEOUT_S)
+        for node in used:
+            await self._renew(node)
 
     async def _revert(self, node: DevnetNode) -> bool:
         """Whether a node is as it was at its start."""
@@ -123,13 +129,10 @@ class PooledDevnet(Devnet):
         return True
 
     async def _renew(self, node: DevnetNode) -> None:
-        """Start a node with an empty data directory."""
+        """Start a node that has ended, with an empty data directory."""
         async with self._turn():
             self._clean.pop(node.index, None)
-            await node.close()
-            node.process.kill()
-            await node.process.wait(KILL_TIMEOUT_S)
-            shutil.rmtree(node.process.datadir)
+            remove_stores(node.process.datadir)
             await self._start_again(node)
         for pair in [pair for pair in self._dialled if pair[1] == node.index]:
             del self._dialled[pair]

@@ -8,6 +8,9 @@ interpreted or changed: the handshake is between the nodes.
 
 It is controlled over a socket in the devnet's directory (`control.py`): one line with the new settings of links,
 answered by one line with all links.
+
+With `--stop-on-eof` the relay also makes sure that the nodes end when the devnet's owner has ended. A paused node
+cannot notice that by itself.
 """
 
 from __future__ import annotations
@@ -20,9 +23,12 @@ import signal
 import socket
 import struct
 import sys
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from pathlib import Path
 from typing import cast
 
 import msgspec
@@ -30,7 +36,9 @@ import msgspec
 from pychain.base.links import slowed_ns
 from pychain.base.time import NS
 from pychain.devnet.links import IDEAL, Link, Quality
+from pychain.devnet.record import read_record
 from pychain.system.processes import STOP_ON_EOF, stop_on_eof
+from pychain.system.sockets import disable_delay, set_option
 
 CONTROL_SOCKET = "links.sock"
 MAX_CONTROL_BYTES = 4 * 1024 * 1024
@@ -38,6 +46,9 @@ MAX_CONTROL_BYTES = 4 * 1024 * 1024
 MAX_HELD_BYTES = 4 * 1024 * 1024
 """Bytes in flight in one direction; a sender that is further ahead waits, as on a full network."""
 CONNECT_TIMEOUT_S = 10.0
+ORPHAN_TIMEOUT_S = 30.0
+"""Time for a node to stop cleanly after the devnet's owner has ended. Then the node is killed."""
+_POLL_S = 0.05
 DESCRIPTORS = 10_240
 """Each of 2,016 links has a listener and two connections; macOS grants no more than this."""
 _RESET = struct.pack("ii", 1, 0)
@@ -150,7 +161,7 @@ class _End(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
-        self.transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        disable_delay(self.transport.get_extra_info("socket"))
         # Until the pair has both its ends. Not at once: Python 3.11.3 and older begin to read after this method.
         asyncio.get_running_loop().call_soon(self.transport.pause_reading)
         self._conversation.made(self)
@@ -183,7 +194,7 @@ class _End(asyncio.Protocol):
     def reset(self) -> None:
         """Reset at once; bytes in flight are lost, and the other side is not told why."""
         if self.transport is not None and not self.transport.is_closing():
-            self.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+            set_option(self.transport.get_extra_info("socket"), socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
             self.transport.abort()
 
 
@@ -336,13 +347,26 @@ async def serve() -> None:
     relay.close()
 
 
+def end_orphans(directory: Path) -> None:
+    """Resume the paused nodes of a devnet, so that they notice the end of its owner. Kill those that do not stop."""
+    record = read_record(directory)
+    nodes = [node.process for node in (record.nodes if record else ()) if node.process is not None]
+    for node in nodes:
+        node.send(signal.SIGCONT)
+    give_up = time.monotonic() + ORPHAN_TIMEOUT_S
+    while any(node.is_running for node in nodes) and time.monotonic() < give_up:
+        time.sleep(_POLL_S)
+    for node in nodes:
+        node.send(signal.SIGKILL)
+
+
 def main() -> None:
     os.umask(0o077)  # only the owner may use the devnet
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     allowed = DESCRIPTORS if most == resource.RLIM_INFINITY else min(most, DESCRIPTORS)
     resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, most))
     if STOP_ON_EOF in sys.argv[2:]:
-        stop_on_eof()
+        stop_on_eof(clean_up=partial(end_orphans, Path(sys.argv[1]).absolute()))
     os.chdir(sys.argv[1])  # a socket's path may have about a hundred characters: relative to here it is short
     asyncio.run(serve())
 

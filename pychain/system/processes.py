@@ -2,7 +2,8 @@
 belong to, however that ends.
 
 The latter is a pipe: the parent holds its write end until it ends, and the helper, which has the read end as its
-standard input, stops at end of file.
+standard input, stops at end of file. A forked child of the parent closes its copy of the write end, because the helpers
+would otherwise live as long as that child.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import signal
 import site
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
@@ -20,6 +21,8 @@ from pathlib import Path
 STOP_ON_EOF = "--stop-on-eof"
 """The option of our programs with which they end with their standard input."""
 _READ_BYTES = 4096
+_WRITE_ENDS: set[int] = set()
+"""The write ends of the pipes that this process has made for its helpers."""
 
 
 def isolated_python(module: str) -> list[str]:
@@ -51,7 +54,8 @@ def isolated_workers() -> Iterator[None]:
 @cache
 def parent_pipe() -> int:
     """The read end of a pipe that stays open until this process ends: the standard input of its helpers."""
-    read_end, _ = os.pipe()
+    read_end, write_end = os.pipe()
+    _WRITE_ENDS.add(write_end)
     return read_end
 
 
@@ -64,12 +68,25 @@ class ParentPipe:
         self._path = path
         reader = open_parent_pipe(path)  # without one, opening the other end would fail
         self._write_end = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+        _WRITE_ENDS.add(self._write_end)
+        self._owner = os.getpid()
         os.close(reader)
 
     def close(self) -> None:
-        """End the helpers that still run."""
-        self._path.unlink(missing_ok=True)
-        os.close(self._write_end)
+        """End the helpers that still run. Does nothing in a forked child."""
+        if os.getpid() == self._owner:
+            self._path.unlink(missing_ok=True)
+            _WRITE_ENDS.remove(self._write_end)
+            os.close(self._write_end)
+
+
+def _close_inherited_pipes() -> None:
+    while _WRITE_ENDS:
+        os.close(_WRITE_ENDS.pop())
+    parent_pipe.cache_clear()
+
+
+os.register_at_fork(after_in_child=_close_inherited_pipes)
 
 
 def open_parent_pipe(path: Path) -> int:
@@ -79,14 +96,17 @@ def open_parent_pipe(path: Path) -> int:
     return descriptor
 
 
-def stop_on_eof(descriptor: int = 0) -> None:
-    """Stop this process in order, by SIGTERM, once `descriptor` is at its end."""
+def stop_on_eof(descriptor: int = 0, clean_up: Callable[[], None] = lambda: None) -> None:
+    """Stop this process in order, by SIGTERM, once `descriptor` is at its end. `clean_up` runs first, on a thread."""
 
     def wait() -> None:
         with suppress(OSError):
             while os.read(descriptor, _READ_BYTES):
                 pass
-        os.kill(os.getpid(), signal.SIGTERM)
+        try:
+            clean_up()
+        finally:
+            os.kill(os.getpid(), signal.SIGTERM)
 
     threading.Thread(target=wait, name="stop-on-eof", daemon=True).start()
 

@@ -17,6 +17,7 @@ from pychain.served.turns import Turns
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.system.entropy import SystemEntropy
+from pychain.system.sockets import disable_delay
 
 HANDSHAKE_S = 30.0
 LOOK_S = 0.05
@@ -56,7 +57,7 @@ class RealLine:
         identity = Identity(SigningKey.generate(), os.urandom(32))
         self._channel = SecureChannel(identity, True, SystemEntropy())
         self._socket = socket.create_connection((host, int(port)), HANDSHAKE_S)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        disable_delay(self._socket)
         self._socket.sendall(self._channel.output())
         if not self.wait(lambda: self._channel.established, HANDSHAKE_S):
             raise OSError(f"{address} does not answer the handshake")

@@ -9,6 +9,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,7 @@ from pychain.daemon.settings import load_spec
 from pychain.devnet.network import Plan
 from pychain.devnet.pooled import PooledDevnet
 from pychain.devnet.programs import PLAIN, examine, write_plain_spec
+from pychain.devnet.stores import remove_stores
 from pychain.devnet.topology import Topology, links_of
 from pychain.system.files import make_directory
 from pychain.testing.loop import LoopThread
@@ -104,7 +106,8 @@ class Session:
                 self._loop.run(devnet.stop())
             self._loop.close()
         if self._directory is not None:
-            shutil.rmtree(self._directory, ignore_errors=True)
+            with suppress(OSError):
+                remove_stores(self._directory)
 
 
 def _new_directory() -> Path:
@@ -112,8 +115,9 @@ def _new_directory() -> Path:
     place = MEMORY if os.access(MEMORY, os.W_OK) else Path(tempfile.gettempdir())
     for left in place.glob(f"{_PREFIX}*"):
         pid = left.name.removeprefix(_PREFIX).partition("-")[0]
-        if pid.isdecimal() and left.stat().st_uid == os.getuid() and not _runs(int(pid)):
-            shutil.rmtree(left, ignore_errors=True)
+        with suppress(OSError):  # another run may be removing it at this moment
+            if pid.isdecimal() and left.stat().st_uid == os.getuid() and not _runs(int(pid)):
+                remove_stores(left)
     return Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{os.getpid()}-", dir=place))
 
 

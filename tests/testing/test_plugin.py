@@ -12,6 +12,7 @@ import pytest
 
 from pychain import testing
 from pychain.devnet.identity import identify
+from pychain.testing.session import Session
 from tests.testing.runtimes import environment, run_pytest
 
 pytest_plugins = ["pytester"]
@@ -32,11 +33,20 @@ def test_a_block_that_nobody_mines(pychain_network):
 """
 
 DIES = """
-import os, signal
+import multiprocessing, os, signal, time
 from pathlib import Path
+
+def outlive_pytest():
+    os.closerange(0, 3)
+    give_up = time.monotonic() + 120
+    while not Path("done").exists() and time.monotonic() < give_up:
+        time.sleep(0.05)
 
 def test_a_crash_of_pytest_itself(pychain_network):
     net = pychain_network(2)
+    net[1].pause()
+    program = multiprocessing.get_context("fork").Process(target=outlive_pytest)
+    program.start()
     devnet = net._runtime._devnet
     pids = [node.process.identity.pid for node in devnet.nodes]
     Path("left").write_text("\\n".join([str(devnet.plan.directory.parent), *map(str, pids)]))
@@ -67,10 +77,11 @@ def test_a_failed_wait_shows_the_state_once(pytester: pytest.Pytester) -> None:
     assert "repeat it: pytest" in said
 
 
-def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester) -> None:
-    """Nor do its files, once others run tests."""
+def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: pytest.FixtureRequest) -> None:
+    """Not even a paused one, and not while a forked child of pytest lives. The next run removes their files."""
     pytester.makepyfile(DIES)
-    run(pytester, "--pychain-world=real")
+    request.addfinalizer((pytester.path / "done").touch)
+    run(pytester, "--pychain-world=real", "--capture=no", "-p", "no:faulthandler")
     directory, *numbers = (pytester.path / "left").read_text().splitlines()
     pids = [int(pid) for pid in numbers]
     assert len(pids) >= 2
@@ -80,6 +91,36 @@ def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester) -> None:
         time.sleep(0.02)
     with testing.network(1):
         assert not Path(directory).exists()
+
+
+def test_the_next_test_gets_an_empty_chain_after_restarts() -> None:
+    """Restarted nodes have lost their snapshots of the empty chain, and must not pass their blocks to new nodes."""
+    session = Session()
+    try:
+        used = session.network(2)
+        used[0].mine(3)
+        used.wait_converged()
+        for node in used.nodes:
+            node.restart()
+        used.snapshot()
+        used.close()
+        assert [node.tip.height for node in session.network(2).nodes] == [0, 0]
+    finally:
+        session.close()
+
+
+def test_a_snapshot_from_before_a_restart_is_refused() -> None:
+    numbers = []
+    for _ in range(2):
+        with testing.network(1, world="virtual", seed=5) as net:
+            early = net.snapshot()
+            net[0].mine(2)
+            net[0].restart()
+            numbers.append((early, net.snapshot()))
+            with pytest.raises(ValueError, match="a node has been restarted since"):
+                net.revert(early)
+            assert net[0].tip.height == 2
+    assert numbers[0] == numbers[1], "the numbers follow from the seed"
 
 
 def test_pytest_does_not_compile_the_package_again(pytester: pytest.Pytester) -> None:

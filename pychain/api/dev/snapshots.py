@@ -24,6 +24,9 @@ from pychain.node.requests import (
 
 MAX_SNAPSHOTS = 1_000
 """At the limit the oldest is dropped; each holds references to the transfers that were pending."""
+_FIRST_NUMBERS = 1 << 30
+"""Each run of a node draws its first number from this range, so that a number from before a restart does not name
+another snapshot. The numbers still fit a signed 32-bit integer."""
 MAX_STEPS = 10_000
 """Branches to leave on the way back; a miner that never stops could keep us busy for ever."""
 _ACCOUNTS_A_TURN = 500
@@ -55,13 +58,15 @@ class Snapshots:
         self._ask = backend.ask
         self._queries = backend.queries
         self._kept: dict[int, Snapshot] = {}
-        self._last = 0
+        self._last: int | None = None
         self._reverting = False
         self._free = backend.signal()
 
     def take(self) -> int:
         """Store the current state and return its number."""
         pending = tuple(each.transfer.raw for each in self._queries.mempool.entries())
+        if self._last is None:
+            self._last = int.from_bytes(self._backend.entropy.bytes(4), "big") % _FIRST_NUMBERS
         self._last += 1
         self._kept[self._last] = Snapshot(
             self._queries.tip, self._queries.known_headers, pending, self._backend.mocked_s, self._backend.offset_s
