@@ -1,17 +1,22 @@
 # A pychain node in a container. docs/operations/README.md says how to build and run it; tests/test_operations.py runs the `RUN python`
 # steps without a container.
 
+# The extras to install. Add `sim` for plots, Parquet and Dask, which take about 380 MB.
+ARG EXTRAS=discovery
+
 FROM python:3.12-slim AS build
+ARG EXTRAS
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
 COPY . /src
-RUN python -m pip wheel --no-cache-dir --no-deps --wheel-dir /wheels /src
+RUN python -m pip wheel --no-cache-dir --wheel-dir /wheels /src"[$EXTRAS]"
 
 FROM python:3.12-slim
+ARG EXTRAS
 RUN groupadd --gid 10001 pychain \
     && useradd --uid 10001 --gid pychain --home-dir /data --no-create-home --shell /usr/sbin/nologin pychain \
     && install --directory --owner=pychain --group=pychain --mode=0700 /data
 COPY --from=build /wheels /wheels
-RUN python -m pip install --no-cache-dir "$(ls /wheels/*.whl)[sim]"
+RUN python -m pip install --no-cache-dir --no-index --find-links /wheels "pychain-node[$EXTRAS]"
 USER pychain
 ENV PYCHAIN_DATADIR=/data PYCHAIN_NETWORK=main
 VOLUME /data

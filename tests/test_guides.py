@@ -167,9 +167,12 @@ BY_HAND = {
         ],
         "containers": [
             "docker build --tag pychain .",
-            "docker run --detach --name pychain --publish 30700:30700 --volume pychain:/data --read-only pychain",
+            (
+                "docker run --detach --init --name pychain --publish 30700:30700 --volume pychain:/data "
+                "--read-only --tmpfs /tmp pychain"
+            ),
             "docker exec pychain pychain chain info",
-            "docker stop --time 100 pychain",
+            "docker stop -t 100 pychain",
         ],
     },
 }

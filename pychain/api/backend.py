@@ -70,7 +70,7 @@ class Stratum(Protocol):
 class Machine(Protocol):
     """The machine that a node runs on: facts for the operator, and a way to stop.
 
-    name: tells the nodes of one computer apart. addresses: where peers can connect, none if the node does not listen.
+    name: tells the nodes of one computer apart. addresses: where peers can connect, without wildcards.
     started_ns: monotonic. stratum: None if there is no server. meters: how long the node's work takes. warnings: what
     was found at the start that the operator should change, a line each.
     """

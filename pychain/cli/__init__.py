@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import gc
+import os
 import signal
+import sys
 from typing import NoReturn
 
 NEW_OBJECTS = 20_000
@@ -12,6 +14,13 @@ NEW_OBJECTS = 20_000
 
 def begin() -> NoReturn:
     """The `pychain` command. Ctrl-C ends it without a word, also while its modules are loaded."""
+    if sys.platform == "win32":
+        sys.exit("pychain does not run on Windows. Install it in WSL 2 (Windows Subsystem for Linux).")
+    if os.getpid() == 1:  # the first process of a container, which would otherwise ignore `docker stop`
+        from pychain.system.signals import heeded, restore_default
+
+        for number in heeded([signal.SIGTERM, signal.SIGHUP]):
+            restore_default(number)
     gc.set_threshold(NEW_OBJECTS)
     listens = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if listens:

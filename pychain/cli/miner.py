@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 
@@ -15,6 +14,7 @@ from pychain.client import UnreachableError, stratum_of
 from pychain.daemon.log import set_up_log, take_down_log
 from pychain.miner.pool import PoolMiner, Server, UnreachableServerError
 from pychain.miner.report import LineReporter, LiveReporter, Reporter, summary, summary_line, write_json, write_log
+from pychain.system.cpus import usable_cpus
 from pychain.system.proxy import Proxy, ProxyClient
 from pychain.system.signals import on_first
 from pychain.terminal import is_drawable
@@ -71,7 +71,7 @@ def command(
     log = set_up_log("info" if isinstance(reporter, LineReporter) and not context.json else "error", "text")
     try:
         with reporter if isinstance(reporter, LiveReporter) else nullcontext():
-            asyncio.run(_mine(server, threads or os.cpu_count() or 1, wait, reporter, through))
+            asyncio.run(_mine(server, threads or usable_cpus(), wait, reporter, through))
     except UnreachableServerError as error:
         raise UnreachableError(str(error)) from None
     finally:

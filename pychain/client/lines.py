@@ -99,7 +99,8 @@ class BlockingLines(Lines):
 
 class _Socket:
     def __init__(self, connected: socket.socket, lines: BlockingLines) -> None:
-        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with suppress(OSError):  # macOS refuses options after a reset, which the first read then reports
+            connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._socket, self._lines = connected, lines
 
     @property

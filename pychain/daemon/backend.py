@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from pychain.api.meters import Meters
 from pychain.daemon.engine import Engine
+from pychain.daemon.libp2p import dialable
 from pychain.daemon.miner import Miner
 from pychain.daemon.transport import Transport
 from pychain.node.inputs import Tick
@@ -46,12 +47,18 @@ class LoopSignal:
 
 
 class ThisMachine(Struct, frozen=True):
-    """The machine of a daemon's node. `stop`: begin a clean stop and return at once."""
+    """The machine of a daemon's node.
+
+    bound: the addresses of the listening sockets, which may be wildcards.
+    has_external: whether the operator has named the addresses at which the node is reached.
+    stop: begins a clean stop and returns at once.
+    """
 
     name: str
     node_id: str
     agent: str
-    addresses: tuple[NetAddress, ...]
+    bound: tuple[NetAddress, ...]
+    has_external: bool
     started_ns: int
     miner: Miner
     stratum: StratumServer | None
@@ -63,6 +70,13 @@ class ThisMachine(Struct, frozen=True):
     prune: Callable[[int], Coroutine[Any, Any, None]]
 
     @property
+    def addresses(self) -> tuple[NetAddress, ...]:
+        """Nobody can dial a wildcard. The operator's external addresses replace it, or else this machine's own."""
+        if self.has_external:
+            return tuple([address for address in self.bound if address.is_usable])
+        return dialable(self.bound)
+
+    @property
     def refused_connections(self) -> int:
         return self.transport.refused
 
@@ -71,9 +85,9 @@ class ThisMachine(Struct, frozen=True):
         return self.transport.proxy
 
     def process_metrics(self) -> Iterable[Metric]:
-        from prometheus_client import PlatformCollector, ProcessCollector  # loaded on demand
+        from pychain.system.process_metrics import collect  # loaded on demand
 
-        return [*ProcessCollector(registry=None).collect(), *PlatformCollector(registry=None).collect()]
+        return collect()
 
 
 class DaemonBackend:

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 from collections import deque
 from typing import Protocol, cast
 
 from pychain.node.inputs import BytesDrained, BytesReceived, Input, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
+from pychain.system.sockets import disable_delay
 
 PIECE_BYTES = 128 * 1024
 """Bytes given to the loop's transport at once; the rest waits here uncopied."""
@@ -104,7 +104,7 @@ class Connection(asyncio.BufferedProtocol):
             return
         self._transport = tcp
         self.peer = peer
-        tcp.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        disable_delay(tcp.get_extra_info("socket"))
         tcp.set_write_buffer_limits(high=0)  # notify whenever bytes are left, and when none are
         self._owner.feed(PeerOpened(peer, endpoint, inbound=self.is_inbound))
 

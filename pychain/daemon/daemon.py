@@ -30,7 +30,7 @@ from pychain.daemon.event_log import EventLog
 from pychain.daemon.greeting import banner, places
 from pychain.daemon.identity import load_identity
 from pychain.daemon.interpreter import ANSWERING
-from pychain.daemon.libp2p import libp2p_channel, libp2p_config, own
+from pychain.daemon.libp2p import dialable, from_this_machine, libp2p_channel, libp2p_config
 from pychain.daemon.listeners import bind_listeners
 from pychain.daemon.log import LOG_FILE, reopen_log, set_up_log, take_down_log
 from pychain.daemon.loop import loop_factory
@@ -188,14 +188,14 @@ class Daemon:
         self._listeners = self._bind(settings.listen, settings.p2p_port)
         (self._api_listener,) = self._bind((settings.options.api_host,), settings.api_port)
         self._stratum_listener = self._bind_stratum(settings)
-        bound = tuple(NetAddress.observed(*listener.getsockname()[:2]) for listener in self._listeners)
+        self._bound = tuple(NetAddress.observed(*listener.getsockname()[:2]) for listener in self._listeners)
         room = max(descriptors - RESERVED_DESCRIPTORS, descriptors // 2)
         proxy = None if settings.proxy is None else ProxyClient(settings.proxy)
         self._transport = Transport(self._feed, min(MAX_ACCEPTED, room), proxy)
         meters = Meters()
         self._events = EventHub(LoopSignal)
         verifiers = settings.options.verify_threads or default_verifiers()
-        config = _node_config(settings, bound, identity)
+        config = _node_config(settings, self._bound, identity)
         limits = disk_limits(settings.options)
         engine = Engine(
             directory.path, config, verifiers, limits, stack, meters, self._carry, ANSWERING, self._transport.hold_all
@@ -211,7 +211,8 @@ class Daemon:
             name=settings.datadir.name,
             node_id=identity.peer_id,
             agent=config.agent,
-            addresses=bound,
+            bound=self._bound,
+            has_external=bool(settings.external),
             started_ns=time.monotonic_ns(),
             miner=self._miner,
             stratum=self._stratum,
@@ -284,11 +285,11 @@ class Daemon:
                 if getattr(options, name):
                     _log.warning("%s is not used: it would tell others of a node that hides behind a proxy", name)
             return
-        await follow_addresses(machine.addresses, self._feed, self._stack)
+        await follow_addresses(self._bound, self._feed, self._stack)
         if options.map_port:
-            await map_port(machine.addresses[0].port, self._feed, self._stack)
+            await map_port(self._bound[0].port, self._feed, self._stack)
         if options.mdns:
-            await find_local_peers(machine.addresses, PeerId(machine.node_id), self._feed, self._stack)
+            await find_local_peers(self._bound, PeerId(machine.node_id), self._feed, self._stack)
 
     def _notify(self) -> None:
         """Run the operator's commands for events, if there are any."""
@@ -371,7 +372,7 @@ class Daemon:
 
     def _ready(self) -> Ready:
         machine = self.context.machine
-        listening = own(machine.addresses) or tuple(map(_reachable, machine.addresses))
+        listening = dialable(self._bound)
         external = self._engine.node.config.external
         return Ready(
             pid=os.getpid(),
@@ -379,7 +380,7 @@ class Daemon:
             network=self._settings.spec.name,
             genesis=hash_hex(self._settings.spec.genesis_hash),
             node_id=machine.node_id,
-            p2p=_reachable(machine.addresses[0]).host_port if machine.addresses else "",
+            p2p=from_this_machine(self._bound[0]).host_port if self._bound else "",
             api=f"http://{_local(self._api_listener)}",
             stratum=None if self._stratum_listener is None else _local(self._stratum_listener),
             multiaddrs=tuple([str(Endpoint(each, PeerId(machine.node_id))) for each in (*external, *listening)]),
@@ -414,17 +415,13 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
     )
 
 
-def _reachable(address: NetAddress) -> NetAddress:
-    """An address to connect to from this machine: loopback instead of "all interfaces"."""
-    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(address.host, address.host)
-    return NetAddress(host, address.port)
-
-
 def _local(listener: socket.socket) -> str:
-    """`_reachable` for a bound socket."""
-    return _reachable(NetAddress.observed(*listener.getsockname()[:2])).host_port
+    """`from_this_machine` for a bound socket."""
+    return from_this_machine(NetAddress.observed(*listener.getsockname()[:2])).host_port
 
 
 def _log_stray(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Log an exception that the loop caught in a callback or a task."""
-    _log.error("in the event loop: %s", context["message"], exc_info=context.get("exception"))
+    _log.error(
+        "in the event loop: %s", context.get("message", "an unhandled exception"), exc_info=context.get("exception")
+    )

@@ -48,6 +48,17 @@ def libp2p_channel(config: Libp2pConfig, genesis_hash: bytes) -> ChannelFactory:
     return libp2p_channels(config.identity, ours, config.whereabouts)
 
 
+def dialable(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
+    """As `own`, but loopback on a machine that reaches no others."""
+    return own(bound) or tuple(map(from_this_machine, bound))
+
+
+def from_this_machine(address: NetAddress) -> NetAddress:
+    """An address to connect to from this machine: loopback instead of "all interfaces"."""
+    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(address.host, address.host)
+    return NetAddress(host, address.port)
+
+
 def own(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
     """The addresses to dial. For a listener on all interfaces it is the one from which this machine reaches others."""
     hosts = [(address.host if address.is_usable else outward_host(address.host), address.port) for address in bound]

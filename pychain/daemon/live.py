@@ -116,7 +116,9 @@ class LiveView:
         if machine.stratum is not None:
             miners = len(machine.stratum.sessions)
             places.append(("Stratum", f"{self._ready.stratum}, {miners} connected"))
-        listening = ", ".join(address.host_port for address in machine.addresses)
+        listening = ", ".join(
+            address.host_port for address in machine.addresses or self._context.queries.external_addresses()
+        )
         places.append(("listening", f"{listening} for peers" if listening else "off"))
         return [*places, ("log", str(self._log))]
 

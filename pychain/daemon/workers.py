@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -39,6 +38,7 @@ from pychain.node.inputs import (
     Input,
     TransfersVerified,
 )
+from pychain.system.cpus import usable_cpus
 from pychain.system.threads import show_name
 
 _log = logging.getLogger(__name__)
@@ -58,8 +58,7 @@ READERS = 2
 def default_verifiers() -> int:
     """One thread fewer than the cores of this process: without a core of its own, the event loop would wait for the
     system's scheduler."""
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    return max(1, cores - 1)
+    return max(1, usable_cpus() - 1)
 
 
 class Workers:

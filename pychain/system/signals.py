@@ -7,6 +7,7 @@ A program that catches these signals all the same would end with the job beside 
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 from collections.abc import Callable, Iterable
 
@@ -20,6 +21,15 @@ def heeded(numbers: Iterable[signal.Signals] = ENDING) -> list[signal.Signals]:
     return [number for number in numbers if number == signal.SIGTERM or signal.getsignal(number) != signal.SIG_IGN]
 
 
+def restore_default(number: signal.Signals) -> None:
+    """Let a signal end this process at once.
+
+    The kernel drops signals for process 1 of a container unless it has a handler. So that process gets a handler which
+    exits with the code that a shell reports for the signal.
+    """
+    signal.signal(number, (lambda *_: os._exit(128 + number)) if os.getpid() == 1 else signal.SIG_DFL)
+
+
 def on_first(stop: Callable[[], object], numbers: Iterable[signal.Signals] = ENDING) -> None:
     """Call `stop` on the running loop at the first of these signals. A second one has the system's default, and so ends
     a program that hangs."""
@@ -29,7 +39,7 @@ def on_first(stop: Callable[[], object], numbers: Iterable[signal.Signals] = END
     def first() -> None:
         for number in caught:
             loop.remove_signal_handler(number)
-            signal.signal(number, signal.SIG_DFL)
+            restore_default(number)
         stop()
 
     for number in caught:

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from pychain.daemon import discovery
+from pychain.daemon import discovery, libp2p
+from pychain.daemon.backend import ThisMachine
 from pychain.node.inputs import Input, Moved
 from pychain.p2p.netaddress import NetAddress
 from tests.conftest import Run
@@ -22,6 +23,19 @@ def test_the_operator_names_the_address(tmp_path: Path) -> None:
         told = [(each["address"], each["port"]) for each in node.rpc("getnetworkinfo")["localaddresses"]]
         assert told[1:] == [("203.0.113.9", port), ("node.example", 4000)]
         assert f"peers connect to /dns/node.example/tcp/4000/p2p/{node.rpc('getnetworkinfo')['node_id']}" in node.log
+
+
+@pytest.mark.parametrize(
+    ("outward", "has_external", "expected"),
+    [("192.168.1.5", False, ["192.168.1.5"]), (None, False, ["127.0.0.1"]), ("192.168.1.5", True, [])],
+)
+def test_a_wildcard_is_not_an_address_of_the_machine(
+    monkeypatch: pytest.MonkeyPatch, outward: str | None, has_external: bool, expected: list[str]
+) -> None:
+    monkeypatch.setattr(libp2p, "outward_host", lambda wildcard: outward)
+    parts = dict.fromkeys(ThisMachine.__struct_fields__)
+    machine = ThisMachine(**parts | {"bound": (NetAddress("0.0.0.0", 30700),), "has_external": has_external})
+    assert machine.addresses == tuple(NetAddress(host, 30700) for host in expected)
 
 
 def test_a_machine_with_other_addresses_says_so(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:

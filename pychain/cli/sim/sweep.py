@@ -18,8 +18,9 @@ from pychain.cli.sim.progress import sweep_progress
 from pychain.cli.sim.repeatable import check_repeatable
 from pychain.cli.sim.runs import RunFailedError, number, timed
 from pychain.cli.sim.summary import Measure, Sweep, groups, summed
-from pychain.cli.sim.sweeps import Cell, Outcome, cells_of, cores, grid_of, run_all, seeds_of
+from pychain.cli.sim.sweeps import Cell, Outcome, cells_of, grid_of, run_all, seeds_of
 from pychain.cli.sim.tables import check_table, write_runs
+from pychain.system.cpus import usable_cpus
 
 
 @click.command()
@@ -156,7 +157,7 @@ def _run(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: str | No
     """Do all runs, here or on a cluster."""
     if scheduler is None:
         with sweep_progress(name, len(cells)) as done, timed() as ended:
-            outcomes = run_all(cells, jobs or cores(), done)
+            outcomes = run_all(cells, jobs or usable_cpus(), done)
     else:
         if jobs is not None:
             raise click.UsageError("--jobs is for this machine; a cluster has the workers that it has")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import math
-import os
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import BrokenExecutor, ProcessPoolExecutor, as_completed
@@ -142,11 +141,6 @@ def play_cell(
     """Play the run. Users' files are loaded again, and must be unchanged."""
     plugins = [load_again(origin, *REGISTRIES, given=sources.get(origin.file)) for origin in cell.plugins]
     return play(SCENARIOS.named(cell.scenario, plugins), cell.seed, cell.parameters, progress, plugins, watch)
-
-
-def cores() -> int:
-    """Processors that this process may use."""
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
 @contextmanager

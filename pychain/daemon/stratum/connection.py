@@ -13,6 +13,7 @@ from pychain.base.time import Now
 from pychain.stratum.lines import LineFramer
 from pychain.stratum.server.limits import KEEPALIVE_S, MAX_LINE_BYTES, MAX_UNSENT_BYTES
 from pychain.stratum.server.session import Effect, End, Say, Session, Solved
+from pychain.system.sockets import disable_delay, set_option
 
 GRACE_S = 2.0
 """Time for the last bytes to leave."""
@@ -155,8 +156,8 @@ class MinerConnection(asyncio.BufferedProtocol):
 
 
 def _set_options(tcp: socket.socket) -> None:
-    tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    tcp.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    disable_delay(tcp)
+    set_option(tcp, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     idle = getattr(socket, "TCP_KEEPIDLE", None) or getattr(socket, "TCP_KEEPALIVE", None)  # Linux; macOS
     if idle is not None:
-        tcp.setsockopt(socket.IPPROTO_TCP, idle, KEEPALIVE_S)
+        set_option(tcp, socket.IPPROTO_TCP, idle, KEEPALIVE_S)
