@@ -1,8 +1,13 @@
 """Build the C core. Everything else about the package stands in pyproject.toml."""
 
-from __future__ import annotations
-
 import sys
+
+# pip runs this file before it reads `requires-python`, so these checks come first, in a syntax that any Python accepts.
+if sys.version_info < (3, 11):  # noqa: UP036
+    sys.exit("pychain needs Python 3.11 or newer; this is Python {}.{}.".format(*sys.version_info))
+if sys.platform == "win32":
+    sys.exit("pychain does not run on Windows. Install it in WSL 2 (Windows Subsystem for Linux).")
+
 from pathlib import Path
 from sysconfig import get_config_var
 
