@@ -10,8 +10,9 @@ from typing import Any, TypeVar
 
 import pytest
 
+from pychain.devnet.stores import release_semaphores
 from tests.support import collecting, examples, quick_keys, warm
-from tests.support.programs import need
+from tests.support.programs import need, need_linux
 
 quick_keys.lower_costs()
 
@@ -68,6 +69,15 @@ TIMEOUT_S = 60.0
 def pytest_runtest_setup(item: pytest.Item) -> None:
     for mark in item.iter_markers("needs"):
         need(*mark.args)
+    for mark in item.iter_markers("linux"):
+        need_linux(*mark.args)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _release_semaphores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Many tests kill their nodes, and on macOS each such node leaves semaphores in the kernel."""
+    yield
+    release_semaphores(tmp_path_factory.getbasetemp())
 
 
 @pytest.fixture(params=sorted(LOOPS))

@@ -114,7 +114,7 @@ def test_systemd_has_nothing_to_say_about_the_unit(tmp_path: Path) -> None:
     assert exposure.returncode == 0, exposure.stdout
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="MemoryDenyWriteExecute is Linux's")
+@pytest.mark.linux("MemoryDenyWriteExecute")
 def test_a_node_runs_where_no_memory_is_writable_and_executable(tmp_path: Path) -> None:
     """What MemoryDenyWriteExecute forbids, forbidden by the kernel itself: C core, threads, loop."""
     able = run(sys.executable, "-c", NO_NEW_CODE)
@@ -171,11 +171,12 @@ def test_the_image_s_steps_and_the_wheel_in_a_fresh_environment(tmp_path: Path) 
     path = f"{tmp_path / 'venv' / 'bin'}:{os.environ['PATH']}"
     steps = re.findall(r"^RUN (python .*)$", DOCKERFILE, re.MULTILINE)
     assert len(steps) == 2
+    (extras,) = re.findall(r"^ARG EXTRAS=(.*)$", DOCKERFILE, re.MULTILINE)
     for step in steps:
         here = re.sub(r"(?<= )/(src|wheels)\b", rf"{tmp_path}/\1", step)
-        done = run("sh", "-ec", here, cwd=tmp_path, PATH=path)
+        done = run("sh", "-ec", here, cwd=tmp_path, PATH=path, EXTRAS=extras)
         assert done.returncode == 0, done.stdout
-    (wheel,) = (tmp_path / "wheels").iterdir()
+    (wheel,) = (tmp_path / "wheels").glob("pychain*")
     assert "-cp311-abi3-" in wheel.name
     configuration = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
     for command in configuration["tool"]["cibuildwheel"]["test-command"]:

@@ -8,6 +8,7 @@ import pytest
 
 from tests.adversary.victim import Victim
 from tests.support.libp2p_stranger import Libp2pStranger
+from tests.support.programs import need_linux
 from tests.support.stranger import Stranger
 
 
@@ -17,6 +18,7 @@ from tests.support.stranger import Stranger
     ids=["noise", "libp2p"],
 )
 def victim(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Victim]:
+    need_linux("/proc and source addresses other than 127.0.0.1")
     victim = Victim(tmp_path_factory.mktemp("besieged"), request.param)
     with victim.daemon:
         yield victim

@@ -17,7 +17,7 @@ from pathlib import Path
 from random import Random
 
 from tests.clients.rpc_programs import PROGRAMS, go_command, node_command
-from tests.support.programs import finished, installed
+from tests.support.programs import download, installed
 
 EVENTS = PROGRAMS / "events"
 ROOT = Path(__file__).parents[2]
@@ -33,7 +33,7 @@ def _python(name: str) -> list[str]:
     wanted = EVENTS / "requirements.txt"
 
     def install(place: Path) -> None:
-        finished([sys.executable, "-m", "pip", "install", "-q", "--target", str(place), "-r", str(wanted)], EVENTS)
+        download([sys.executable, "-m", "pip", "install", "-q", "--target", str(place), "-r", str(wanted)], EVENTS)
 
     place = installed("py-events", [wanted], install)
     return ["env", f"PYTHONPATH={place}", sys.executable, "-S", str(EVENTS / name)]

@@ -20,7 +20,7 @@ from pychain.wallet.keys import dev_key
 from tests.api.node import ApiError, ApiNode, address
 from tests.clients.report import Run, Step
 from tests.daemon.process import TIMEOUT_S
-from tests.support.programs import finished, installed
+from tests.support.programs import build_go, download, finished, installed
 
 PROGRAMS = Path(__file__).parent / "programs"
 
@@ -55,7 +55,7 @@ def node_command(name: str) -> list[str]:
 
     def install(place: Path) -> None:
         shutil.copytree(PROGRAMS / "node", place, dirs_exist_ok=True)
-        finished(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--silent"], place)
+        download(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"], place)
 
     return ["node", str(installed("js-clients", sorted((PROGRAMS / "node").iterdir()), install) / name)]
 
@@ -69,7 +69,7 @@ def go_command(name: str) -> list[str]:
     """With its modules as go.sum pins them."""
 
     def install(place: Path) -> None:
-        finished(["go", "build", "-o", str(place / name), "."], PROGRAMS / name)
+        build_go(PROGRAMS / name, place / name)
 
     return [str(installed(f"go-{name}", sorted((PROGRAMS / name).iterdir()), install) / name)]
 

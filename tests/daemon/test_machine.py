@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import resource
 import subprocess
 import sys
@@ -17,7 +18,9 @@ from pychain.base.errors import ConfigError
 from pychain.daemon.clock import Clock
 from pychain.daemon.identity import KEY_FILE, load_identity
 from pychain.daemon.watchdog import IDLE_PERIOD_S, PERIOD_S, STALL_S, LoopWatchdog
+from pychain.system.cpus import usable_cpus
 from pychain.system.entropy import SystemEntropy
+from pychain.system.process_metrics import collect_without_proc
 from pychain.system.sensors import cpu_temperature
 from pychain.system.threads import lower_priority, show_name
 from tests.conftest import Run
@@ -90,7 +93,7 @@ def test_a_thread_s_priority_is_its_own() -> None:
         assert how is None
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="only Linux shows names of threads in /proc")
+@pytest.mark.linux("the names of threads in /proc")
 def test_a_thread_s_name_is_seen_by_the_system() -> None:
     seen: list[str] = []
 
@@ -175,3 +178,33 @@ def test_the_watchdog_rests_while_the_loop_does(run: Run[None]) -> None:
         watchdog.stop()
 
     run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ({}, 8),
+        ({"cpu.max": "max 100000\n"}, 8),
+        ({"cpu.max": "150000 100000\n"}, 2),
+        ({"cpu.max": "1600000 100000\n"}, 8),
+        ({"cpu/cpu.cfs_quota_us": "50000\n", "cpu/cpu.cfs_period_us": "100000\n"}, 1),
+        ({"cpu/cpu.cfs_quota_us": "-1\n", "cpu/cpu.cfs_period_us": "100000\n"}, 8),
+    ],
+)
+def test_the_cpu_quota_of_a_container_counts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], expected: int
+) -> None:
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(8), raising=False)
+    (tmp_path / "cpu").mkdir()
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    assert usable_cpus(tmp_path) == expected
+
+
+@pytest.mark.needs("ps")
+def test_the_dashboard_gets_its_process_metrics_without_proc() -> None:
+    values = {sample.name: sample.value for metric in collect_without_proc() for sample in metric.samples}
+    dashboard = (Path(__file__).parents[2] / "docs" / "grafana" / "pychain.json").read_text("utf-8")
+    assert set(values) == set(re.findall(r"\bprocess_\w+", dashboard))
+    assert values["process_resident_memory_bytes"] > 10_000_000
+    assert 3 <= values["process_open_fds"] <= values["process_max_fds"]

@@ -104,7 +104,7 @@ def full() -> tuple[int]:
     return (os.open("/dev/full", os.O_WRONLY),)
 
 
-@pytest.mark.parametrize("output", [unread, abandoned, full])
+@pytest.mark.parametrize("output", [unread, abandoned, pytest.param(full, marks=pytest.mark.linux("/dev/full"))])
 def test_a_node_needs_nobody_to_read_what_it_prints(tmp_path: Path, output: Callable[[], Sequence[int]]) -> None:
     stream, *others = output()
     with subprocess.Popen([*NODE, "--datadir", str(tmp_path)], stdout=stream, stderr=stream) as process:

@@ -19,11 +19,12 @@ from pychain.daemon.transport import Transport
 from pychain.node.inputs import BytesDrained, BytesReceived, DialFailed, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from tests.conftest import Run
+from tests.conftest import TIMEOUT_S, Run
 from tests.daemon.scripted import Inbox
 
 LOOPBACK = "127.0.0.1"
 MIB = 1024 * 1024
+NO_SUCH_OPTION = 9999
 
 
 @asynccontextmanager
@@ -84,6 +85,20 @@ def test_bytes_come_in_order_and_whole_however_they_are_cut(run: Run[None]) -> N
             assert await inbox.closed(peer) == "closed by the peer"
 
     run(scenario())
+
+
+def test_a_socket_that_refuses_options_is_still_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    """macOS refuses them after a reset. A node that never learned of the connection would not dial that peer again."""
+
+    async def scenario() -> None:
+        async with listening() as (_, at_alice, address), listening() as (bob, at_bob, _):
+            monkeypatch.setattr(socket, "TCP_NODELAY", NO_SUCH_OPTION)
+            bob.dial(address)
+            await at_alice.opened()
+            await at_bob.opened()
+
+    monkeypatch.setattr(asyncio.base_events, "_set_nodelay", lambda _: None)  # asyncio's own use of the option
+    asyncio.run(asyncio.wait_for(scenario(), TIMEOUT_S))
 
 
 def test_two_transports_talk_both_ways_and_account_for_each_byte(run: Run[None]) -> None:
@@ -428,6 +443,7 @@ def test_closing_ends_dials_and_connections_and_listens_no_more(run: Run[None]) 
 # --- listening sockets
 
 
+@pytest.mark.linux("the address 127.0.0.2")
 def test_port_0_is_one_free_port_on_every_host() -> None:
     listeners = bind_listeners(["127.0.0.1", "127.0.0.2"], 0)
     ports = {listener.getsockname()[1] for listener in listeners}

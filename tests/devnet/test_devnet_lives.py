@@ -101,6 +101,7 @@ def test_a_process_is_told_from_earlier_ones_in_its_directory(tmp_path: Path) ->
     assert str(caught.value) == f"{tmp_path.name} ended: killed by SIGKILL before it printed anything"
 
 
+@pytest.mark.linux("the states of threads in /proc")
 def test_a_process_runs_until_its_last_thread_has_ended() -> None:
     """Until then it has its ports and its lock, though its main thread is a zombie."""
     program = f"""

@@ -8,12 +8,15 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
+import lmdb
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -21,6 +24,7 @@ from hypothesis import strategies as st
 from pychain.chain.spec import packaged_spec
 from pychain.client import Endpoint
 from pychain.consensus.subsidy import issued
+from pychain.devnet import stores
 from pychain.devnet.audit import audit, settle
 from pychain.devnet.directory import clear, running_nodes, take_down
 from pychain.devnet.errors import DevnetError
@@ -72,7 +76,7 @@ def test_topologies_have_their_shapes() -> None:
 # --- ports
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems cannot hold a port for someone else")
+@pytest.mark.linux("holding a port for another process")
 def test_a_port_is_held_for_whoever_knows_it() -> None:
     ports = Ports()
     first, *others = ports.of(0)
@@ -98,9 +102,36 @@ def test_a_process_is_known_again_and_no_other_is_taken_for_it() -> None:
         assert not stranger.send(signal.SIGKILL)
         assert child.poll() is None, "the process that has the number now was left alone"
         assert identity.send(signal.SIGKILL)
-        os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-        assert not identity.is_running, "it has ended, though nobody has collected it"
+        give_up = time.monotonic() + 60
+        while identity.is_running:
+            assert time.monotonic() < give_up, "a process that nobody has collected yet counts as running"
+            time.sleep(0.01)
     assert identify(child.pid) is None
+
+
+@pytest.mark.needs("ps")
+def test_ps_gives_the_same_identity_in_any_time_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Systems without /proc ask `ps`."""
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setenv("TZ", "CET-1")
+    identity = identify(os.getpid())
+    monkeypatch.setenv("TZ", "EST5")
+    assert identity is not None
+    assert identity.is_running
+
+
+def test_stores_are_opened_once_before_they_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Where LMDB locks with named semaphores, only its close removes them. A damaged store is removed too."""
+    devnet = tmp_path / "devnet"
+    devnet.mkdir()
+    for name in ("sound", "damaged"):
+        lmdb.open(str(devnet / name)).close()
+    (devnet / "damaged" / "data.mdb").write_bytes(b"no store")
+    monkeypatch.setattr(stores, "USES_SEMAPHORES", True)
+    monkeypatch.setattr(lmdb, "open", opened := Mock(wraps=lmdb.open))
+    stores.remove_stores(devnet)
+    assert sorted(Path(call.args[0]).name for call in opened.call_args_list) == ["damaged", "sound"]
+    assert not devnet.exists()
 
 
 # --- the record

@@ -75,6 +75,7 @@ def test_it_signs_what_the_key_itself_would(directory: Path) -> None:
         key.sign(MESSAGE)
 
 
+@pytest.mark.linux("the list of processes in /proc")
 def test_its_socket_is_for_its_owner_alone_and_no_secret_is_in_the_process_list(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 60)
     assert stat.S_IMODE((directory / "savings.agent").stat().st_mode) == 0o600
@@ -83,6 +84,7 @@ def test_its_socket_is_for_its_owner_alone_and_no_secret_is_in_the_process_list(
         assert KEY.seed.hex().encode() not in (process / file).read_bytes()
 
 
+@pytest.mark.linux("the list of processes in /proc")
 def test_the_password_is_not_left_in_its_environment(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYCHAIN_PASSWORD", "correct horse")
     unlock(directory, "savings", [KEY], 60)
@@ -97,6 +99,7 @@ def test_unlocking_again_takes_the_place_of_the_first(directory: Path) -> None:
     assert AgentKey(directory, "savings", OTHER.public_key).public_key == OTHER.public_key
 
 
+@pytest.mark.linux("the list of processes in /proc")
 def test_it_ends_by_itself(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 1)
     give_up = time.monotonic() + 60
@@ -107,6 +110,7 @@ def test_it_ends_by_itself(directory: Path) -> None:
     assert unlocked_until(directory, "savings") is None
 
 
+@pytest.mark.linux("the list of processes in /proc")
 def test_what_a_dead_one_left_is_nothing(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 60)
     [process] = processes_of(directory)

@@ -20,7 +20,7 @@ from typing import IO
 import pytest
 from _pytest.mark import ParameterSet
 
-from tests.support.programs import finished, installed
+from tests.support.programs import build_go, download, finished, installed
 
 PROGRAMS = Path(__file__).parent / "programs"
 TIMEOUT_S = 120.0
@@ -135,21 +135,22 @@ class Stack:
 
 def _install_js(place: Path) -> None:
     shutil.copytree(PROGRAMS / "js", place, dirs_exist_ok=True)
-    finished(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--silent"], place)
+    download(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"], place)
 
 
 def _install_py(place: Path) -> None:
     """The packages alone, so that the directory can be moved."""
     wanted = ["--target", str(place / "packages"), "-r", "requirements.txt"]
-    finished([sys.executable, "-m", "pip", "install", "-q", *wanted], PROGRAMS / "py")
+    download([sys.executable, "-m", "pip", "install", "-q", *wanted], PROGRAMS / "py")
 
 
 def _install_go(place: Path) -> None:
-    finished(["go", "build", "-o", str(place / "peer"), "."], PROGRAMS / "go")
+    build_go(PROGRAMS / "go", place / "peer")
 
 
 def _install_rust(place: Path) -> None:
     """On one core, as it takes minutes of all of them."""
+    download(["cargo", "fetch", "--quiet", "--locked"], PROGRAMS / "rust")
     with tempfile.TemporaryDirectory() as built:
         finished(["cargo", "build", "--quiet", "--locked", "--jobs", "1", "--target-dir", built], PROGRAMS / "rust")
         shutil.copy(Path(built, "debug", "peer"), place)

@@ -13,7 +13,7 @@ import pytest
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode
 from tests.libp2p import foreign as stacks
-from tests.support.programs import INSTALL_TIMEOUT_S, finished, installed
+from tests.support.programs import INSTALL_TIMEOUT_S, build_go, installed
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 JS, GO = EXAMPLES / "js-libp2p", EXAMPLES / "go-libp2p"
@@ -29,7 +29,7 @@ def js_program(tmp_path: Path) -> list[str]:
 
 def go_program(tmp_path: Path) -> list[str]:
     def build(place: Path) -> None:
-        finished(["go", "build", "-o", str(place / "watch"), "."], GO)
+        build_go(GO, place / "watch")
 
     return [str(installed("go-example", [GO / "go.sum", *GO.glob("*.go")], build) / "watch")]
 

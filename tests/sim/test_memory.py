@@ -52,6 +52,7 @@ def large_pages() -> int:
     return int(found[1]) << 10
 
 
+@pytest.mark.linux("transparent huge pages")
 def test_objects_move_to_large_pages_and_stay_the_same() -> None:
     size = 64 << 20
     with mmap(-1, size, MAP_PRIVATE | MAP_ANONYMOUS) as probe:

@@ -64,6 +64,7 @@ def test_a_full_disk(tmp_path: Path) -> None:
     assert found["refused"] == found["line"]
 
 
+@pytest.mark.linux("/proc and an enforced RLIMIT_AS")
 def test_address_space_is_a_limit_like_any_other(tmp_path: Path) -> None:
     """If the first map is too large, a small one grows as far as possible; written data stays readable."""
     found = findings("little_address_space", tmp_path)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
-from tests.support.programs import finished
+from tests.support.programs import download, finished
 
 NEEDS = ("apt-get", "dpkg-deb")
 _SOURCE = """Types: deb
@@ -30,8 +30,8 @@ def unpack(place: Path, suite: str, *packages: str) -> None:
             "Dir::Cache": apt / "cache",
         }
         command = ["apt-get", "-q", *(f"-o{option}={value}" for option, value in places.items())]
-        finished([*command, "update"], apt)
-        finished([*command, "download", *packages], apt)
+        download([*command, "update"], apt)
+        download([*command, "download", *packages], apt)
         for package in sorted(apt.glob("*.deb")):
             finished(["dpkg-deb", "--extract", str(package), str(place)], apt)
 

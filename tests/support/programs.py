@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
+import shlex
 import shutil
 import subprocess
 import sys
@@ -15,6 +16,9 @@ import platformdirs
 import pytest
 
 INSTALL_TIMEOUT_S = 1800.0
+DOWNLOAD_TIMEOUT_S = 300.0
+_FAILED_DOWNLOADS: dict[Path, str] = {}
+"""The reason for each program that could not be downloaded in this run, so that no later test waits for it again."""
 
 _GO = "Go 1.26 or newer", "libp2p programs and clients in Go"
 _NODE = "Node.js 20 or newer", "libp2p programs and clients in JavaScript"
@@ -38,10 +42,15 @@ PROGRAMS = {
     "npm": _NODE,
     "prometheus": ("Debian's prometheus", _READER),
     "promtool": ("Debian's prometheus", _READER),
+    "ps": ("Debian's procps", "what replaces /proc on macOS"),
     "setpriv": ("Debian's util-linux", "clients of event streams"),
     "unshare": ("Debian's util-linux", _NAMESPACES),
 }
 """What brings each, and what is not tested without it."""
+
+
+class DownloadError(Exception):
+    """A registry did not deliver a program of another maker."""
 
 
 def need(*programs: str) -> None:
@@ -52,15 +61,24 @@ def need(*programs: str) -> None:
             pytest.skip(f"{program} is not installed, so the tests left out {tested}. It comes with {brought_by}.")
 
 
+def need_linux(what: str) -> None:
+    """Skip the test on other systems. `what` names the feature of Linux that the test uses."""
+    if sys.platform != "linux":
+        pytest.skip(f"this test needs Linux for {what}")
+
+
 def installed(name: str, sources: Iterable[Path], install: Callable[[Path], None]) -> Path:
     """A directory that `install` has filled, in the user's cache. There is one for each state of the sources and each
     version of Python, made at the first call; whoever needs it meanwhile waits. name: it begins with the language, of
-    which one thing is built at a time, since they have much in common."""
+    which one thing is built at a time, since they have much in common. The test is skipped if `install` raises
+    DownloadError."""
     parts = [sys.implementation.cache_tag.encode(), *[source.read_bytes() for source in sources]]
     state = hashlib.sha256(b"".join(parts)).hexdigest()
     place = platformdirs.user_cache_path("pychain-tests", appauthor=False) / f"{name}-{state[:16]}"
     if place.exists():
         return place
+    if place in _FAILED_DOWNLOADS:
+        pytest.skip(_FAILED_DOWNLOADS[place])
     place.parent.mkdir(parents=True, exist_ok=True)
     with (place.parent / f"{name.partition('-')[0]}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -68,7 +86,11 @@ def installed(name: str, sources: Iterable[Path], install: Callable[[Path], None
             with tempfile.TemporaryDirectory(dir=place.parent) as unfinished:
                 whole = Path(unfinished, "whole")
                 whole.mkdir()
-                install(whole)
+                try:
+                    install(whole)
+                except DownloadError as error:
+                    _FAILED_DOWNLOADS[place] = f"{name} cannot be obtained: {error}"
+                    pytest.skip(_FAILED_DOWNLOADS[place])
                 whole.rename(place)
     return place
 
@@ -78,3 +100,25 @@ def finished(command: Sequence[str], directory: Path, timeout_s: float = INSTALL
     done = subprocess.run(command, cwd=directory, capture_output=True, check=False, text=True, timeout=timeout_s)
     assert done.returncode == 0, f"{command}: {done.stdout[-2000:]}{done.stderr[-2000:]}"
     return done.stdout
+
+
+def download(command: Sequence[str], directory: Path) -> None:
+    """Run a package manager's command that only fetches the packages of others. Raises DownloadError if it fails.
+
+    Our own programs are built with `finished`, so that a mistake in them fails the test.
+    """
+    try:
+        done = subprocess.run(
+            command, cwd=directory, capture_output=True, check=False, text=True, timeout=DOWNLOAD_TIMEOUT_S
+        )
+    except subprocess.TimeoutExpired:
+        raise DownloadError(f"`{shlex.join(command)}` took over {DOWNLOAD_TIMEOUT_S:g} s") from None
+    if done.returncode != 0:
+        last_words = " ".join((done.stdout + done.stderr).split())[-300:]
+        raise DownloadError(f"`{shlex.join(command)}` ended with {done.returncode}: {last_words}")
+
+
+def build_go(source: Path, program: Path) -> None:
+    """Fetch the modules of a Go program, and build it."""
+    download(["go", "mod", "download"], source)
+    finished(["go", "build", "-o", str(program), "."], source)

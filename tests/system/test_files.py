@@ -141,6 +141,7 @@ def test_what_root_writes_over_somebody_s_file_stays_theirs(tmp_path: Path) -> N
     assert (path.stat().st_uid, path.stat().st_gid) == (1234, 1234)
 
 
+@pytest.mark.linux("/dev/full")
 def test_a_fault_names_the_file(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="No space left") as raised:
         write_whole(Path("/dev/full"), b"x")

@@ -97,7 +97,7 @@ def until(condition: Callable[[], bool]) -> None:
         time.sleep(0.05)
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="children are found in /proc")
+@pytest.mark.linux("the children of a process in /proc")
 def test_the_workers_of_a_sweep_end_when_it_is_killed() -> None:
     words = ["sim", "sweep", "race", "--seeds", "1..100000", "--jobs", "2"]
     with subprocess.Popen([sys.executable, "-m", "pychain", *words], stderr=subprocess.DEVNULL) as sweep:

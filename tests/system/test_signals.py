@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import subprocess
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -41,3 +43,18 @@ def test_the_second_signal_has_the_system_s_default() -> None:
         assert [signal.getsignal(number) for number in ENDING] == [signal.SIG_IGN, signal.SIG_DFL, signal.SIG_DFL]
 
     asyncio.run(wait())
+
+
+@pytest.mark.linux("PID namespaces")
+@pytest.mark.needs("unshare")
+def test_sigterm_ends_the_first_process_of_a_container() -> None:
+    container = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child"]
+    if subprocess.run([*container, "true"], check=False).returncode != 0:
+        pytest.skip("no PID namespace can be made here")
+    program = """
+import os, signal, pychain.cli.main
+assert os.getpid() == 1
+pychain.cli.main.main = lambda: os.kill(os.getpid(), signal.SIGTERM)
+pychain.cli.begin()
+"""
+    assert subprocess.run([*container, sys.executable, "-c", program], check=False).returncode == 128 + signal.SIGTERM

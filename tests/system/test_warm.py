@@ -52,7 +52,7 @@ def told(popen: type[subprocess.Popen[Any]], folder: Path, **options: Any) -> di
     return facts
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="processes start warm on Linux alone")
+@pytest.mark.linux("starting processes warm")
 @pytest.mark.parametrize("options", [{}, {"start_new_session": True, "umask": 0o77}])
 def test_a_warm_process_is_what_a_cold_one_is(tmp_path: Path, options: dict[str, Any]) -> None:
     cold = told(warm.ColdPopen, tmp_path, **options)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import signal
 import sys
+import time
 
 import pytest
 from rich.text import Text
@@ -39,7 +40,7 @@ def main() -> None:
     with Screen(lambda columns, rows: [Section(0, Text(f"{columns} by {rows}"))]) as screen:
         while True:
             screen.draw()
-            signal.sigtimedwait([], 0.01)
+            time.sleep(0.01)
 
 
 def test_it_follows_the_size_and_comes_back_after_ctrl_z() -> None:
