@@ -311,7 +311,8 @@ class Daemon:
         from pychain.daemon.live import LiveView  # slow to import: a node without a terminal starts without it
 
         log = self._directory.path / LOG_FILE
-        return LiveView(self.context, self._ready(), log, self.context.queries.mine_interval_s or 0)
+        interval_s = self.context.queries.mine_interval_s or 0
+        return LiveView(self.context, self._ready(), log, interval_s, self._engine.node.config.external)
 
     async def until_told(self) -> None:
         """Wait until the node is told to stop, or has ended by itself."""

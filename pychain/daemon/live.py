@@ -25,6 +25,7 @@ from pychain.daemon.log import describe
 from pychain.miner.figures import rate_text, wait_text
 from pychain.node.events import Event, NewTip
 from pychain.node.queries import ChainTip
+from pychain.p2p.netaddress import NetAddress
 from pychain.system.streams import say
 from pychain.terminal.forks import Block, Row, tree
 from pychain.terminal.layout import Section, facts, title
@@ -48,7 +49,10 @@ class LiveView:
     """Shown from `__aenter__` to `__aexit__`. ready: where the node listens; log: the file that has its log;
     interval_s: the mean time between its blocks if proof of work does not set it, else 0."""
 
-    def __init__(self, context: Context, ready: Ready, log: Path, interval_s: float) -> None:
+    def __init__(
+        self, context: Context, ready: Ready, log: Path, interval_s: float, external: tuple[NetAddress, ...] = ()
+    ) -> None:
+        self._external = external
         self._context = context
         self._ready = ready
         self._log = log
@@ -116,9 +120,7 @@ class LiveView:
         if machine.stratum is not None:
             miners = len(machine.stratum.sessions)
             places.append(("Stratum", f"{self._ready.stratum}, {miners} connected"))
-        listening = ", ".join(
-            address.host_port for address in machine.addresses or self._context.queries.external_addresses()
-        )
+        listening = ", ".join(address.host_port for address in machine.addresses or self._external)
         places.append(("listening", f"{listening} for peers" if listening else "off"))
         return [*places, ("log", str(self._log))]
 

@@ -5,14 +5,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
-import signal
 from asyncio.subprocess import Process
 from collections import deque
 from collections.abc import Collection
-from contextlib import suppress
 from functools import partial
-from subprocess import DEVNULL
 from typing import NamedTuple
 
 from pychain.api.backend import Backend
@@ -20,6 +16,7 @@ from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transaction, Transfer
 from pychain.node.events import Event, NewTip, TransferAccepted
+from pychain.system.shell import start_command, stop_command, wait_for_exit
 
 NAME = "%s"
 """Stands in a command for the hash of the block, or the id of the transaction."""
@@ -33,8 +30,6 @@ MAX_WAITING = 400_000
 """More than the largest block of any chain spec has transactions; a hundred bytes each."""
 MAX_ABSENCE_S = 14 * 86_400
 """A node whose last block is older begins from scratch, or was broken off when it did: it does not tell of the past."""
-KILL_AFTER_S = 10.0
-"""Time for a command to end in order when it is told to."""
 RETRY_S = 1.0
 """Pause where the system has no room for another process."""
 
@@ -141,17 +136,17 @@ class Notifier:
     async def _run(self, command: _Command) -> None:
         """Run one command. The next one begins when it has ended, or has run for a minute."""
         process = await _begun(command)
-        code = await _code(process, min(SLOW_S, self._timeout_s))
+        code = await wait_for_exit(process, min(SLOW_S, self._timeout_s))
         is_slow = code is None and self._timeout_s > SLOW_S and self._slow < MAX_SLOW
         if is_slow:
             _log.warning("%s is still running after %g s", command, SLOW_S)
             self._slow += 1
             self._leave()
         if code is None:
-            code = await _code(process, max(0, self._timeout_s - SLOW_S))
+            code = await wait_for_exit(process, max(0, self._timeout_s - SLOW_S))
         if code is None:
             _log.warning("%s is ended after %g s (notify_timeout_s)", command, self._timeout_s)
-            await _stopped(process)
+            await stop_command(process)
         elif code:
             _log.warning("%s ended with %d", command, code)
         if is_slow:
@@ -165,31 +160,13 @@ class Notifier:
 
 
 async def _begun(command: _Command) -> Process:
-    """The process of a command, with those that it starts in one group."""
+    """Start a command, as soon as the system has room for another process."""
     while True:
         try:
-            return await asyncio.create_subprocess_shell(
-                command.line, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True
-            )
+            return await start_command(command.line)
         except OSError as error:
             _log.warning("%s cannot be started yet: %s", command, error.strerror)
             await asyncio.sleep(RETRY_S)
-
-
-async def _code(process: Process, within_s: float) -> int | None:
-    """The exit code of a process, None if it runs for longer."""
-    with suppress(TimeoutError):
-        return await asyncio.wait_for(process.wait(), within_s)
-    return None
-
-
-async def _stopped(process: Process) -> None:
-    """End a process and those that it has started."""
-    for number in (signal.SIGTERM, signal.SIGKILL):
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, number)
-        if await _code(process, KILL_AFTER_S) is not None:
-            return
 
 
 def _accounts(transaction: Transaction) -> tuple[bytes, ...]:

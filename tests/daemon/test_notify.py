@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -88,8 +87,8 @@ def commands(monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, b
     header = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)
     begun: list[str] = []
 
-    async def begin(command: Any) -> Mock:
-        begun.append(command.line)
+    async def begin(command: str) -> Mock:
+        begun.append(command)
         return Mock(wait=AsyncMock(return_value=0))
 
     async def tell() -> None:
@@ -106,7 +105,7 @@ def commands(monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, b
         for task in tasks:  # each may begin others
             await task
 
-    monkeypatch.setattr(notify, "_begun", begin)
+    monkeypatch.setattr(notify, "start_command", begin)
     asyncio.run(tell())
     return begun
 
