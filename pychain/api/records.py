@@ -7,6 +7,9 @@ submitted to it.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
+from collections.abc import Callable
+from functools import partial
+from itertools import groupby
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -14,8 +17,9 @@ from msgspec import Struct
 from pychain.api.backend import Backend
 from pychain.api.events.views import fork_of
 from pychain.chain.block import decode_block
-from pychain.chain.transaction import Transfer
+from pychain.chain.transaction import Transaction, Transfer
 from pychain.ledger.mempool import Policy
+from pychain.ledger.store import TransactionPlace
 from pychain.node.events import Event, NewTip, TransferAccepted, TransferDropped
 
 MAX_REORGS = 100
@@ -23,8 +27,8 @@ MAX_DROPPED = 5_000
 """Transfers, a few megabytes."""
 MAX_SUCCESSORS = 1_000
 """Steps from a transfer to the one that took its place in the end: a wallet may raise a fee again and again."""
-MAX_LOOK_BACK = 100
-"""Transactions of an account that are read to find the one with a sequence."""
+HISTORY_PAGE = 100
+"""Transactions of an account that are read at a time to find the one with a sequence."""
 
 
 class Reorganisation(NamedTuple):
@@ -103,14 +107,26 @@ class Records:
         queries, read = self._backend.queries, self._backend.read_body
         if sequence >= queries.account(sender).sequence:
             return self._pending_at(sender, sequence)
-        places = queries.history(sender, MAX_LOOK_BACK)
-
-        def search() -> bytes | None:
-            for block_hash, position in places:
-                raw = read(block_hash)
-                mined = None if raw is None else decode_block(raw).transaction(position)
+        before: bytes | None = None
+        # Anybody can lengthen an account's history by paying it, so one page is not enough.
+        while places := queries.history(sender, HISTORY_PAGE, before):
+            page = await self._backend.aside(partial(_transactions_at, read, places))
+            for mined in page:
                 if isinstance(mined, Transfer) and mined.sender == sender and mined.sequence <= sequence:
                     return mined.txid if mined.sequence == sequence else None
-            return None
+            if len(page) < HISTORY_PAGE:
+                break
+            before = page[-1].txid
+        return None
 
-        return await self._backend.aside(search)
+
+def _transactions_at(read: Callable[[bytes], bytes | None], places: list[TransactionPlace]) -> list[Transaction]:
+    """Read transactions from their blocks, up to the first block that is pruned. It runs on a thread."""
+    transactions: list[Transaction] = []
+    for block_hash, in_block in groupby(places, lambda place: place.block_hash):
+        raw = read(block_hash)
+        if raw is None:
+            break
+        block = decode_block(raw)
+        transactions += [block.transaction(place.position) for place in in_block]
+    return transactions

@@ -7,6 +7,7 @@ and is not committed; nor is `[upgrades]`, by which a running chain changes its 
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pkgutil import get_data
@@ -64,7 +65,7 @@ class _Rule(_Table):
 class _Allocation(_Table):
     amount: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
     address: str | UnsetType = UNSET
-    key: Hex32 | UnsetType = UNSET
+    key: str | UnsetType = UNSET
 
 
 class _Genesis(_Table):
@@ -310,20 +311,26 @@ def parse_spec(text: str) -> ChainSpec:
 
 def _allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:
     """Returns the account and the amount of each allocation. Raises ConfigError if an entry names no valid account."""
-    found = []
+    found: dict[bytes, int] = {}
     for number, entry in enumerate(file.genesis.allocations, 1):
         where = f"chain spec '{file.name}': entry {number} of genesis.allocations"
         if entry.address is not UNSET and entry.key is UNSET:
             try:
-                found.append((decode_address(file.hrp, entry.address), entry.amount))
+                account = decode_address(file.hrp, entry.address)
             except DecodeError as error:
                 raise ConfigError(f"{where}: {error}") from None
         elif entry.key is not UNSET and entry.address is UNSET:
-            found.append((bytes.fromhex(entry.key), entry.amount))
+            if not re.fullmatch("[0-9a-f]{64}", entry.key):
+                text = "`key` must be a public key, 64 hex digits in small letters. For an address, write `address`"
+                raise ConfigError(f"{where}: {text}")
+            account = bytes.fromhex(entry.key)
         else:
             has = "neither" if entry.key is UNSET else "both"
             raise ConfigError(f"{where} needs either `address` or `key`, and has {has}")
-    return tuple(found)
+        if account in found:
+            raise ConfigError(f"{where} names the same account as entry {list(found).index(account) + 1}")
+        found[account] = entry.amount
+    return tuple(found.items())
 
 
 def _upgrades(file: _SpecFile) -> Upgrades:

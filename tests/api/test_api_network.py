@@ -181,6 +181,7 @@ def test_an_account_that_never_was_has_nothing(node: ApiNode) -> None:
         "available": 0,
         "immature": 0,
         "incoming": 0,
+        "incoming_is_partial": False,
         "next_sequence": 0,
         "pending_sequence": 0,
         "pending": 0,

@@ -61,13 +61,16 @@ def test_a_replaced_transfer_names_the_last_of_its_successors(host: Host) -> Non
     assert read(host, f"/tx/{txids[2]}")["blockindex"] == 1
 
 
-def test_the_successor_may_come_with_a_block(host: Host) -> None:
+@pytest.mark.parametrize("later_entries", [0, 250])
+def test_the_successor_may_come_with_a_block(host: Host, later_entries: int) -> None:
     """A transfer with the same sequence was mined elsewhere: the node finds it in the account's history."""
     mine(host, 2)
     other = pay(host, 0, fee=3, sequence=0)
     raw = host.api.call("getrawtransaction", other)
     ours = pay(host, 0, fee=7, sequence=0)
     host.api.call("generateblock", address(dev_key(9)), [raw])
+    if later_entries:
+        mine(host, later_entries, dev_key(0))
     left = read(host, f"/tx/{ours}?include_dropped=true")
     assert (left["dropped"], left["replaced_by_txid"]) == ("conflict", other)
 
@@ -91,3 +94,12 @@ def test_only_who_asks_sees_transfers_that_will_not_be_mined(host: Host) -> None
     """Programs take a transaction with `confirmations` other than 0 for a mined one."""
     dropped, pending = [pay(host, 0, fee=fee, sequence=0) for fee in (1, 5)]
     assert [host.api.get(f"/tx/{txid}").status for txid in (dropped, pending)] == [404, 200]
+
+
+def test_a_sum_of_incoming_transfers_that_is_cut_off_says_so(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.api.methods.accounts.MAX_INCOMING", 2)
+    partial = []
+    for _ in range(3):
+        recipient = host.api.call("getrawtransaction", pay(host, 0), True)["recipient"]
+        partial.append(host.api.call("getaccount", recipient)["incoming_is_partial"])
+    assert partial == [False, False, True]

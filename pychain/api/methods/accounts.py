@@ -64,6 +64,9 @@ class AccountView(Struct, kw_only=True):
     available: Amount
     immature: Amount
     incoming: Amount
+    incoming_is_partial: Annotated[
+        bool, Meta(description="whether `incoming` leaves transfers out, because it adds up only the newest 10,000")
+    ]
     next_sequence: Sequence
     pending_sequence: Sequence
     pending: Annotated[int, Meta(ge=0, description="the account's own pending transfers")]
@@ -101,13 +104,15 @@ def getaccount(context: Context, address: AddressOrCondition) -> AccountView:
     account = queries.account(key)
     pending_sequence = queries.pending.next_sequence(key)  # of the working tip, which may be slightly ahead
     queue = queries.pending.queue(key)
+    incoming = queries.mempool.paying(key, MAX_INCOMING + 1)
     return AccountView(
         address=encode_address(queries.spec.hrp, key),
         public_key=key.hex(),
         balance=account.balance,
         available=max(0, account.balance - sum(pending.cost for pending in queue)),
         immature=queries.immature(key),
-        incoming=sum(pending.transfer.amount for pending in _incoming(queries, key, MAX_INCOMING)),
+        incoming=sum(each.transfer.amount for each in incoming[:MAX_INCOMING] if each.transfer.sender != key),
+        incoming_is_partial=len(incoming) > MAX_INCOMING,
         next_sequence=account.sequence,
         pending_sequence=pending_sequence,
         pending=len(queue),

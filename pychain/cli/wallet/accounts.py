@@ -15,11 +15,11 @@ from pychain.cli.wallet.common import account_option, add_account, address_of, d
 from pychain.cli.wallet.spendable import Chain
 from pychain.client import Client
 from pychain.client.results import Account, HistoryEntry
-from pychain.keystore import AccountName, KeystoreError
+from pychain.keystore import KeystoreError
 from pychain.keystore.unlocked import unlocked_until
 
-INCOMING_SUMMED, INCOMING_LISTED = 10_000, 1_000
-"""The most pending payments to one account that a node adds up, and that it lists in a history."""
+INCOMING_LISTED = 1_000
+"""The most pending payments to one account that a node lists in a history."""
 
 
 @click.command("list")
@@ -82,6 +82,7 @@ class _Balance(Account, frozen=True, kw_only=True):
     """With a field that nodes of version 0.1 do not have: 0 would be wrong."""
 
     incoming: int
+    incoming_is_partial: bool = False
 
 
 @click.command()
@@ -99,14 +100,13 @@ def balance(context: Context, name: str) -> None:
     """
     names = context.keystore.load(name).accounts
 
-    async def ask(node: Client) -> list[Account]:
-        accounts: list[Account] = [
-            await node.call("getaccount", address_of(context, each), result=_Balance) for each in names
-        ]
-        await _warn_of_more_incoming(node, names, accounts)
-        return accounts
+    async def ask(node: Client) -> list[_Balance]:
+        return [await node.call("getaccount", address_of(context, each), result=_Balance) for each in names]
 
     accounts = context.ask(ask)
+    for each, account in zip(names, accounts, strict=True):
+        if account.incoming_is_partial:
+            warn(f"more is incoming to '{each.label}' than is shown: the node adds up only the newest pending payments")
     held = [each.label for each, account in zip(names, accounts, strict=True) if each.condition and account.balance]
     if held and (doubt := Chain.of(context).doubt_about_activation()):
         warn(f"the coins of {', '.join(held)} cannot be spent now, because {doubt}")
@@ -118,17 +118,6 @@ def balance(context: Context, name: str) -> None:
         rows.append(("all", *_row(accounts)))
     numbers = ["balance", "available", "immature", "incoming", "pending"]
     print_table(["account", *numbers], rows, right=numbers)
-
-
-async def _warn_of_more_incoming(node: Client, names: Sequence[AccountName], accounts: Sequence[Account]) -> None:
-    """Warns where an account has so many pending payments that the node may not have added them all up."""
-    if (await node.mempool_info()).size <= INCOMING_SUMMED:
-        return
-    for name, account in zip(names, accounts, strict=True):
-        entries = await node.account_history(account.address, 1, include_pending=True)
-        if _has_unlisted_incoming(entries):
-            counted = f"the node adds up only the newest {INCOMING_SUMMED:,} pending payments to an account"
-            warn(f"more may be incoming to '{name.label}' than is shown, because {counted}")
 
 
 def _has_unlisted_incoming(entries: Sequence[HistoryEntry]) -> bool:
