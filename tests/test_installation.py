@@ -47,7 +47,16 @@ def is_allowed(name: str, version: str, system: dict[str, str] | None = None) ->
 
 @pytest.mark.parametrize(
     "broken",
-    ["click 8.3.3", "rich 13.6.0", "httptools 0.6.2", "lmdb 2.1.0", "lmdb 2.2.0", "lmdb 2.2.1", "python-socks 2.5.1"],
+    [
+        "click 8.3.3",
+        "rich 13.6.0",
+        "httptools 0.6.2",
+        "lmdb 2.1.0",
+        "lmdb 2.2.0",
+        "lmdb 2.2.1",
+        "msgspec 0.22.0",
+        "python-socks 2.5.1",
+    ],
 )
 def test_versions_that_break_the_product_are_excluded(broken: str) -> None:
     name, version = broken.split()
