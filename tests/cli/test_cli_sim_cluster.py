@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
 import sys
 import time
@@ -127,9 +128,12 @@ def _until(condition: Callable[[], bool]) -> None:
 def test_a_cluster_that_is_not_there(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     from pychain.cli.sim import cluster as cluster_module
 
-    monkeypatch.setattr(cluster_module, "CONNECT_S", 3)
-    error = shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", "tcp://127.0.0.1:1")
-    assert "no Dask scheduler answers at tcp://127.0.0.1:1" in error
+    with socket.socket() as closed, monkeypatch.context() as patch:
+        closed.bind(("127.0.0.1", 0))
+        nowhere = f"tcp://127.0.0.1:{closed.getsockname()[1]}"
+        patch.setattr(cluster_module, "CONNECT_S", 1)
+        error = shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", nowhere)
+    assert f"no Dask scheduler answers at {nowhere}" in error
     empty = DaskCluster(tmp_path)
     try:
         error = shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", empty.address)
@@ -137,7 +141,7 @@ def test_a_cluster_that_is_not_there(shell: Shell, tmp_path: Path, monkeypatch: 
         empty.close()
     assert "has no workers" in error
     assert "needs tcp://HOST:PORT" in shell.fails(2, "sim", "sweep", "race", "--seeds", "1", "--scheduler", "here")
-    both = ("sim", "sweep", "race", "--seeds", "1..2", "--scheduler", "tcp://127.0.0.1:1", "--jobs", "2")
+    both = ("sim", "sweep", "race", "--seeds", "1..2", "--scheduler", nowhere, "--jobs", "2")
     assert "--jobs is for this machine" in shell.fails(2, *both)
 
 
@@ -159,7 +163,6 @@ def test_a_sweep_fails_when_it_loses_its_cluster(
         cluster.add_worker()
         words = ("sim", "sweep", "race", "--seeds", "1..2", "--set", "blocks=100000", "--scheduler", cluster.address)
         with Client(cluster.address, set_as_default=False) as client:
-            client.wait_for_workers(1, timeout=PATIENCE_S)
             sweep = subprocess.Popen([sys.executable, "-m", "pychain", *words], stderr=subprocess.PIPE, text=True)
             _until(lambda: any(client.processing().values()))
         try:

@@ -18,6 +18,7 @@ from pychain.cli.devnet.life import lasting
 from pychain.devnet.directory import is_up, running_nodes
 from pychain.devnet.identity import identify
 from pychain.devnet.record import the_record
+from tests.devnet.output import STATUS_LINE, read_until
 from tests.support.user_rules import write_network, write_rules
 
 TIMEOUT_S = 120.0
@@ -163,8 +164,7 @@ def test_a_devnet_in_the_foreground_is_broken_from_another_shell(tmp_path: Path)
     words = ["devnet", "up", "-n", "4", "--dir", str(shell.directory)]
     with subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, text=True) as up:
         assert up.stdout is not None
-        while not up.stdout.readline().startswith("0:00 | "):
-            pass
+        read_until(up.stdout, STATUS_LINE)
         shell.run("restart", "0")
         shell.run("kill", "3")
         shell.run("pause", "2")
@@ -189,8 +189,7 @@ def test_all_processes_of_a_devnet_end_when_it_is_killed(tmp_path: Path) -> None
     words = ["devnet", "up", "-n", "2", "--no-mine", "--dir", str(shell.directory)]
     with subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, text=True) as up:
         assert up.stdout is not None
-        while "node1" not in up.stdout.readline():
-            pass
+        read_until(up.stdout, "node1")
         shell.run("restart", "0")
         assert len(running_nodes(shell.directory)) == 2
         up.kill()

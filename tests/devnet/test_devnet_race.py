@@ -18,6 +18,7 @@ from pychain.devnet.directory import running_nodes
 from pychain.devnet.identity import identify
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.record import read_record
+from tests.devnet.output import STATUS_LINE, read_until
 
 RACE = packaged_spec("race")
 TIMEOUT_S = 120.0
@@ -83,8 +84,7 @@ def test_a_signal_ends_up_and_all_its_nodes(tmp_path: Path, number: signal.Signa
     with subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, text=True) as up:
         assert up.stdout is not None
         assert up.stdout.readline().startswith("starting 2 nodes")
-        while not up.stdout.readline().startswith("0:00 | "):
-            pass
+        read_until(up.stdout, STATUS_LINE)
         running = running_nodes(directory)
         assert len(running) == 2
         up.send_signal(number)

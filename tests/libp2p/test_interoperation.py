@@ -80,8 +80,8 @@ def test_gossipsub_alone_brings_blocks_and_takes_transactions(node: ApiNode, sta
     node.generate(1)
 
 
-HEARS_S = 10
-"""Time in which a program hears of a block that is found after it came back."""
+HEARS_S = 45
+"""Ends the wait for a block that was sent over a dead connection. One that is sent correctly takes milliseconds."""
 
 
 @pytest.mark.parametrize("stack", [case(JS), case(GO)])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import subprocess
 import sys
@@ -22,6 +23,7 @@ class DaskCluster:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
+        self._numbers = itertools.count()
         self._scheduler = self._start("scheduler", "--port", "0", "--scheduler-file", str(folder / "scheduler"))
         self.address: str = self._told()["address"]
         self._workers: list[subprocess.Popen[bytes]] = []
@@ -40,9 +42,17 @@ class DaskCluster:
         raise AssertionError("the scheduler did not start")
 
     def add_worker(self) -> None:
-        """Start one that does one run at a time."""
+        """Start a worker that does one run at a time, and wait until the scheduler knows it."""
+        from distributed import Client
+
+        name = f"worker{next(self._numbers)}"
         options = ("--nthreads", "1", "--no-nanny", "--local-directory", str(self._folder))
-        self._workers.append(self._start("worker", self.address, *options))
+        self._workers.append(self._start("worker", self.address, "--name", name, *options))
+        until = time.monotonic() + PATIENCE_S
+        with Client(self.address, timeout=PATIENCE_S, set_as_default=False) as client:
+            while name not in [worker["name"] for worker in client.scheduler_info()["workers"].values()]:
+                assert time.monotonic() < until, (self._folder / "log").read_text("utf-8")
+                time.sleep(0.1)
 
     def kill_worker(self) -> None:
         """Kill the one that was started last."""
