@@ -31,7 +31,8 @@ class Report(msgspec.Struct, frozen=True):
     tips: which nodes were on which tip at the end. down: nodes that did not run then, or were paused. mined, stale:
     blocks, and those of them that are not on the final chain; miners: the same by node. reorganisations, deepest: over
     all nodes. propagation_ms: from a block's finder to each other node's tip. confirmation_ms: from sending a transfer
-    to its first block. lost: transfers that are on no chain at the end.
+    to its first block. lost: transfers that are on no chain at the end. missed: those failures that are about a step
+    that never happened.
     """
 
     world: World
@@ -53,6 +54,7 @@ class Report(msgspec.Struct, frozen=True):
     supply_exact: bool
     failures: list[str]
     happenings: list[Happening]
+    missed: list[str] = []
 
     def __str__(self) -> str:
         tips = "; ".join(f"{tip[:16]} on {', '.join(map(str, nodes))}" for tip, nodes in self.tips.items())

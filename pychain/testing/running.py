@@ -6,6 +6,7 @@ import heapq
 import math
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from itertools import count
 from random import Random
 from typing import NamedTuple
@@ -20,14 +21,15 @@ from pychain.testing.networks import Network
 from pychain.testing.node import Node
 from pychain.testing.report import Happening, Miner, Report
 from pychain.testing.runtime import Tip
-from pychain.testing.schedule import Schedule, Step, quality_of
+from pychain.testing.schedule import quality_of
+from pychain.testing.steps import TAIL_S, Reorg, Schedule, Step, end_s, last_timed_s
 
 LOOK_S = 0.05
 """Between two looks at the tips."""
 LEAST_S = 1e-6
 """Shorter waits are none: clocks count in whole nanoseconds, and these times are fractions."""
-TAIL_S = 10.0
-"""How long a schedule without a `stop` goes on after its last step."""
+PATIENCE = 50
+"""A run that only a height can stop gives up when the chain has not grown for this many expected block intervals."""
 MAX_CLEARING = 50
 """Blocks at the end, until no transfer waits."""
 CLEARING_S = 30.0
@@ -69,12 +71,20 @@ class Run:
         self._mined: dict[str, _Found] = {}
         self._arrived_s: list[float] = []
         self._depths: list[int] = []
-        self._by_height = [step for step in schedule.at if step.height is not None]
+        self._by_height = [number for number, step in enumerate(schedule.at) if step.height is not None]
+        self._done: set[int] = set()
+        """The steps that have happened in full, at least once."""
+        self._obstacles: dict[int, str] = {}
+        """Why steps could not happen when they were due."""
+        self._missed: list[str] = []
+        self._killed: set[int] = set()
+        self._height, self._grown_s = 0, 0.0
+        """The greatest height so far, and when it was reached."""
         self._happenings: list[Happening] = []
         self._failures: list[str] = []
         self._look_s = look_s
         self._progress = progress
-        self._whole_s = _whole_s(schedule)
+        self._whole_s = last_timed_s(schedule) + TAIL_S if (last_s := end_s(schedule)) is None else last_s
         self._shares = {plan.node: plan.share for plan in schedule.node}
         self._strategists = [plan.node for plan in schedule.node if plan.strategy]
 
@@ -96,7 +106,14 @@ class Run:
 
     def _play(self) -> Report:
         self.begin()
+        if end_s(self._schedule) is None:
+            self._at(self._whole_s, self._stop_if_stalled)
         self._happen(math.inf)
+        self._missed = self._missed_steps()
+        self._failures += self._missed
+        if not self._net.awake:
+            self._failures.append("all nodes are killed or paused at the end, so nothing can be checked")
+            return self._broken_off()
         converged_s = self._converge()
         lost = self._clear()
         return self._report(converged_s, lost)
@@ -124,14 +141,41 @@ class Run:
         leave = f"; {' and '.join(f'node {index}' for index in self._strategists)} leave" if self._strategists else ""
         self._note(f"mining and load end{leave}")
 
+    def _stop_if_stalled(self) -> None:
+        """End a run whose `stop` waits for a height that the chain does not reach any more."""
+        repeated = [step for step in self._schedule.at if step.every is not None]
+        returning = {index for step in repeated for index in (*step.restart, *step.resume)}
+        shares = [self._shares.get(node.index, 1.0) for node in self._net]
+        mining = sum(shares[node.index] for node in self._net if node.is_awake or node.index in returning)
+        interval_s = parse_duration(self._schedule.blocks) * sum(shares) / mining if mining else 0
+        period_s = max([parse_duration(step.every or "") for step in repeated], default=0)
+        quiet_s = self._now_s - max(self._grown_s, self._whole_s - TAIL_S)
+        if quiet_s > PATIENCE * (interval_s + period_s):
+            self._stop()
+        else:
+            self._at(self._now_s + TAIL_S, self._stop_if_stalled)
+
+    def _missed_steps(self) -> list[str]:
+        """Returns a line for each step that never happened. A `time` with only a `stop` is a time limit, and need not
+        be reached."""
+        lines = []
+        ended = f"the run ended after {self._now_s:.1f} s, at height {self._height}"
+        for number, step in enumerate(self._schedule.at):
+            if number not in self._done and step != Step(time=step.time, stop=True):
+                when = f"at height {step.height}" if step.height else f"at {step.time}" if step.time else ""
+                what = f"{_words(step)} {when or f'every {step.every}'}".strip()
+                lines.append(f"step at[{number}] ({what}) never happened: {self._obstacles.get(number, ended)}")
+        return lines
+
     def begin(self, *, is_endless: bool = False) -> None:
         """Plan the whole schedule from now on. is_endless: mining and load end at a `stop` alone."""
         schedule = self._schedule
-        for step in schedule.at:
+        # Of steps that are due together, a `stop` is the last, or the others would never happen.
+        for number, step in sorted(enumerate(schedule.at), key=lambda each: each[1].stop):
             if step.time is not None:
-                self._at(parse_duration(step.time), lambda step=step: self._do(step))  # type: ignore[misc]
+                self._at(parse_duration(step.time), partial(self._do, number))
             elif step.every is not None:
-                self._each(parse_duration(step.every), lambda step=step: self._do(step))  # type: ignore[misc]
+                self._each(parse_duration(step.every), partial(self._do, number))
         if not is_endless and not any(step.stop for step in schedule.at):
             self._at(self._whole_s, self._stop)
         self._mine_after(self._now_s)
@@ -159,6 +203,7 @@ class Run:
         while (left_s := until_s - self._now_s) > LEAST_S:
             self._net.sleep(min(self._look_s, left_s))
             self._look()
+            self._do_reached_heights()
             self._progress(min(self._now_s, self._whole_s), self._whole_s)
 
     def _mine(self, due_s: float) -> None:
@@ -176,8 +221,8 @@ class Run:
         except (RpcError, UnansweredError) as error:
             self._note(f"node {node.index} found no block: {error}")
 
-    def _do(self, step: Step) -> None:
-        net = self._net
+    def _do(self, number: int) -> None:
+        net, step = self._net, self._schedule.at[number]
         if step.heal:
             net.heal()
         if step.partition is not None:
@@ -192,29 +237,48 @@ class Run:
                 between=lag.between,
                 to=lag.to,
             )
+        obstacles = self._switch_nodes(step)
+        if step.reorg is not None:
+            obstacles += self._reorganise(step.reorg)
+        if obstacles:
+            self._obstacles[number] = "; ".join(obstacles)
+            self._note(f"{_words(step)}: failed, because {self._obstacles[number]}")
+        else:
+            self._done.add(number)
+            self._note(_words(step))
+        if step.stop and not self._stopped:
+            self._stop()
+
+    def _do_reached_heights(self) -> None:
+        for number in [each for each in self._by_height if (self._schedule.at[each].height or 0) <= self._height]:
+            self._by_height.remove(number)
+            self._do(number)
+
+    def _switch_nodes(self, step: Step) -> list[str]:
+        """Resume, restart, kill and pause nodes. Returns the reasons for what could not be done."""
+        net = self._net
+        dead = [index for index in step.resume if index in self._killed and index not in step.restart]
         for index in step.resume:
             net[index].resume()
         for index in step.restart:
             net[index].restart()
         for index in step.kill:
             net[index].kill()
+        self._killed = (self._killed - {*step.restart}) | {*step.kill}
+        dead += [index for index in step.pause if index in self._killed]
         for index in step.pause:
             net[index].pause()
-        if step.reorg is not None:
-            self._reorganise(step)
-        self._note(_words(step))
-        if step.stop and not self._stopped:
-            self._stop()
+        return [f"node {index} had been killed" for index in dead]
 
-    def _reorganise(self, step: Step) -> None:
-        reorg = step.reorg
-        assert reorg is not None
+    def _reorganise(self, reorg: Reorg) -> list[str]:
+        """Mine a competing branch. Returns the reason if that could not be done."""
+        on = next((node.index for node in self._net.awake), 0) if reorg.on is None else reorg.on
         try:
-            on = next(node.index for node in self._net.awake) if reorg.on is None else reorg.on
             for block_hash in self._net.reorg(reorg.depth, reorg.add, on=on).blocks:
                 self._mined[block_hash] = _Found(self._now_s, on)
         except (RpcError, UnansweredError) as error:
-            self._note(f"no reorganisation: {error}")
+            return [str(error)]
+        return []
 
     # --- what is seen
 
@@ -226,9 +290,8 @@ class Run:
             except (RpcError, UnansweredError):
                 continue  # it has just ended, or is busy: the next look sees it
         height = max((tip.height for tip in self._tips.values()), default=0)
-        for step in [step for step in self._by_height if (step.height or 0) <= height]:
-            self._by_height.remove(step)
-            self._do(step)
+        if height > self._height:
+            self._height, self._grown_s = height, self._now_s
 
     def _look_at(self, node: Node) -> None:
         tip, before = node.tip, self._tips.get(node.index)
@@ -280,14 +343,14 @@ class Run:
         return waiting
 
     def _broken_off(self) -> Report:
-        """The report of a run that a node did not survive, without asking any."""
+        """The report of a run that cannot be checked, without asking any node."""
         return Report(
             world=self._net.world,
             seed=self._seed,
             seconds=round(self._now_s, 3),
             height=max((tip.height for tip in self._tips.values()), default=0),
             tips={},
-            down=[],
+            down=[node.index for node in self._net if not node.is_awake],
             mined=len(self._mined),
             stale=0,
             miners=[],
@@ -301,6 +364,7 @@ class Run:
             supply_exact=False,
             failures=self._failures,
             happenings=self._happenings,
+            missed=self._missed,
         )
 
     def _report(self, converged_s: float | None, lost: int) -> Report:
@@ -336,13 +400,8 @@ class Run:
             supply_exact=is_exact,
             failures=self._failures,
             happenings=self._happenings,
+            missed=self._missed,
         )
-
-
-def _whole_s(schedule: Schedule) -> float:
-    """When mining and load end, unless a step at a height ends them."""
-    times = [(parse_duration(step.time), step.stop) for step in schedule.at if step.time is not None]
-    return min((time_s for time_s, stop in times if stop), default=max(times, default=(0.0, False))[0] + TAIL_S)
 
 
 def disconnected(node: Node, block_hash: str) -> int:

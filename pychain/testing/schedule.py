@@ -9,98 +9,49 @@ import re
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
-from msgspec import Meta
 
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import toml_of
 from pychain.base.registry import Plugin
 from pychain.base.time import parse_duration
 from pychain.devnet.links import Quality, check_quality
-from pychain.devnet.network import MAX_NODES
-from pychain.devnet.topology import links_of
+from pychain.devnet.topology import Links, links_of
 from pychain.sim.participants import PARTICIPANTS, Participant
 from pychain.system.reading import naming, read_text
+from pychain.testing.feasibility import impossible_steps
 from pychain.testing.runtime import World
+from pychain.testing.steps import MAX_STEPS, Duration, Expect, Index, Lag, NodePlan, Reorg, Schedule, Share, Step
 
 MAX_SCHEDULE_BYTES = 4 << 20
 """So many steps fit, with comments."""
-MAX_STEPS = 10_000
+MIN_PERIOD_S = 0.001
+"""Without a pause between repetitions, time would never pass."""
+MAX_DURATION_S = 366 * 86_400
 
-Duration = Annotated[str, Meta(description="a time such as `12s`, `500ms`, `2m` or `1h`")]
-Index = Annotated[int, Meta(ge=0, lt=MAX_NODES)]
-Share = Annotated[float, Meta(ge=0, le=1)]
-
-
-class Lag(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The quality of all links, or of the link between two nodes, or (`to`) only of what one of them receives."""
-
-    ms: float = 0.0
-    jitter: float = 0.0
-    loss: float = 0.0
-    bandwidth: int = 0
-    between: tuple[Index, Index] | None = None
-    to: Index | None = None
-
-
-class Reorg(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A competing branch, mined at once by one node."""
-
-    depth: Annotated[int, Meta(ge=1, le=1000)]
-    add: Annotated[int, Meta(ge=1, le=1000)] = 1
-    on: Index | None = None
-
-
-class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The events at a time after the start, once a height is reached, or again and again. All that one step names
-    happens at once, in the order of these fields."""
-
-    time: Duration | None = None
-    height: Annotated[int, Meta(ge=1)] | None = None
-    every: Duration | None = None
-    heal: bool = False
-    partition: list[list[Index]] | None = None
-    lag: Lag | None = None
-    resume: list[Index] = []
-    restart: list[Index] = []
-    kill: list[Index] = []
-    pause: list[Index] = []
-    reorg: Reorg | None = None
-    stop: bool = False
-
-
-class NodePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The settings of one node. share: of the blocks, compared with the others' 1. strategy: the participant that
-    drives it, in virtual time. program: another installation's `pychain`, for processes."""
-
-    node: Index
-    share: Annotated[float, Meta(ge=0, le=1e6)] = 1.0
-    strategy: str = ""
-    program: str = ""
-
-
-class Expect(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The conditions after the end of mining and load."""
-
-    converged_within: Duration = "30s"
-    supply_exact: bool = True
-    lost_transfers: Annotated[int, Meta(ge=0)] = 0
-
-
-class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A whole schedule. blocks: the mean time between blocks of all nodes together. transfers: per second."""
-
-    nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)]
-    topology: str = "mesh"
-    seed: int = 0
-    network: str = "dev"
-    blocks: Duration = "2s"
-    transfers: Annotated[float, Meta(ge=0, le=1000)] = 2.0
-    node: list[NodePlan] = []
-    at: Annotated[list[Step], Meta(max_length=MAX_STEPS)] = []
-    expect: Expect = Expect()
+__all__ = [
+    "MAX_SCHEDULE_BYTES",
+    "MAX_STEPS",
+    "Duration",
+    "Expect",
+    "Index",
+    "Lag",
+    "NodePlan",
+    "Reorg",
+    "Schedule",
+    "Share",
+    "Step",
+    "as_toml",
+    "check_schedule",
+    "check_world",
+    "parse_schedule",
+    "participants_of",
+    "planned_links",
+    "quality_of",
+    "read_schedule",
+]
 
 
 def read_schedule(path: Path, *runtimes: World, plugins: Sequence[Plugin] = ()) -> Schedule:
@@ -122,7 +73,7 @@ def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = ()) 
     except msgspec.ValidationError as error:
         what, _, place = str(error).partition(" - at `$")
         raise _wrong(text, place.rstrip("`"), what) from None
-    _check(schedule, text)
+    check_schedule(schedule, text)
     for world in runtimes:
         check_world(schedule, world, plugins, text)
     return schedule
@@ -145,17 +96,30 @@ def check_world(schedule: Schedule, world: World, plugins: Sequence[Plugin] = ()
                 raise _wrong(text, strategy, str(error)) from None
 
 
-def _check(schedule: Schedule, text: str) -> None:
-    """The rules that no type can tell."""
+def check_schedule(schedule: Schedule, text: str = "") -> None:
+    """Raise ConfigError if a schedule breaks a rule that its types cannot express, or has a step that cannot happen."""
+    _check_values(schedule, text)
     try:
-        links_of(schedule.topology, schedule.nodes, schedule.seed)
+        links = planned_links(schedule, schedule.seed)
     except ValueError as error:
         raise _wrong(text, ".topology", str(error)) from None
-    for place, duration in (
-        (".blocks", schedule.blocks),
-        (".expect.converged_within", schedule.expect.converged_within),
-    ):
-        _check_duration(text, place, duration)
+    for number, key, why in impossible_steps(schedule, links):
+        raise _wrong(text, f".at[{number}].{key}", why)
+
+
+def planned_links(schedule: Schedule, seed: int) -> Links:
+    """Returns the links of a schedule's network. A random topology also gets the links that the steps name, so that the
+    steps happen with every seed. Raises ValueError if there is no such network."""
+    links = links_of(schedule.topology, schedule.nodes, seed)
+    if not schedule.topology.startswith("random:"):
+        return links
+    named = [step.lag.between for step in schedule.at if step.lag is not None and step.lag.between is not None]
+    return links_of([*links, *[(one, other) for one, other in named if one != other]], schedule.nodes, seed)
+
+
+def _check_values(schedule: Schedule, text: str) -> None:
+    _check_duration(text, ".blocks", schedule.blocks, MIN_PERIOD_S)
+    _check_duration(text, ".expect.converged_within", schedule.expect.converged_within)
     planned = [plan.node for plan in schedule.node]
     for number, index in enumerate(planned):
         if index >= schedule.nodes or index in planned[:number]:
@@ -169,9 +133,9 @@ def _check(schedule: Schedule, text: str) -> None:
         place = f".at[{number}]"
         if [step.time, step.height, step.every].count(None) != 2:
             raise _wrong(text, place, "a step has one of time, height, every")
-        for name in ("time", "every"):
+        for name, least_s in (("time", 0), ("every", MIN_PERIOD_S)):
             if (duration := getattr(step, name)) is not None:
-                _check_duration(text, f"{place}.{name}", duration)
+                _check_duration(text, f"{place}.{name}", duration, least_s)
         for name, indexes in _named(step):
             if any(index >= schedule.nodes for index in indexes):
                 raise _wrong(text, f"{place}.{name}", f"there are nodes 0 to {schedule.nodes - 1}")
@@ -203,11 +167,15 @@ def _named(step: Step) -> list[tuple[str, Sequence[int]]]:
     ]
 
 
-def _check_duration(text: str, place: str, duration: Duration) -> None:
+def _check_duration(text: str, place: str, duration: Duration, least_s: float = 0) -> None:
     try:
-        parse_duration(duration)
+        seconds = parse_duration(duration)
     except ConfigError as error:
         raise _wrong(text, place, str(error)) from None
+    if seconds < least_s:
+        raise _wrong(text, place, f"'{duration}' is too short to repeat: write 1ms or more")
+    if seconds > MAX_DURATION_S:
+        raise _wrong(text, place, "this is longer than a year, which is the limit")
 
 
 def _wrong(text: str, place: str, what: str) -> ConfigError:

@@ -222,14 +222,15 @@ def run(
 
 def planned_network(schedule: Schedule, world: World, seed: int, plugins: Sequence[Plugin] = ()) -> NetworkContext:
     """The network of a schedule at its start. ConfigError if there can be none in this world."""
-    from pychain.testing.schedule import check_world, participants_of
+    from pychain.testing.schedule import check_schedule, check_world, participants_of, planned_links
 
+    check_schedule(schedule)
     check_world(schedule, world, plugins)
     return NetworkContext(
         lambda session: session.network(
             schedule.nodes,
             world=world,
-            topology=schedule.topology,
+            topology=planned_links(schedule, seed),
             spec=schedule.network,
             seed=seed,
             participants=participants_of(schedule, plugins),

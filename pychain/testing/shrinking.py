@@ -13,7 +13,8 @@ import msgspec
 
 from pychain.base.errors import ConfigError
 from pychain.base.time import parse_duration
-from pychain.testing.schedule import Schedule, Step, as_toml, parse_schedule
+from pychain.testing.report import Report
+from pychain.testing.schedule import MAX_STEPS, Schedule, Step, as_toml, check_schedule
 
 SEEDS = 4
 """Seeds tried for each network with a node less."""
@@ -37,16 +38,42 @@ def test_the_schedule_holds():
 '''
 
 
+class Failing:
+    """The `fails` for `shrink`, from a function that runs a schedule.
+
+    A step that never happened is a mistake of the schedule and not the bug, so it does not count. Nor may a smaller
+    schedule have more such steps, because its test would still fail after the repair.
+    """
+
+    def __init__(self, run: Callable[[Schedule], Report]) -> None:
+        self._run = run
+        self._missed = MAX_STEPS
+        self.failures: list[str] = []
+        """The failures of the last schedule that failed."""
+
+    def __call__(self, schedule: Schedule) -> bool:
+        report = self._run(schedule)
+        found = [line for line in report.failures if line not in report.missed]
+        if not found or len(report.missed) > self._missed:
+            return False
+        self.failures, self._missed = found, len(report.missed)
+        return True
+
+
 def shrink(schedule: Schedule, fails: Fails) -> Schedule:
     """The smallest schedule found that still fails, with its own seed; ConfigError if the given one does not.
 
     If the given one heals its partitions, so must all others: a network that stays apart fails without any bug.
     """
     if not fails(schedule):
-        raise ConfigError("this schedule does not fail with this seed")
+        raise ConfigError("this schedule does not fail with this seed, or only by a step that never happens")
     must_heal = _heals(schedule)
 
     def still_fails(candidate: Schedule) -> bool:
+        try:
+            check_schedule(candidate)
+        except ConfigError:
+            return False
         return (_heals(candidate) or not must_heal) and fails(candidate)
 
     while True:
@@ -112,20 +139,16 @@ def _without(schedule: Schedule, gone: int) -> Schedule | None:
     """The schedule without a node, the later ones moving up; None if that cannot be."""
     if schedule.nodes == 1:
         return None
-    steps = [_step_without(step, gone) for step in schedule.at]
+    steps = [_step_without(step, gone, schedule.nodes - 1) for step in schedule.at]
     plans = [
         msgspec.structs.replace(plan, node=plan.node - (plan.node > gone))
         for plan in schedule.node
         if plan.node != gone
     ]
-    smaller = msgspec.structs.replace(schedule, nodes=schedule.nodes - 1, at=steps, node=plans)
-    try:
-        return parse_schedule(as_toml(smaller))
-    except ConfigError:
-        return None
+    return msgspec.structs.replace(schedule, nodes=schedule.nodes - 1, at=steps, node=plans)
 
 
-def _step_without(step: Step, gone: int) -> Step:
+def _step_without(step: Step, gone: int, left: int) -> Step:
     def moved(indexes: list[int]) -> list[int]:
         return [index - (index > gone) for index in indexes if index != gone]
 
@@ -138,6 +161,8 @@ def _step_without(step: Step, gone: int) -> Step:
     if reorg is not None and reorg.on is not None:
         reorg = msgspec.structs.replace(reorg, on=None if reorg.on == gone else reorg.on - (reorg.on > gone))
     groups = None if step.partition is None else list(_filled(moved(group) for group in step.partition))
+    if not groups or len(groups[0]) == left:  # nothing is cut any more
+        groups = None
     return msgspec.structs.replace(
         step,
         partition=groups,

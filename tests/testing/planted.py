@@ -42,7 +42,7 @@ def drawn(seed: int) -> Schedule:
                 {"heal": True},
                 {"kill": [one]},
                 {"restart": [one]},
-                {"reorg": Reorg(random.randint(1, 4), on=one)},
+                {"reorg": Reorg(random.randint(1, 4), on=None if one in down else one)},
             ]
         )
         down = (down | {*fault.get("kill", ())}) - {*fault.get("restart", ())}

@@ -9,11 +9,17 @@ import pytest
 
 from pychain.testing.schedule import Schedule
 from pychain.testing.session import run
-from pychain.testing.shrinking import as_test, shrink
+from pychain.testing.shrinking import Failing, as_test, shrink
 from tests.testing.planted import BUGS, drawn
 
 QUICK = "an account that is not restored"
 """Found among the wider tests; the others take minutes."""
+
+
+def _fails_in_full(schedule: Schedule) -> bool:
+    """Whether all steps happen and the run fails. A drawn reorganisation may be deeper than the chain."""
+    report = run(schedule)
+    return bool(report.failures) and not report.missed
 
 
 @pytest.mark.parametrize(
@@ -21,13 +27,11 @@ QUICK = "an account that is not restored"
 )
 def test_a_planted_bug_becomes_a_small_test(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bug = BUGS[name]
-
-    def fails(schedule: Schedule) -> bool:
-        return bool(run(schedule).failures)
+    fails = Failing(run)
 
     with monkeypatch.context() as patch:
         patch.setattr(bug.owner, bug.name, bug.planted)
-        smallest = shrink(next(filter(fails, map(drawn, count()))), fails)
+        smallest = shrink(next(filter(_fails_in_full, map(drawn, count()))), fails)
         assert smallest.nodes <= 4
         assert len(smallest.at) <= 6
         test: dict[str, Any] = {}
@@ -39,4 +43,5 @@ def test_a_planted_bug_becomes_a_small_test(name: str, monkeypatch: pytest.Monke
 
 def test_the_swarm_finds_nothing_without_a_bug() -> None:
     for seed in range(4):
-        assert run(drawn(seed)).failures == []
+        report = run(drawn(seed))
+        assert report.failures == report.missed

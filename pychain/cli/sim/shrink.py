@@ -29,25 +29,23 @@ def shrink(context: Context, file: Path, seed: int | None) -> None:
     from pychain.sim.participants import PARTICIPANTS
     from pychain.testing.schedule import Schedule, as_toml, read_schedule  # only this command needs them
     from pychain.testing.session import run
-    from pychain.testing.shrinking import as_test
+    from pychain.testing.shrinking import Failing, as_test
     from pychain.testing.shrinking import shrink as shrunk
 
     plugins = load_plugins(context.plugins, PARTICIPANTS)
     schedule = read_schedule(file, "virtual", plugins=plugins)
     if seed is not None:
         schedule = msgspec.structs.replace(schedule, seed=seed)
-    failures: list[str] = []
+    failing = Failing(lambda candidate: run(candidate, plugins=plugins))
 
     def fails(candidate: Schedule) -> bool:
-        found = run(candidate, plugins=plugins).failures
-        if found:
-            failures[:] = found
+        if found := failing(candidate):
             click.echo(f"{len(candidate.at)} steps, {candidate.nodes} nodes: still fails", err=True)
-        return bool(found)
+        return found
 
     smallest = shrunk(schedule, fails)
     small, test = file.with_name(f"{file.stem}-small.toml"), file.with_name(f"test_{file.stem.replace('-', '_')}.py")
     write_whole(small, as_toml(smallest).encode(), private=False)
-    write_whole(test, as_test(smallest, failures[0].partition("\n")[0]).encode(), private=False)
+    write_whole(test, as_test(smallest, failing.failures[0].partition("\n")[0]).encode(), private=False)
     result = {"steps": len(smallest.at), "nodes": smallest.nodes, "schedule": str(small), "test": str(test)}
     say(context, result, f"{len(smallest.at)} steps and {smallest.nodes} nodes are left: {small}, {test}")

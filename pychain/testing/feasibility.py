@@ -1,0 +1,82 @@
+"""Finds the steps of a fault schedule that cannot happen, as far as that is known before the run."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from pychain.devnet.topology import Links
+from pychain.testing.steps import TAIL_S, Lag, Schedule, end_s, first_due_s
+
+Obstacle = tuple[int, str, str]
+"""The number of a step, the key that is wrong, and the reason."""
+
+
+def impossible_steps(schedule: Schedule, links: Links) -> Iterator[Obstacle]:
+    """Yields why steps cannot happen. The schedule's values must be valid."""
+    yield from _after_the_end(schedule)
+    yield from _partitions(schedule)
+    linked = dict.fromkeys(links)
+    for number, step in enumerate(schedule.at):
+        if step.lag is not None and (why := _lag_obstacle(step.lag, linked, schedule.topology)):
+            yield number, "lag", why
+    yield from _on_killed_nodes(schedule)
+
+
+def _after_the_end(schedule: Schedule) -> Iterator[Obstacle]:
+    last_s = end_s(schedule)
+    has_stop = any(step.stop for step in schedule.at)
+    last_height = min([step.height for step in schedule.at if step.stop and step.height is not None], default=None)
+    for number, step in enumerate(schedule.at):
+        due_s = first_due_s(step)
+        if due_s is not None and last_s is not None and due_s > last_s:
+            why = "" if has_stop else f", {TAIL_S:g} s after the last `time`, because no step has `stop = true`"
+            yield number, "time" if step.time else "every", f"this never happens: the run stops at {last_s:g} s{why}"
+        if step.height is not None and last_height is not None and step.height > last_height:
+            yield number, "height", f"this never happens: the run stops at height {last_height}"
+
+
+def _partitions(schedule: Schedule) -> Iterator[Obstacle]:
+    whole, has_cut = [], False
+    for number, step in enumerate(schedule.at):
+        if step.partition is None:
+            continue
+        groups = [dict.fromkeys(group) for group in step.partition if group]
+        for node, count in Counter(node for group in groups for node in group).items():
+            if count > 1:
+                yield number, "partition", f"node {node} is in two groups"
+        if groups and len(groups[0]) < schedule.nodes:
+            has_cut = True
+        else:
+            whole.append(number)
+    if whole and not has_cut:  # after a real partition, one group of all nodes joins them again
+        yield whole[0], "partition", "all nodes are in one group, so nothing is cut: write groups such as [[0], [1, 2]]"
+
+
+def _lag_obstacle(lag: Lag, linked: dict[tuple[int, int], None], topology: str) -> str | None:
+    if lag.between is None:
+        return None if linked else "this network has no links"
+    one, other = sorted(lag.between)
+    if one == other:
+        return f"`between` names node {one} twice"
+    if (one, other) not in linked:
+        return f"nodes {one} and {other} have no link in topology '{topology}'"
+    if lag.to not in (None, one, other):
+        return f"`to` is node {lag.to}, but the link is between nodes {one} and {other}"
+    return None
+
+
+def _on_killed_nodes(schedule: Schedule) -> Iterator[Obstacle]:
+    """Follows the steps that have a `time`. A node that other steps restart may be running at any moment."""
+    unknown = {node for step in schedule.at if step.time is None for node in step.restart}
+    timed = [(first_due_s(step), step.stop, number) for number, step in enumerate(schedule.at) if step.time is not None]
+    killed: set[int] = set()
+    for _, _, number in sorted(timed):
+        step = schedule.at[number]
+        blocked = [("resume", node) for node in step.resume if node in killed and node not in step.restart]
+        killed = (killed - {*step.restart}) | ({*step.kill} - unknown)
+        blocked += [("pause", node) for node in step.pause if node in killed]
+        if step.reorg is not None and step.reorg.on is not None and step.reorg.on in killed:
+            blocked.append(("reorg", step.reorg.on))
+        for key, node in blocked:
+            yield number, key, f"node {node} has been killed by then: `restart` starts it again"

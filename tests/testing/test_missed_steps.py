@@ -1,0 +1,92 @@
+"""A step of a fault schedule happens, or the schedule is refused, or the run fails."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.base.errors import ConfigError
+from pychain.testing.schedule import Expect, Lag, Reorg, Schedule, Step, parse_schedule, planned_links
+from pychain.testing.session import run
+from pychain.testing.shrinking import Failing, shrink
+
+STOP = Step(time="3s", stop=True)
+
+
+def schedule_of(*steps: Step) -> Schedule:
+    return Schedule(nodes=2, blocks="500ms", transfers=0, at=[*steps], expect=Expect(converged_within="2s"))
+
+
+@pytest.mark.parametrize(
+    ("steps", "says"),
+    [
+        (["every = '0s'"], "line 4: at[0].every: '0s' is too short"),
+        ([f"time = '{'9' * 400}h'"], "line 4: at[0].time: this is longer than a year"),
+        (["time = '9s'; kill = [1]", "time = '3s'; stop = true"], "line 4: at[0].time: this never happens"),
+        (["time = '9s'; kill = [1]", "every = '3s'; stop = true"], "line 4: at[0].time: this never happens"),
+        (["every = '30s'; kill = [1]"], "line 4: at[0].every: this never happens: the run stops at 10 s"),
+        (["height = 9; kill = [1]", "height = 3; stop = true"], "line 4: at[0].height: this never happens"),
+        (["time = '1s'; lag = { ms = 5, between = [3, 0] }"], "line 5: at[0].lag: nodes 0 and 3 have no link"),
+        (["time = '1s'; lag = { ms = 5, between = [1, 1] }"], "line 5: at[0].lag: `between` names node 1 twice"),
+        (["time = '1s'; lag = { ms = 5, between = [0, 1], to = 2 }"], "line 5: at[0].lag: `to` is node 2"),
+        (["time = '1s'; partition = [[0, 1], [1]]"], "line 5: at[0].partition: node 1 is in two groups"),
+        (["time = '1s'; partition = [[0, 1, 2, 3]]"], "line 5: at[0].partition: all nodes are in one group"),
+        (["time = '2s'; resume = [1]", "time = '1s'; kill = [1]"], "line 5: at[0].resume: node 1 has been killed"),
+        (["time = '1s'; kill = [1]; pause = [1]"], "line 6: at[0].pause: node 1 has been killed"),
+        (["time = '1s'; kill = [1]; reorg = { depth = 1, on = 1 }"], "line 6: at[0].reorg: node 1 has been killed"),
+    ],
+)
+def test_an_impossible_step_is_refused_with_its_line(steps: list[str], says: str) -> None:
+    text = "nodes = 4\ntopology = 'line'" + "".join("\n[[at]]\n" + step.replace("; ", "\n") for step in steps)
+    with pytest.raises(ConfigError) as error:
+        parse_schedule(text)
+    assert str(error.value).startswith(says)
+
+
+def test_a_schedule_from_python_is_checked_too() -> None:
+    with pytest.raises(ConfigError, match="blocks: '0s' is too short"):
+        run(Schedule(nodes=1, blocks="0s"))
+
+
+@pytest.mark.parametrize(
+    ("steps", "says"),
+    [
+        ([Step(height=500, kill=[1]), STOP], "(kill 1 at height 500) never happened: the run ended after 3.0 s"),
+        ([Step(time="1h", kill=[1]), Step(height=2, stop=True)], "(kill 1 at 1h) never happened"),
+        ([Step(time="1s", reorg=Reorg(99)), STOP], "(reorganise 99 blocks at 1s) never happened"),
+        ([Step(time="2s", resume=[1]), Step(every="1s", kill=[1]), STOP], "node 1 had been killed"),
+        ([Step(height=500, stop=True), Step(time="1s", kill=[0, 1])], "(stop at height 500) never happened"),
+    ],
+)
+def test_a_step_that_never_happened_fails_the_run(steps: list[Step], says: str) -> None:
+    report = run(schedule_of(*steps))
+    assert report.missed == report.failures[:1]
+    assert says in report.missed[0]
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [STOP, Step(time="3s", kill=[1])],
+        [Step(height=30, stop=True, kill=[1])],
+        [Step(height=2, kill=[1]), Step(height=4, stop=True), Step(time="1h", stop=True)],
+    ],
+)
+def test_steps_at_the_very_end_happen(steps: list[Step]) -> None:
+    report = run(schedule_of(*steps))
+    assert (report.failures, report.down) == ([], [1])
+
+
+def test_a_run_without_any_node_at_its_end_says_so() -> None:
+    report = run(schedule_of(Step(time="1s", kill=[0], pause=[1]), STOP))
+    assert report.failures == ["all nodes are killed or paused at the end, so nothing can be checked"]
+
+
+def test_a_random_topology_has_the_links_that_steps_name() -> None:
+    schedule = Schedule(nodes=12, topology="random:2", at=[Step(time="1s", lag=Lag(ms=5, between=(11, 0)))])
+    assert all((0, 11) in planned_links(schedule, seed) for seed in range(20))
+
+
+def test_shrinking_keeps_the_real_failure() -> None:
+    cut = Step(time="1s", partition=[[0]])
+    smallest = shrink(schedule_of(cut, Step(height=500, kill=[1]), Step(time="6s", stop=True)), Failing(run))
+    assert smallest.at == [cut, Step(time="6s", stop=True)]
