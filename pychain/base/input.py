@@ -18,6 +18,13 @@ _AROUND = _QUOTES + "<>()[],;."
 _TOML = 'write NAME = "TEXT", NAME = NUMBER, [TABLE] or # COMMENT'
 _HEX_PATTERN = re.compile(r"`str` matching regex '\^\(?\[0-9(A-F)?a-f\]\{(\d+)\}(?:\)[*+])?(?:\$|\\+Z)'")
 """How msgspec tells of them."""
+MAX_KEY_PARTS = 16
+"""The keys of our files have at most four parts."""
+_DEEP_KEY = re.compile(rf"(?:\.[ \t]*+[\w-]++[ \t]*+){{{MAX_KEY_PARTS}}}")
+_STRING = re.compile(
+    r'(?s:"{3}(?:\\.|[^\\])*?(?:"{3,5}|\\?\Z))|"(?:\\.|[^"\\\n])*+"?' + r"|(?s:'{3}.*?(?:'{3,5}|\Z))|'[^'\n]*+'?|#.*"
+)
+"""A string or a comment of TOML, also one that is not closed."""
 _BEGINNING = 1024
 """So many bytes tell text from other data."""
 
@@ -37,6 +44,7 @@ def text_of(data: bytes) -> str:
 
 def toml_of(text: str) -> dict[str, Any]:
     """The table in a TOML text. DecodeError names the line."""
+    _refuse_deep_keys(text)
     try:
         return tomllib.loads(text.removeprefix("\ufeff"))
     except tomllib.TOMLDecodeError as error:
@@ -44,18 +52,36 @@ def toml_of(text: str) -> dict[str, Any]:
         number = re.search("\\d+", place)
         line = number[0] if number else text.count("\n") + 1
         advice = "give it all its values at once" if "overwrite" in what else _TOML
-        advice = _lookalike_in(text.split("\n")[int(line) - 1]) or advice
+        wrong = text.removeprefix("\ufeff").split("\n")[int(line) - 1]
+        advice = _advice_on(re.sub(r"\"[^\"]*\"|'[^']*'|#.*", "", wrong)) or advice
         raise DecodeError(f"line {line} is not TOML: {what}; {advice}") from None
     except (ValueError, RecursionError) as error:  # an integer of thousands of digits, thousands of brackets
         raise DecodeError(f"this is not TOML: {error}") from None
 
 
-def _lookalike_in(line: str) -> str | None:
-    """Names a character outside of a line's strings and comment that only looks like a blank or a quotation mark."""
-    for each in re.sub(r"\"[^\"]*\"|'[^']*'|#.*", "", line.removeprefix("\ufeff")):
-        if not each.isascii() and unicodedata.category(each) in ("Zs", "Cf", "Pi", "Pf"):
-            return f"it has the character U+{ord(each):04X} ({unicodedata.name(each, '?').lower()}): retype the line"
+def _refuse_deep_keys(text: str) -> None:
+    """tomllib needs memory that grows with the square of the number of a key's parts."""
+    bare = _STRING.sub(lambda found: "s" + "\n" * found[0].count("\n"), text)
+    if deep := _DEEP_KEY.search(bare):
+        line = bare.count("\n", 0, deep.start()) + 1
+        raise DecodeError(f"line {line} has a key of more than {MAX_KEY_PARTS} parts")
+
+
+def _advice_on(line: str) -> str | None:
+    """Returns the likely mistake in a line, which has no strings or comment any more."""
+    for each in line:
+        if not each.isascii():
+            is_letter = each.isalpha() and visible(each) == each
+            return f"it has {described(each)}: {'put the text in quotes' if is_letter else 'retype the line'}"
+    if line.count("{") > line.count("}") or re.search(r",\s*}", line):
+        return "in TOML 1.0, a table in braces is on one line and has no comma at its end"
     return None
+
+
+def described(character: str) -> str:
+    """Names a character for an error message, because it may be invisible or look like another one."""
+    name = unicodedata.name(character, "").lower()
+    return f"the character U+{ord(character):04X}" + (f" ({name})" if name else "")
 
 
 def plainly(error: str) -> str:
@@ -89,8 +115,8 @@ def visible(text: str) -> str:
 
 def pasted(text: str) -> str:
     """A pasted id, address or number alone: without blanks and invisible characters, and the quotes or the punctuation
-    around it."""
-    return "".join(each for each in text if unicodedata.category(each)[0] not in "CZ").strip(_AROUND)
+    around it. Full-width letters and digits become ASCII."""
+    return "".join(each for each in visible(text) if unicodedata.category(each)[0] not in "CZ").strip(_AROUND)
 
 
 def same_name(text: str) -> str:

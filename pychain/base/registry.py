@@ -70,16 +70,12 @@ def name_of(value: object) -> str:
 class Table(Struct, frozen=True):
     """How a table of numbers becomes a thing of a kind. columns: their names, which tell kinds apart; build: makes the
     thing of its name and rows, or raises ConfigError. further: the name before the numbers 0, 1, ... of columns that
-    follow, if any may."""
+    follow, if any may. percent: the columns that may have percentages, each with the number that 100% stands for."""
 
     columns: tuple[str, ...]
     build: Callable[[str, list[tuple[float, ...]]], object]
     further: str = ""
-
-    def fits(self, columns: tuple[str, ...]) -> bool:
-        """Whether a table with these columns is of this kind."""
-        more = range(len(columns) - len(self.columns) if self.further else 0)
-        return columns == (*self.columns, *[f"{self.further}{number}" for number in more])
+    percent: Mapping[str, float] = {}
 
     def __str__(self) -> str:
         return ",".join([*self.columns, *([f"{self.further}0", f"{self.further}1", "..."] if self.further else ())])

@@ -45,6 +45,8 @@ def load_one(reference: str, registry: Registry[Any]) -> Plugin:
 def load_again(origin: Origin, *registries: Registry[Any], given: Source | None = None) -> Plugin:
     """A plug-in loaded again from its file, or from its source as another machine has read it. ConfigError if the file
     is gone or has changed."""
+    if is_table(origin.file):  # it may have the columns of other kinds too
+        registries = tuple([each for each in registries if each.kind == origin.kind]) or registries
     (plugin,) = joined(_plugins(str(origin), registries, given), *registries)
     if plugin.origin != origin:
         raise ConfigError(f"{origin.file} has changed since {origin} was loaded from it")

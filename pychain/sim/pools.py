@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from math import isfinite
 
 from pychain.base.errors import ConfigError
 from pychain.base.registry import Registry, Table
@@ -22,7 +23,9 @@ def listed(name: str, rows: Sequence[Sequence[float]]) -> Pools:
     """The pools of a file: a row for each miner."""
     given = [share for (share,) in rows]
     if not given or min(given) <= 0:
-        raise ConfigError("each miner has a share of more than 0")
+        raise ConfigError(f"each miner has a share of more than 0, not {min(given, default=0):g}")
+    if not isfinite(sum(given)):
+        raise ConfigError("the shares are too large to be added up")
 
     def shares(count: int) -> list[float]:
         if count != len(given):
@@ -40,5 +43,5 @@ POOLS: Registry[Pools] = Registry(
         Pools("equal", lambda count: [1] * count),
         Pools("zipf", lambda count: [1 / rank for rank in range(1, count + 1)]),
     ),
-    table=Table(Pools.columns, listed),
+    table=Table(Pools.columns, listed, percent={"hash_share": 100}),
 )

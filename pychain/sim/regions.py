@@ -51,16 +51,17 @@ def listed(name: str, rows: Sequence[Sequence[float]]) -> Regions:
         raise ConfigError(
             f"{count} regions have {count} columns {ROUND_TRIP}0, {ROUND_TRIP}1, ..., not {len(round_trips)}"
         )
-    if min(min(row) for row in rows) < 0 or not sum(share) or not min(*up, *down):
+    if min(min(row) for row in rows) < 0 or not sum(share) or min(*up, *down) * MBIT_BYTES < 1:
         raise ConfigError("shares and times are not negative, and bandwidths are more than 0")
     for one in range(count):
         for other in range(one):
             if round_trips[one][other] != round_trips[other][one]:
                 raise ConfigError(f"regions {other} and {one} have two round trips: they are the same both ways")
+    whole = sum(share)
     return Regions(
         name=name,
         names=tuple([str(number) for number in range(count)]),
-        share=tuple([round(10_000 * each / sum(share)) for each in share]),
+        share=tuple([round(10_000 * each / whole) for each in share]),
         round_trip_ms=tuple(round_trips),
         up_mbit=up,
         down_mbit=down,
@@ -96,7 +97,7 @@ REGIONS: Registry[Regions] = Registry(
     "pychain.regions",
     Regions,
     (NOWHERE, INTERNET_2019, BITCOIN_2021),
-    table=Table(COLUMNS, listed, ROUND_TRIP),
+    table=Table(COLUMNS, listed, ROUND_TRIP, percent={"share": 100}),
 )
 
 
@@ -108,15 +109,17 @@ class Geography:
         self._salt = seed.to_bytes(8, "big")
         self._places: dict[str, tuple[int, int]] = {}
         """The region of each host, and a number that tells its pairs apart."""
-        self._links = [
-            [_variants(int(round_trip_ms * MS) // 2) for round_trip_ms in from_one]
-            for from_one in regions.round_trip_ms
-        ]
+        self._links: dict[tuple[float, int], LinkModel] = {}
+        """The links that hosts have used, by mean round trip and variant."""
 
     def link(self, source: str, target: str) -> LinkModel:
         """The link between two hosts, the same both ways."""
         one, other = self._place(source), self._place(target)
-        return self._links[one[0]][other[0]][(one[1] ^ other[1]) % VARIANTS]
+        kind = self.regions.round_trip_ms[one[0]][other[0]], (one[1] ^ other[1]) % VARIANTS
+        link = self._links.get(kind)
+        if link is None:
+            link = self._links[kind] = _variant(*kind)
+        return link
 
     def region(self, host: str) -> str:
         """The region in which a host is."""
@@ -146,6 +149,6 @@ class Geography:
         return region
 
 
-def _variants(mean_ns: int) -> list[LinkModel]:
-    ways_ns = [mean_ns * (2 * variant + 1 + VARIANTS) // (2 * VARIANTS) for variant in range(VARIANTS)]
-    return [LinkModel(latency_ns=way_ns // JITTER, lag_ns=way_ns - way_ns // JITTER) for way_ns in ways_ns]
+def _variant(round_trip_ms: float, variant: int) -> LinkModel:
+    way_ns = int(round_trip_ms * MS) // 2 * (2 * variant + 1 + VARIANTS) // (2 * VARIANTS)
+    return LinkModel(latency_ns=way_ns // JITTER, lag_ns=way_ns - way_ns // JITTER)

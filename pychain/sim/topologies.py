@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from pychain.base.entropy import Random
 from pychain.base.errors import ConfigError
@@ -79,16 +79,38 @@ class Listed(Topology):
         for dialling, dialled in rows:
             if dialling != int(dialling) or dialled != int(dialled) or min(dialling, dialled) < 0:
                 raise ConfigError(f"nodes have the numbers 0, 1, ..., not {dialling:g} and {dialled:g}")
+            self._links.setdefault(int(dialling), {})
             if dialling != dialled:
-                self._links.setdefault(int(dialling), {})[int(dialled)] = None
+                self._links[int(dialling)][int(dialled)] = None
+        self._count = _connected_count(self._links)
 
     def links(self, count: int, random: Random) -> list[list[int]]:
-        listed = 1 + max(
-            [node for dialling, dialled in self._links.items() for node in (dialling, *dialled)], default=0
-        )
+        listed = self._count
         if listed != count:
             raise ConfigError(f"topology '{self.name}' has {listed} nodes, not {count}: run it with nodes={listed}")
         return [list(self._links.get(node, ())) for node in range(count)]
+
+
+def _connected_count(links: Mapping[int, Iterable[int]]) -> int:
+    """Returns the number of nodes. Raises ConfigError unless they are numbered from 0 and all reach each other."""
+    neighbours: dict[int, list[int]] = {}
+    for node, dialled in links.items():
+        for other in dialled:
+            neighbours.setdefault(node, []).append(other)
+            neighbours.setdefault(other, []).append(node)
+    nodes = range(max([0, *links, *neighbours]) + 1)
+    for node in nodes:
+        if node not in neighbours and nodes[-1]:
+            raise ConfigError(f"node {node} has no link: the numbers of nodes begin at 0 and have no gaps")
+    reached, waiting = {0: None}, [0]
+    while waiting:
+        new = dict.fromkeys([other for other in neighbours.get(waiting.pop(), ()) if other not in reached])
+        reached.update(new)
+        waiting += new
+    for node in nodes:
+        if node not in reached:
+            raise ConfigError(f"no links lead from node 0 to node {node}: the network must be connected")
+    return len(reached)
 
 
 TOPOLOGIES: Registry[Topology] = Registry(

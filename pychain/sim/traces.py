@@ -7,6 +7,9 @@ from collections.abc import Iterable, Sequence
 from pychain.base.errors import ConfigError
 from pychain.base.registry import Registry, Table
 
+MAX_SECOND = 10**9
+"""About 32 years. Unix times have been larger since 2001."""
+
 
 class HashTrace:
     """A trace has a `name`, and says from which second on the hash rate is how many times that of the start."""
@@ -16,11 +19,21 @@ class HashTrace:
     def __init__(self, name: str, rows: Iterable[Sequence[float]] = ()) -> None:
         self.name = name
         self.steps = [(second, factor) for second, factor in rows]
-        seconds = [second for second, _ in self.steps]
-        if seconds != sorted(seconds) or min(seconds, default=0) < 0:
-            raise ConfigError("the seconds of a trace are not negative, and do not decrease")
-        if min([factor for _, factor in self.steps], default=0) < 0:
-            raise ConfigError("a hash rate is not negative")
+        before = 0.0
+        for second, factor in self.steps:
+            if second < before:
+                order = f"{second:.12g} comes after {before:.12g}"
+                raise ConfigError(f"the seconds of a trace are not negative, and do not decrease: {order}")
+            if second >= MAX_SECOND:
+                raise ConfigError(f"second {second:.12g} looks like a Unix time: count from the start of the run")
+            if factor < 0:
+                raise ConfigError(f"a hash rate is not negative, but the factor at second {second:.12g} is {factor:g}")
+            before = second
+
+    @property
+    def first_change_s(self) -> float | None:
+        """The first second at which the hash rate differs from that of the start. None if it never does."""
+        return next((second for second, factor in self.steps if factor != 1), None)
 
 
 HASH_TRACES: Registry[HashTrace] = Registry(
@@ -28,5 +41,5 @@ HASH_TRACES: Registry[HashTrace] = Registry(
     "pychain.hash_traces",
     HashTrace,
     (HashTrace("steady"),),
-    table=Table(HashTrace.columns, HashTrace),
+    table=Table(HashTrace.columns, HashTrace, percent={"factor": 1}),
 )

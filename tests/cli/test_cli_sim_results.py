@@ -130,7 +130,7 @@ def test_confidence_intervals_cover_the_mean_as_often_as_they_say() -> None:
         (("--plot", "x.png", "--panels", "colour"), "there is no 'colour'"),
         (("--panels", "forks"), "--panels says what --plot FILE shows"),
         (("--set", "topology=./gone.csv"), "there is no file ./gone.csv"),
-        (("--set", "topology=./words.csv"), "./words.csv:3: could not convert"),
+        (("--set", "topology=./words.csv"), "./words.csv:3: column 'dials': 'one' is not a number"),
         (("--set", "topology=./rates.csv"), "the first line has to be 'dials,dialled' (topology)"),
     ],
 )

@@ -116,6 +116,9 @@ def test_it_means_the_same(name: str, readers: dict[str, Callable[[], object]]) 
         assert read() == meant, guise
     for guise, (saved, line) in WRONG.items():
         path.write_bytes(saved(plain))
+        if guise == "a title" and name.endswith(".csv"):  # as spreadsheets have
+            assert read() == meant
+            continue
         try:
             said = str(read())
         except PychainError as error:

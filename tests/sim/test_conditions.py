@@ -104,7 +104,7 @@ def test_regions_and_pools_come_from_files(tmp_path: Path) -> None:
         ("share,up_mbit,down_mbit,ms_to_0,ms_to_1\n1,1,1,1,2\n1,1,1,3,1\n", "regions 0 and 1 have two round trips"),
         ("share,up_mbit,down_mbit,ms_to_0\n1,0,1,1\n", "bandwidths are more than 0"),
         ("share,up_mbit,down_mbit,ms_to_1\n1,1,1,1\n", "the first line has to be "),
-        ("share,up_mbit,down_mbit\n", "0 regions have 0 columns"),
+        ("share,up_mbit,down_mbit\n", "the table has no rows"),
         ("hash_share\n0\n", "each miner has a share of more than 0"),
     ],
 )

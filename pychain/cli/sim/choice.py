@@ -10,10 +10,13 @@ from typing import Any, NamedTuple
 
 from pychain.base.errors import ConfigError
 from pychain.base.registry import Origin, Plugin, Registry
+from pychain.cli.output import warn
 from pychain.plugins import is_reference, joined, load_again, load_one, load_plugins
+from pychain.sim.play import Report
 from pychain.sim.registries import REGISTRIES
 from pychain.sim.scenario import Scenario
 from pychain.sim.scenarios import SCENARIOS
+from pychain.sim.traces import HASH_TRACES
 
 
 class Choice(NamedTuple):
@@ -42,6 +45,20 @@ def choose(scenario: str, grid: Mapping[str, Sequence[str]], references: Sequenc
         for parameter, values in chosen.todays(grid).items()
     }
     return Choice(chosen, named, joined(plugins, *REGISTRIES))
+
+
+def warn_of_unreached_traces(choice: Choice, reports: Iterable[Report]) -> None:
+    """Warn if runs ended before their hash-rate trace changed anything, because they look like runs with the trace."""
+    parameters = [name for name, registry in choice.scenario.registries().items() if registry is HASH_TRACES]
+    shortest_s: dict[str, float] = {}
+    for report in reports:
+        for name in [str(report.parameters[parameter]) for parameter in parameters]:
+            shortest_s[name] = min(report.virtual_s, shortest_s.get(name, report.virtual_s))
+    for name, ended_s in shortest_s.items():
+        first_s = HASH_TRACES.named(name, choice.plugins).first_change_s
+        if first_s is not None and first_s > ended_s:
+            times = f"it begins at {first_s:g} s, and a run ended at {ended_s:g} s"
+            warn(f"no step of hash-rate trace '{name}' was reached: {times}")
 
 
 def _name(word: str, registry: Registry[Any], plugins: list[Plugin]) -> str:

@@ -13,7 +13,7 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.netview import recorded_by, shown_after, view_option, write_page
 from pychain.cli.output import print_json, print_table
 from pychain.cli.schedules import SUFFIX, report_option, run_file
-from pychain.cli.sim.choice import Choice, choose, recorded
+from pychain.cli.sim.choice import Choice, choose, recorded, warn_of_unreached_traces
 from pychain.cli.sim.compare import compare
 from pychain.cli.sim.options import (
     checked_panels,
@@ -190,6 +190,7 @@ def _play(
     with run_progress(chosen.name) as progress, timed() as ended:
         done = play(chosen, seed or 0, dict(choice.given), progress, choice.plugins, watch)
     ended(done.report.events, done.report.virtual_s)
+    warn_of_unreached_traces(choice, [done.report])
     return choice, done, recorders[0].series() if recorders else None
 
 

@@ -9,7 +9,7 @@ import click
 
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json, print_table
-from pychain.cli.sim.choice import Choice
+from pychain.cli.sim.choice import Choice, warn_of_unreached_traces
 from pychain.cli.sim.completion import complete_settings
 from pychain.cli.sim.options import checked_panels, file_path, panels_option, scenario_argument, shorthand_options
 from pychain.cli.sim.panels import SERIES_PANELS
@@ -110,6 +110,7 @@ def sweep(
 
     rows, result = _in_rounds(choice, compared, numbers, until, cells, run)
     reports = [outcome.report for row in rows for outcome in row]
+    warn_of_unreached_traces(choice, reports)
     if table is not None:
         write_runs(table, reports)
     if plot is not None:

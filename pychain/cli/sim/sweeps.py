@@ -19,7 +19,7 @@ from pychain.cli.sim.choice import Choice
 from pychain.cli.sim.runs import RunFailedError, assignments
 from pychain.plugins import Source, load_again
 from pychain.sim.chronicle import Progress
-from pychain.sim.play import Report, Run, Value, play, values
+from pychain.sim.play import MAX_SEED, Report, Run, Value, play, values
 from pychain.sim.registries import REGISTRIES
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.series import Series, SeriesRecorder
@@ -57,6 +57,8 @@ def seeds_of(text: str) -> range:
         raise click.UsageError(f"--seeds needs A..B, not '{text}'") from None
     if not seeds or seeds.start < 0:
         raise click.UsageError(f"--seeds {text}: the range is empty")
+    if seeds[-1] > MAX_SEED or seeds[-1] - seeds.start >= MAX_SEED:
+        raise click.UsageError(f"--seeds {text}: a range has fewer than 2^63 seeds, and the largest seed is 2^63 - 1")
     return seeds
 
 

@@ -1,0 +1,77 @@
+"""Numbers in the cells of a table, as spreadsheets of any country write them.
+
+`1.200` is 1200 in Germany and 1.2 in Britain. The other numbers of the same file usually show which mark is the decimal
+one. If they do not, the number is refused.
+"""
+
+from __future__ import annotations
+
+import re
+from math import isfinite
+
+from pychain.base.input import described, visible
+
+_OTHER_MARK = {".": ",", ",": "."}
+_USUAL_MARK = {",": ".", "": ".", ";": ","}
+"""The decimal mark that goes with a separator of columns. A file with one column has no separator."""
+_AMBIGUOUS = re.compile(r"[+-]?[1-9]\d{0,2}([.,])\d{3}")
+_PLAIN = re.compile(r"[+-]?(?=[.,]?\d)(?:\d+(?:_\d+)*)?([.,]?)\d*(?:[eE][+-]?\d+)?")
+_GROUPED = re.compile(r"([+-]?[1-9]\d{0,2}([., '\u2019])\d{3}(?:\2\d{3})*)(?:(?!\2)([.,])(\d+))?")
+_MAX_SHOWN = 40
+
+
+def tidy(cell: str) -> str:
+    """Returns a cell without the blanks around it, and with ASCII in place of full-width digits and no-break spaces."""
+    # Normalisation would turn a superscript into a digit, so that ten squared became 102.
+    if cell.isascii() or any(each.isnumeric() and not each.isdecimal() for each in cell):
+        return cell.strip()
+    return visible(cell).replace("\u2212", "-").strip()
+
+
+class Numbers:
+    """Reads the numbers of one file, and learns its decimal mark from them."""
+
+    def __init__(self, separator: str) -> None:
+        self._usual_mark = _USUAL_MARK.get(separator)
+        self._marks: dict[str, None] = {}
+        """The decimal marks that the numbers have shown so far."""
+
+    def read(self, text: str) -> float | None:
+        """Returns the number in a tidy cell, or None if it depends on the decimal mark: then call `settle` at the end.
+
+        Raises ValueError if the cell has no finite number.
+        """
+        if text.isdecimal():
+            return _finite(text, text)
+        if _AMBIGUOUS.fullmatch(text):
+            return None
+        if plain := _PLAIN.fullmatch(text):
+            mark, digits = plain[1], text.replace(",", ".")
+        elif grouped := _GROUPED.fullmatch(text):
+            whole, group_mark, mark, fraction = grouped.groups("")
+            mark, digits = mark or _OTHER_MARK.get(group_mark, ""), f"{whole.replace(group_mark, '')}.{fraction}"
+        else:
+            odd = next((f" (it has {described(each)})" for each in text if not each.isascii()), "")
+            raise ValueError(f"'{text[:_MAX_SHOWN]}' is not a number{odd}" if text else "the cell is empty")
+        if mark:
+            self._marks[mark] = None
+        return _finite(digits, text)
+
+    def settle(self, text: str) -> float:
+        """Returns a number such as `1.200`, after all others were read. Raises ValueError if it stays ambiguous."""
+        mark = text[-4]
+        whole, fraction = float(text.replace(mark, "")), float(text.replace(mark, "."))
+        if len(self._marks) == 1:
+            return fraction if mark in self._marks else whole
+        # Programs write 1.125 between commas all the time. A fraction seldom ends in 0, but round thousands do.
+        if not self._marks and mark == self._usual_mark and not text.endswith("0"):
+            return fraction
+        decimal = f"{text}0" if text[-1] != "0" else text.rstrip("0").rstrip(mark)
+        raise ValueError(f"'{text}' may mean {whole:g} or {fraction:g}: write {whole:g} or {decimal}")
+
+
+def _finite(digits: str, text: str) -> float:
+    number = float(digits)
+    if not isfinite(number):
+        raise ValueError(f"'{text[:_MAX_SHOWN]}' is too large")
+    return number
