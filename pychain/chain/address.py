@@ -11,6 +11,7 @@ from operator import xor
 from types import MappingProxyType
 
 from pychain.base.errors import DecodeError
+from pychain.base.input import described
 from pychain.chain.transaction import KEY_BYTES
 
 _CHARSET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
@@ -39,6 +40,9 @@ def encode_address(hrp: str, public_key: bytes) -> str:
 def decode_address(hrp: str, address: str) -> bytes:
     """The 32-byte key behind an address of the network with this prefix."""
     start = f"{hrp}1"
+    if not address.isascii():
+        place, character = next(each for each in enumerate(address, 1) if not each[1].isascii())
+        raise DecodeError(f"an address is ASCII, but at position {place} it has {described(character)}")
     if address.split() not in ([address], []):
         raise DecodeError("the address has a blank or a line break in it")
     if not address.lower().startswith(start):

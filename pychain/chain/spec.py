@@ -8,6 +8,7 @@ and is not committed; nor is `[upgrades]`, by which a running chain changes its 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pkgutil import get_data
@@ -21,7 +22,7 @@ from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import plainly, toml_of
 from pychain.base.registry import MAX_NAME, NAME_PATTERN
 from pychain.base.text import did_you_mean
-from pychain.chain.address import MAX_ADDRESS_CHARACTERS, decode_address
+from pychain.chain.address import MAX_ADDRESS_CHARACTERS, decode_address, encode_address
 from pychain.chain.block import Block
 from pychain.chain.genesis import genesis_block
 from pychain.chain.header import LAST_TIME
@@ -30,8 +31,8 @@ from pychain.chain.transaction import COINBASE_BYTES, COINBASE_TYPE, MAX_EXTRA_B
 from pychain.chain.upgrades import MAX_UPGRADES, NO_UPGRADES, HeightRules, NewRetarget, Upgrade, Upgrades
 
 PACKAGED_NETWORKS = ("main", "test", "race", "dev")
-MAX_SPEC_BYTES = 1_000_000
-"""About 8,000 allocations; a larger file is refused before it is parsed."""
+MAX_SPEC_BYTES = 4_000_000
+"""About 30,000 allocations; a larger file is refused before it is parsed."""
 MAX_BLOCK_BYTES_LIMIT = 64_000_000
 """The largest block size that a spec may have: frames carry whole blocks, and nodes hold several in memory."""
 MIN_BLOCK_BYTES_LIMIT = 80 + 3 + COINBASE_BYTES + MAX_EXTRA_BYTES
@@ -166,16 +167,11 @@ class ChainSpec:
     """Rules that this chain adopts while it runs."""
 
     def __post_init__(self) -> None:
-        try:
-            target = target_from_bits(self.genesis_bits)
-        except DecodeError as error:
-            raise ConfigError(f"chain spec '{self.name}': genesis.{error}") from None
-        keys = [key for key, _ in self.allocations]
+        if not 0 < self.pow_limit < 2**256:
+            raise ConfigError(f"chain spec '{self.name}': pow_limit must be 1 to 2^256 - 1, not {self.pow_limit}")
+        _check_bits(f"chain spec '{self.name}': genesis", self.genesis_bits, self.pow_limit)
+        twice = [key for key, count in Counter(key for key, _ in self.allocations).items() if count > 1]
         refusals = {
-            f"pow_limit must be 1 to 2^256 - 1, not {self.pow_limit}": not 0 < self.pow_limit < 2**256,
-            f"genesis.bits 0x{self.genesis_bits:08x} allow a target above pow_limit": target > self.pow_limit,
-            f"genesis.bits 0x{self.genesis_bits:08x} are not the canonical encoding": bits_from_target(target)
-            != self.genesis_bits,
             f"genesis.time and start_time must be {LAST_TIME} at most, as later ones leave no time for blocks": max(
                 self.genesis_time, self.start_time
             )
@@ -186,7 +182,7 @@ class ChainSpec:
             "under asert, dating blocks ahead would buy difficulty": self.retarget == "asert"
             and self.max_future_s > self.half_life_s,
             "halving_interval 0 needs initial_subsidy 0": self.halving_interval == 0 and self.initial_subsidy > 0,
-            "genesis.allocations name an account twice": len(set(keys)) != len(keys),
+            f"genesis.allocations name an account twice: {twice and encode_address(self.hrp, twice[0])}": bool(twice),
             f"hrp '{self.hrp}' makes addresses too long": len(self.hrp) + _ADDRESS_DATA_CHARACTERS
             > MAX_ADDRESS_CHARACTERS,
         }
@@ -243,7 +239,9 @@ class ChainSpec:
 
     def under(self, new: NewRetarget, bits: int) -> ChainSpec:
         """The spec for a retarget rule that took over from a block with these bits. For that rule alone: its genesis is
-        another."""
+        another. Raises ConfigError if the rule does not fit."""
+        if new.bits:
+            _check_bits("upgrades.retarget", new.bits, self.pow_limit)
         return replace(
             self,
             retarget=new.rule,
@@ -261,6 +259,17 @@ class ChainSpec:
     @cached_property
     def genesis_hash(self) -> bytes:
         return self.genesis.hash
+
+
+def _check_bits(table: str, bits: int, pow_limit: int) -> None:
+    try:
+        target = target_from_bits(bits)
+    except DecodeError as error:
+        raise ConfigError(f"{table}.{error}") from None
+    if target > pow_limit:
+        raise ConfigError(f"{table}.bits 0x{bits:08x} allow a target above pow_limit")
+    if bits_from_target(target) != bits:
+        raise ConfigError(f"{table}.bits 0x{bits:08x} are not the canonical encoding")
 
 
 def parse_spec(text: str) -> ChainSpec:

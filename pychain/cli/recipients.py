@@ -91,7 +91,7 @@ def parse_address(context: Context, text: str, parameter: str = "ADDRESS") -> by
 def looks_like_address(context: Context, text: str) -> bool:
     """Whether a text would be taken for an address, so it cannot be a name to pay to."""
     prefixes = (context.spec.hrp, *PACKAGED_PREFIXES)
-    return len(text) > LONGEST_NAME or text.lower().startswith(tuple(f"{prefix}1" for prefix in prefixes))
+    return len(text) > LONGEST_NAME or same_name(text).startswith(tuple(f"{prefix}1" for prefix in prefixes))
 
 
 def complete_recipients(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import secrets
 
 import click
+import msgspec
 
+from pychain.base.text import is_line
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json
@@ -36,6 +38,8 @@ def command(context: Context, name: str, password_file: str | None) -> None:
     """
     if ":" in name or not name:
         raise click.UsageError("a user name must not be empty or contain a colon")
+    if not is_line(name):
+        raise click.UsageError(f"the user name '{name}' has a control character")
     chosen = None if password_file is None else checked(read_line(password_file, "password"), "password")
     if chosen is not None and not chosen.strip():
         raise is_empty(str(password_file), "password")
@@ -44,6 +48,6 @@ def command(context: Context, name: str, password_file: str | None) -> None:
     if context.json:
         print_json({"api_users": user} | ({} if chosen else {"password": password}))
         return
-    click.echo(f"api_users = [{user!r}]")
+    click.echo(f"api_users = [{msgspec.json.encode(user).decode()}]")  # TOML reads a string of JSON in the same way
     if not chosen:
         click.echo(f"# password of {name}, which is not stored anywhere: {password}")

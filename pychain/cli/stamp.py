@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
 
 import click
 
@@ -39,6 +38,7 @@ from pychain.cli.proofs import (
     wait_until_mined,
 )
 from pychain.cli.secret import password_option
+from pychain.cli.stamp_files import chosen_files
 from pychain.cli.unused import refuse_unused, warn_unused
 from pychain.cli.wallet.common import account_option, wallet_option
 from pychain.client import Client
@@ -56,7 +56,8 @@ _MAX_NAMES_SHOWN = 20
 
 
 @click.command("stamp")
-@click.argument("names", metavar="FILE...", nargs=-1, required=True, type=FilePath())
+@click.argument("names", metavar="FILE...", nargs=-1, type=FilePath())
+@click.option("--files-from", type=FilePath(), metavar="LIST", help="Also stamp the files in LIST, one name a line.")
 @wallet_option
 @account_option
 @fee_option
@@ -85,6 +86,7 @@ _MAX_NAMES_SHOWN = 20
 def command(
     context: Context,
     names: tuple[str, ...],
+    files_from: str | None,
     name: str,
     label: str | None,
     fee: int | None,
@@ -107,7 +109,7 @@ def command(
         pychain stamp photos/*.jpg --confirmations 6
         pychain verify contract.pdf contract.pdf.proof
     One transfer stamps any number of files, by the root of a hash tree. The files themselves stay here; others see only
-    32 bytes.
+    32 bytes. A directory stands for all files below it that are not hidden.
 
     \b
     To avoid the wait, send now and write the proofs later:
@@ -116,7 +118,7 @@ def command(
     What a stamp proves, and what it does not, is in docs/stamps.md.
     """
     _check_options(no_wait=no_wait, txid=txid, layouts=no_headers + shared_headers + whole_proofs)
-    files = without_proofs(context.spec, [Path(each) for each in dict.fromkeys(names)])
+    files = without_proofs(context.spec, chosen_files(names, files_from))
     if len(files) > MAX_FILES:
         raise click.UsageError(f"a stamp has at most {MAX_FILES:,} files")
     stamp, subjects = subjects_of(files)
@@ -136,7 +138,7 @@ def command(
         require_own_headers(context.spec, subjects)
     if txid is None:
         txid = _send(context, name, label, stamp, fee_choice, password_file, yes=yes)
-        note(f"Sent. Waiting for the block; if this ends early: {_later(names, txid, force=force)}")
+        note(f"Sent. Waiting for the block; if this ends early: {_later([*map(str, files)], txid, force=force)}")
     anchor = context.ask(lambda node: _anchor(context, node, txid, confirmations, headers=not no_headers))
     _check(context, anchor, subjects)
     if anchor.headers is None and not no_headers:

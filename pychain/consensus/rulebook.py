@@ -74,7 +74,8 @@ class Rulebook:
                 if each.retarget is not None
             )
         except ConfigError as error:
-            raise ConfigError(f"chain spec '{spec.name}': {error}") from None
+            where = f"chain spec '{spec.name}': "
+            raise ConfigError(where + str(error).removeprefix(where)) from None
         self._retarget = _Period(retarget, spec, 0)
         self._periods: dict[tuple[int, int], _Period] = {}
         """The last ones that began at an upgrade, by its height and the bits before it."""

@@ -261,6 +261,9 @@ def resolve(options: Options) -> Settings:
     for name in ("map_port", "external"):
         if getattr(options, name) and not listen:
             raise ConfigError(f"{name}: this node accepts no connections; set listen too")
+    for host in options.api_allowed_hosts:
+        if len(host.replace(",", " ").replace(";", " ").split()) > 1:
+            raise ConfigError(f'api_allowed_hosts: \'{host}\' is not one host; list each by itself, as in ["a", "b"]')
     relay_fee = options.min_relay_fee
     if relay_fee is None:
         relay_fee = 0 if spec.dev else DEFAULT_RELAY_FEE

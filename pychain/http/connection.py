@@ -106,11 +106,11 @@ class Connection(asyncio.Protocol):
             return
         if self._in_head or not self._reading:
             self._head_bytes += len(data)
-        if not self._parse(data):
-            self._refuse(line(HTTPStatus.BAD_REQUEST, "this is not an HTTP/1.1 request"))
-            return
+        is_http = self._parse(data)
         if self._in_head and self._head_bytes > MAX_HEAD_BYTES:
             self._refuse(line(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, "the request's head is too long"))
+        elif not is_http:
+            self._refuse(line(HTTPStatus.BAD_REQUEST, "this is not an HTTP/1.1 request"))
         elif len(self._queue) > MAX_AHEAD:
             self._pause_reading()
 
@@ -200,6 +200,11 @@ class Connection(asyncio.Protocol):
             self._headers[name] = b""
 
     def on_headers_complete(self) -> None:
+        # The bytes received so far may include a body, so a head that came with its end is measured here.
+        if self._head_bytes > MAX_HEAD_BYTES:
+            size = len(self._target) + sum([len(name) + len(value) for name, value in self._headers.items()])
+            if size > MAX_HEAD_BYTES:
+                raise OverflowError  # stops the parser, and `data_received` refuses the request
         self._in_head = False
         self._head_bytes = 0
         if self._upgrade_offered:  # its head was handled already

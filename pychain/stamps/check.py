@@ -53,7 +53,10 @@ def check_content(spec: ChainSpec, proof: Proof, digest: bytes) -> Stamped:
         )
     transfer = _transfer(spec, proof.transaction)
     if decode_memo(transfer.memo) != stamp_of(proof):
-        raise StampError("the stamp in the transfer's memo is not that of this file")
+        raise StampError(
+            "the stamp in the transfer's memo is not that of this file; a stamp of several files needs the same files "
+            "in the same order"
+        )
     if len(proof.branch) > max_depth(spec):
         raise StampError(f"the proof's branch is deeper than any block's: {len(proof.branch)} steps")
     if proof.index == 0:

@@ -257,6 +257,16 @@ def test_what_is_no_http_is_told_so_and_hung_up_on(garbage: bytes) -> None:
     on_a_server(test)
 
 
+@pytest.mark.parametrize(("size", "is_refused"), [(MAX_HEAD_BYTES - 1000, False), (MAX_HEAD_BYTES + 1000, True)])
+def test_the_limit_of_a_head_holds_when_it_comes_at_once(size: int, is_refused: bool) -> None:
+    async def test(server: HttpServer, connect: Connect) -> None:
+        caller = await connect()
+        caller.send(b"GET / HTTP/1.1\r\nHost: localhost\r\nX-Long: " + b"x" * size + b"\r\n\r\n")
+        assert (b" 431 " in await caller.reader.readline()) == is_refused
+
+    on_a_server(test)
+
+
 def test_a_head_without_end_is_hung_up_on() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()

@@ -236,7 +236,8 @@ class Session:
     def _authorize(self, params: list[Any], now: Now) -> bool:
         user = params[0].strip() if params and isinstance(params[0], str) else ""
         if len(user) > MAX_NAME_CHARACTERS or not user.isprintable():
-            raise RefusedError(ErrorCode.UNAUTHORIZED, "the user is ADDRESS or ADDRESS.WORKER")
+            limit = f"in at most {MAX_NAME_CHARACTERS} printable characters"
+            raise RefusedError(ErrorCode.UNAUTHORIZED, f"the user is ADDRESS or ADDRESS.WORKER, {limit}")
         recipient = self._recipient(user.partition(".")[0])
         paid = next((worker.recipient for worker in self.workers.values()), recipient)
         if paid != recipient:

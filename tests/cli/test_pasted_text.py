@@ -1,0 +1,115 @@
+"""Text that was pasted from a page or typed on another keyboard is read, or the error names its cause."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from pathlib import Path
+from pkgutil import get_data
+
+import click
+import pytest
+
+from pychain.base.errors import ConfigError, DecodeError
+from pychain.base.input import pasted, toml_of
+from pychain.chain.address import decode_address, encode_address
+from pychain.chain.spec import parse_spec
+from pychain.cli.stamp_files import chosen_files
+from pychain.consensus.rulebook import Rulebook
+from tests.cli.run import Shell
+
+KEY = bytes(range(32))
+ADDRESS = encode_address("dpyc", KEY)
+WIDE = "".join(chr(ord(each) + 0xFEE0) for each in ADDRESS)
+DEV = (get_data("pychain.chain", "networks/dev.toml") or b"").decode()
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
+    monkeypatch.chdir(tmp_path)
+    return Shell(capsys)
+
+
+def test_an_address_in_full_width_letters_is_read_from_people() -> None:
+    assert decode_address("dpyc", pasted(WIDE)) == KEY
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        (WIDE, "position 1 it has the character U+FF44 (fullwidth latin small letter d)"),
+        (ADDRESS.replace("p", "\u0440", 1), "position 2 it has the character U+0440 (cyrillic small letter er)"),
+        (ADDRESS + "\u200b", "U+200B (zero width space)"),
+    ],
+)
+def test_a_foreign_character_in_an_address_is_named(text: str, says: str) -> None:
+    with pytest.raises(DecodeError, match=re.escape(says)):
+        decode_address("dpyc", text)
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        ("a =\u00a01", "U+00A0 (no-break space)"),
+        ("a = \u201cb\u201d", "U+201C (left double quotation mark)"),
+        ("a \uff1d 1", "U+FF1D (fullwidth equals sign)"),
+        ("a = \u20131", "U+2013 (en dash)"),
+        ("a = \uff11", "U+FF11 (fullwidth digit one): retype"),
+        ("a = Z\u00fcrich", "put the text in quotes"),
+        ("a = {\nb = 1\n}", "in TOML 1.0, a table in braces is on one line"),
+        ("a = { b = 1, }", "in TOML 1.0"),
+        ("b = '''\n'''\n" + "a." * 10_000 + "a = 1", "line 3 has a key of more than 16 parts"),
+        ("[" + '"a" . ' * 10_000 + "a]", "line 1 has a key of more than 16 parts"),
+    ],
+    ids=range(10),
+)
+def test_the_cause_of_wrong_toml_is_named(text: str, says: str) -> None:
+    with pytest.raises(DecodeError, match=re.escape(says)):
+        toml_of(text)
+
+
+def test_dots_in_strings_and_comments_are_no_key() -> None:
+    dots = "a." * 50
+    text = f'a = "\\"{dots}" # {dots}\nb = """\n"{dots}\n"""\nc = \'{dots}\'\nd = [{"1.5, " * 50}]'
+    assert toml_of(text) == tomllib.loads(text)
+
+
+def test_wrong_bits_of_an_upgrade_are_not_blamed_on_genesis() -> None:
+    text = re.sub(r"(?m)^\[upgrades\].*$", "", DEV).replace("shared_accounts", "# ")
+    with pytest.raises(ConfigError, match=r"^chain spec 'dev': upgrades.retarget.bits 0x2100ffff allow a target"):
+        Rulebook(parse_spec(text + "\n[upgrades.retarget]\nheight = 9\nrule = 'fixed'\nbits = 0x2100ffff\n"))
+
+
+@pytest.mark.parametrize("name", ["CORP\\alice", "o'\"brien", "Zo\u00eb \U0001f600"])
+def test_rpc_auth_prints_toml(name: str, shell: Shell) -> None:
+    (user,) = tomllib.loads(shell("rpc-auth", name).out)["api_users"]
+    assert user.partition(":")[0] == name
+
+
+def test_two_hosts_in_one_string_are_refused(shell: Shell) -> None:
+    Path("two.toml").write_text('api_allowed_hosts = ["a.example, b.example"]\n')
+    assert "is not one host" in shell.fails(2, "wallet", "list", "--config", "two.toml")
+
+
+@pytest.mark.parametrize("seeds", ["1.." + "9" * 31, f"0..{2**63 - 1}"])
+def test_too_many_seeds_are_refused(seeds: str, shell: Shell) -> None:
+    assert "2^63" in shell.fails(2, "sim", "sweep", "race", "--seeds", seeds)
+
+
+@pytest.mark.parametrize(("second", "is_reached"), [(1, True), (90_000, False)])
+def test_a_trace_that_is_not_reached_is_reported(second: int, is_reached: bool, shell: Shell) -> None:
+    Path("rates.csv").write_text(f"second,factor\n0,1\n{second},2\n")
+    done = shell("sim", "run", "race", "--nodes", "2", "--set", "blocks=2", "--set", "hash_rates=rates.csv")
+    assert (done.code, "no step of hash-rate trace 'rates' was reached" in done.err) == (0, not is_reached)
+
+
+@pytest.mark.usefixtures("shell")
+def test_files_to_stamp_come_from_directories_and_lists() -> None:
+    Path("papers/old").mkdir(parents=True)
+    Path("empty").mkdir()
+    for name in ("papers/b", "papers/.hidden", "papers/old/a", "c d"):
+        Path(name).touch()
+    Path("list").write_bytes(b"\xef\xbb\xbfc d\r\n\r\npapers/b\r\n")
+    assert chosen_files(["papers"], "list") == [Path("papers/b"), Path("papers/old/a"), Path("c d")]
+    with pytest.raises(click.UsageError, match="no file to stamp"):
+        chosen_files(["empty"], None)
