@@ -39,13 +39,13 @@ class Context:
         self.fees = FeeEstimator(backend)
         self.projection = Projection(backend)
         self.records = Records(backend)
+        self.snapshots = Snapshots(backend, self.records)
         self.finder = Finder(backend)
         self.richest = Richest(backend)
         self.mined_on: bytes | None = None
         """The parent of the last template for an external miner: a block on it may be paced."""
         self.contents = BlockContents(backend)
         self.transactions = TransactionCounts(backend)
-        self.snapshots = Snapshots(backend)
         self.automine = Automine(backend)
         self.faults = ApiFaults(backend)
         self.broadcaster = Broadcaster(backend, Ring(backend.entropy.bytes(RUN_ID_BYTES).hex()))

@@ -7,7 +7,7 @@ submitted to it.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import groupby
 from typing import NamedTuple
@@ -67,6 +67,11 @@ class Records:
             self._drop(event.transfer, event.reason)
         elif isinstance(event, TransferAccepted):
             self.dropped.pop(event.transfer.txid, None)
+
+    def restore(self, reorganisations: Iterable[Reorganisation], dropped: Iterable[Dropped]) -> None:
+        """Replace both records with those of a snapshot."""
+        self.reorganisations = deque(reorganisations, maxlen=MAX_REORGS)
+        self.dropped = OrderedDict((each.transfer.txid, each) for each in dropped)
 
     def find_dropped(self, txid: bytes) -> Dropped | None:
         """The record of a dropped transfer. One that was submitted here is also found after a restart."""

@@ -12,6 +12,7 @@ import pytest
 
 from pychain import testing
 from pychain.devnet.identity import identify
+from pychain.testing.runtime import World
 from pychain.testing.session import Session
 from tests.testing.runtimes import environment, run_pytest
 
@@ -107,6 +108,18 @@ def test_the_next_test_gets_an_empty_chain_after_restarts() -> None:
         assert [node.tip.height for node in session.network(2).nodes] == [0, 0]
     finally:
         session.close()
+
+
+@pytest.mark.parametrize("world", ["real", "virtual"])
+def test_a_revert_forgets_the_transfers_since_its_snapshot(world: World) -> None:
+    """The next test on these nodes signs the same transfers, and must not find them reported as dropped."""
+    with testing.network(1, world=world) as net:
+        node, empty = net[0], net.snapshot()
+        mined = node.wallet(0).send(node.wallet(1), 500)
+        node.mine()
+        pending = node.wallet(0).send(node.wallet(1), 600)
+        net.revert(empty)
+        assert [node.call("gettransferstatus", txid)["status"] for txid in (mined, pending)] == ["unknown"] * 2
 
 
 def test_a_snapshot_from_before_a_restart_is_refused() -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from pychain.api.backend import Backend
+from pychain.api.records import Dropped, Records, Reorganisation
 from pychain.base.errors import PychainError
 from pychain.base.time import seconds
 from pychain.ledger.tree import Entry
@@ -41,19 +42,22 @@ class RevertError(PychainError):
 
 class Snapshot(Struct, frozen=True):
     """A node at one moment. `pending`: raw transfers in the order of arrival; `mocked_s`, `offset_s`: see the clock;
-    `headers`: how many were known."""
+    `headers`: how many were known; `reorganisations`, `dropped`: what the API remembered of the past."""
 
     tip: Entry
     headers: int
     pending: tuple[bytes, ...]
     mocked_s: int | None
     offset_s: int
+    reorganisations: tuple[Reorganisation, ...]
+    dropped: tuple[Dropped, ...]
 
 
 class Snapshots:
     """One per node."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: Backend, records: Records) -> None:
+        self._records = records
         self._backend = backend
         self._ask = backend.ask
         self._queries = backend.queries
@@ -69,7 +73,13 @@ class Snapshots:
             self._last = int.from_bytes(self._backend.entropy.bytes(4), "big") % _FIRST_NUMBERS
         self._last += 1
         self._kept[self._last] = Snapshot(
-            self._queries.tip, self._queries.known_headers, pending, self._backend.mocked_s, self._backend.offset_s
+            self._queries.tip,
+            self._queries.known_headers,
+            pending,
+            self._backend.mocked_s,
+            self._backend.offset_s,
+            tuple(self._records.reorganisations),
+            tuple(self._records.dropped.values()),
         )
         if len(self._kept) > MAX_SNAPSHOTS:
             del self._kept[next(iter(self._kept))]
@@ -110,6 +120,7 @@ class Snapshots:
         self._backend.shift_time(snapshot.offset_s)
         for raw in snapshot.pending:
             await self._ask(SubmitTransfer(raw))
+        self._records.restore(snapshot.reorganisations, snapshot.dropped)
         self._kept = {each: kept for each, kept in self._kept.items() if each < number}
         return True
 
