@@ -121,6 +121,7 @@ def write_chain(directory: Path, count: int) -> None:
                 tip=gathered[-1][1].hash,
             )
         )
+        store.advance()
     store.close()
 
 

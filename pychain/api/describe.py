@@ -34,7 +34,8 @@ directory has the port, `.cookie` a user and password for local programs:
   Unix seconds.
 - Amounts are integers in base units, 100,000,000 per coin. Above 2^53 (90 million coins) they need a JSON parser with
   64-bit integers: JavaScript's `JSON.parse` and others that read numbers as floating-point lose the last digits.
-- A batch has at most 1,000 calls; they are executed one after the other. Each call of a longer one gets an error."""
+- A batch has at most 1,000 calls; they are executed one after the other. Each call of a longer one gets an error.
+  A batch of over 4,000 gets a single error."""
 
 
 _CORE = """## Differences from Bitcoin Core

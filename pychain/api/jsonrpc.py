@@ -26,6 +26,8 @@ from pychain.http.message import Request as HttpRequest
 MAX_BATCH_CALLS = 1_000
 """Enough for any honest batch; it bounds the work and the answers that one request can cause. Each call of a longer one
 gets an error, since clients look for an answer to each."""
+MAX_REFUSED_CALLS = 4_000
+"""A longer batch gets a single error, because one for each element could be forty times as large as the request."""
 MAX_BATCH_ANSWER_BYTES = 64_000_000
 """Once a batch's answers exceed this, no further calls are executed: the whole answer is held in memory."""
 UNKNOWN = "unknown"
@@ -155,6 +157,8 @@ class JsonRpc:
         refused: RpcError | None = None
         if len(document) > MAX_BATCH_CALLS:
             text = f"a batch has at most {MAX_BATCH_CALLS} calls: none of these {len(document)} was executed"
+            if len(document) > MAX_REFUSED_CALLS or not any(isinstance(part, dict) for part in document):
+                return _refusal(Code.INVALID_REQUEST, text)
             refused = RpcError(Code.INVALID_REQUEST, text)
         answers: list[bytes] = []
         room = MAX_BATCH_ANSWER_BYTES

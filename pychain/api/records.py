@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from pychain.api.backend import Backend
 from pychain.api.events.views import fork_of
-from pychain.chain.block import decode_block
+from pychain.chain.block import transactions_at
 from pychain.chain.transaction import Transaction, Transfer
 from pychain.ledger.mempool import Policy
 from pychain.ledger.store import TransactionPlace
@@ -132,6 +132,5 @@ def _transactions_at(read: Callable[[bytes], bytes | None], places: list[Transac
         raw = read(block_hash)
         if raw is None:
             break
-        block = decode_block(raw)
-        transactions += [block.transaction(place.position) for place in in_block]
+        transactions += transactions_at(raw, [place.position for place in in_block])
     return transactions

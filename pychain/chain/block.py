@@ -25,6 +25,7 @@ from pychain.chain.transaction import (
     Transaction,
     build_transaction,
     coinbase_end,
+    decode_transaction,
     transaction_end,
     transaction_ids,
 )
@@ -224,6 +225,14 @@ def decode_block(raw: bytes, header: Header | None = None) -> Block:
     if offsets[-1] != len(raw):
         raise DecodeError(f"{len(raw) - offsets[-1]} trailing bytes after the last transaction")
     return Block(raw, header, offsets, native.sha256d_many(raw, offsets))
+
+
+def transactions_at(raw: bytes, positions: Sequence[int]) -> list[Transaction]:
+    """Returns some transactions of a stored block. The others are neither decoded nor hashed."""
+    reader = Reader(raw, HEADER_BYTES)
+    reader.compact_size()
+    offsets = native.transaction_offsets(raw, reader.position, max(positions) + 1)
+    return [decode_transaction(raw[offsets[position] : offsets[position + 1]]) for position in positions]
 
 
 def empty_blocks(raws: Sequence[bytes], headers: Sequence[Header]) -> dict[int, Block]:

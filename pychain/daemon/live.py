@@ -8,6 +8,7 @@ import sys
 import time
 from collections import deque
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from types import TracebackType
 
@@ -141,7 +142,7 @@ class LiveView:
         tip = self._context.queries.tip
         if time.monotonic() >= self._tips_due:
             self._tips_due = time.monotonic() + TIPS_PERIOD_S
-            others = [each for each in self._context.queries.tips() if each.branch_length]
+            others = islice(self._context.queries.other_tips(tip.height - MAX_DRAWN_BLOCKS), MAX_DRAWN_BLOCKS)
             self._tips = [each for each in others if each.entry.height - each.branch_length != tip.height]
         if not tip.height:
             return Text()

@@ -15,7 +15,7 @@ from typing import Literal
 import msgspec
 
 from pychain.client import Call, Client, ClientError, RefusedError
-from pychain.client.results import ChainInfo, ChainTip, Connections, MempoolInfo, MiningInfo
+from pychain.client.results import ChainInfo, Connections, MempoolInfo, MiningInfo
 from pychain.devnet.branches import Branch, Branches, MinedBlock
 
 POLL_TIMEOUT_S = 5.0
@@ -79,6 +79,14 @@ class _Watched:
     tip: str | None = None
     reorganisations: int = 0
     deepest: int = 0
+
+
+class _Header(msgspec.Struct):
+    """The part of `getblockheader` that follows a branch back to the active chain."""
+
+    confirmations: int
+    height: int
+    previousblockhash: str | None = None
 
 
 class Observer:
@@ -161,12 +169,20 @@ class Observer:
 
     async def _note_reorganisation(self, index: int, client: Client, watched: _Watched) -> None:
         """The tip has changed: was the old one disconnected, or extended?"""
-        for tip in await client.call("getchaintips", result=list[ChainTip], timeout_s=POLL_TIMEOUT_S):
-            if tip.hash == watched.tip and tip.branchlen:
-                watched.reorganisations += 1
-                watched.deepest = max(watched.deepest, tip.branchlen)
-                blocks = "1 block" if tip.branchlen == 1 else f"{tip.branchlen} blocks"
-                self._news.append(f"node{index} left {blocks} of its own branch at height {tip.height:,}")
+        left: list[_Header] = []
+        block_hash = watched.tip
+        with suppress(RefusedError):  # a development node may have forgotten the block
+            while block_hash is not None:
+                header = await client.call("getblockheader", block_hash, result=_Header, timeout_s=POLL_TIMEOUT_S)
+                if header.confirmations >= 0:
+                    break
+                left.append(header)
+                block_hash = header.previousblockhash
+        if left:
+            watched.reorganisations += 1
+            watched.deepest = max(watched.deepest, len(left))
+            blocks = "1 block" if len(left) == 1 else f"{len(left)} blocks"
+            self._news.append(f"node{index} left {blocks} of its own branch at height {left[0].height:,}")
 
     def _note_fork(self, standing: Standing, alive: Sequence[NodeState]) -> None:
         if standing == "fork" and not self._forked:

@@ -27,7 +27,7 @@ from pychain.consensus.state import (
     rows_of_undo,
 )
 from pychain.consensus.structure import check_rules_of_height
-from pychain.ledger.bodies import Bodies
+from pychain.ledger.bodies import READ_BLOCKS, Bodies
 from pychain.ledger.entry import EntryBranch
 from pychain.ledger.events import Notice
 from pychain.ledger.outbox import Outbox
@@ -42,8 +42,6 @@ BLOCK_WORK = 32
 """Cost of a block besides its accounts, in accounts."""
 TRANSFERS_AN_ACCOUNT = 4
 """Transfers that cost as much to apply as an account to read."""
-PREFETCH = 16
-"""Bodies read ahead of the one that is needed."""
 MAX_UNCOMMITTED_TRANSACTIONS = 50_000
 MAX_UNCOMMITTED_BYTES = 64 * 1024 * 1024
 """Activation waits for the disk while this much is connected but not sealed into a commit."""
@@ -177,7 +175,7 @@ class Activation:
         if rows is None:
             self._transition = None
             return BLOCK_WORK
-        block = self._bodies.block(entry)
+        block = self._bodies.recent(entry.hash)
         if block is None and not self._bodies.is_damaged(entry):
             self._wait_for(transition.to_undo)
             return 0
@@ -186,7 +184,7 @@ class Activation:
         return BLOCK_WORK + len(rows) // ROW.size
 
     def _connect(self, transition: _Transition, budget: int) -> int:
-        block = transition.connecting or self._bodies.block(transition.to_connect[-1])
+        block = transition.connecting or self._bodies.recent(transition.to_connect[-1].hash)
         if block is None:
             self._await_body(transition, transition.to_connect[-1])
             return 0
@@ -251,8 +249,7 @@ class Activation:
 
     def _wait_for(self, entries: list[Entry]) -> None:
         """Wait for the bodies of these blocks, the last one first."""
-        for ahead in entries[: -PREFETCH - 1 : -1]:
-            self._bodies.prefetch(ahead)
+        self._bodies.prefetch(entries[: -READ_BLOCKS - 1 : -1])
         self._waiting = True
 
     def _maturing_reward(self, transition: _Transition, entry: Entry) -> Reward | None:

@@ -7,6 +7,7 @@ verification, so a stored body is always the one that its header commits to, sig
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Sequence
 
 from pychain.chain.block import Block
 from pychain.consensus.rules import Blame, RuleError
@@ -25,6 +26,9 @@ BATCH_BYTES = 2 * 1024 * 1024
 """Blocks verified by one job: small ones share its overhead and a batch of signatures, large ones get separate jobs."""
 MAX_READS = 64
 """Concurrent disk reads of blocks to connect."""
+READ_BLOCKS = 256
+READ_BYTES = 8 * 1024 * 1024
+"""The most that one job reads. A job costs several times as much as connecting a small block, so blocks share it."""
 MAX_REPAIRS = 256
 """Damaged bodies that are fetched again at the same time; more are reported again by their next reader."""
 
@@ -44,7 +48,7 @@ class Bodies:
         """Number of pending verifications of each block."""
         self._recent: OrderedDict[bytes, Block] = OrderedDict()
         self._recent_bytes = 0
-        self._reading: dict[int, bytes] = {}
+        self._reading: dict[int, tuple[bytes, ...]] = {}
         self._being_read: dict[bytes, None] = {}
         self._expected: dict[bytes, None] = {}
         self._damaged: dict[bytes, None] = {}
@@ -143,23 +147,18 @@ class Bodies:
         self._outcomes.bodies += verified
         self._outcomes.invalid += invalid
 
-    def block(self, entry: Entry) -> Block | None:
-        """The decoded block of a stored body. None: it is being read and will be here in a later turn, or it is
-        damaged (`is_damaged`).
-        """
-        block = self._recent.get(entry.hash)
-        if block is None:
-            self.prefetch(entry)
-        return block
-
-    def prefetch(self, entry: Entry) -> None:
-        """Read a stored body, unless it is in memory or `MAX_READS` are pending."""
-        known = entry.hash in self._recent or entry.hash in self._being_read or entry.hash in self._damaged
-        if not known and len(self._reading) < MAX_READS:
+    def prefetch(self, entries: Sequence[Entry]) -> None:
+        """Read the first of these stored bodies, and in the same job as many of the others as it allows. Does nothing
+        if the first needs no read, or `MAX_READS` are pending. In a later turn they are `recent` or `is_damaged`."""
+        if self._needs_read(entries[0].hash) and len(self._reading) < MAX_READS:
+            hashes = tuple([entry.hash for entry in entries if self._needs_read(entry.hash)])
             job = self._outbox.new_job()
-            self._reading[job] = entry.hash
-            self._being_read[entry.hash] = None
-            self._outbox.emit(ReadBlocks(job, (entry.hash,), decoded=True, most_bytes=1))
+            self._reading[job] = hashes
+            self._being_read.update(dict.fromkeys(hashes))
+            self._outbox.emit(ReadBlocks(job, hashes, decoded=True, most_bytes=READ_BYTES))
+
+    def _needs_read(self, block_hash: bytes) -> bool:
+        return not (block_hash in self._recent or block_hash in self._being_read or block_hash in self._damaged)
 
     def recent(self, block_hash: bytes) -> Block | None:
         """A verified block that is in memory."""
@@ -172,15 +171,17 @@ class Bodies:
 
     def read(self, result: BlocksRead) -> bool:
         """Process the result of a read; False where the job is not one of ours."""
-        block_hash = self._reading.pop(result.job, None)
-        if block_hash is None:
+        hashes = self._reading.pop(result.job, None)
+        if hashes is None:
             return False
-        del self._being_read[block_hash]
-        (block,) = result.blocks
-        if isinstance(block, Block):
-            self._keep(block)
-        else:
-            self._damaged[block_hash] = None
+        for block_hash in hashes:
+            del self._being_read[block_hash]
+        # The block that is needed first is kept last, so that a large block behind it cannot evict it.
+        for block_hash, block in reversed(list(zip(hashes, result.blocks, strict=False))):
+            if isinstance(block, Block):
+                self._keep(block)
+            else:
+                self._damaged[block_hash] = None
         return True
 
     def is_damaged(self, entry: Entry) -> bool:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 from array import array
+from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Sequence
 from struct import Struct
 
@@ -64,6 +65,8 @@ class PackedHeaders:
         work = work_from_bits(genesis.bits)
         self._leaves: dict[int, int] = {0: work}
         """Rows without children: chain work."""
+        self._leaves_by_height = [(0, 0)]
+        """Height and row of each leaf, sorted. Stale branches stay for ever, and most readers want only the highest."""
         self._marks: dict[int, int] = {0: work}
         """Chain work of the rows at every `_MARK_EVERY` heights."""
         self._works: dict[int, int] = {}
@@ -98,8 +101,10 @@ class PackedHeaders:
             work += work_from_bits(header.bits)
             if not (height + row - first) % _MARK_EVERY:
                 self._marks[row] = work
-        self._leaves.pop(parent, None)
+        if self._leaves.pop(parent, None) is not None:
+            del self._leaves_by_height[bisect_left(self._leaves_by_height, (height - 1, parent))]
         self._leaves[rows[-1]] = work
+        insort(self._leaves_by_height, (height + len(rows) - 1, rows[-1]))
         hashes = [header.hash for header in headers]
         self._own += b"".join([_own(header.raw) for header in headers])
         self._hashes += b"".join(hashes)
@@ -127,6 +132,7 @@ class PackedHeaders:
             work += _work(bits[done:end])
             self._marks[height], done = work, end
         self._leaves = {count - 1: work + _work(bits[done:])}
+        self._leaves_by_height = [(count - 1, count - 1)]
         self._rows = HashTable(self._hashes)
         self._rows.fill(count)
 
@@ -148,6 +154,7 @@ class PackedHeaders:
             for row in [row for row in known if row >= count]:
                 del known[row]
         self._leaves.update({row: self.work(row) for row in orphaned if not self.children(row)})
+        self._leaves_by_height = sorted([(self.height(row), row) for row in self._leaves])
         self._rows.truncate(count)
 
     # --- one row
@@ -231,6 +238,13 @@ class PackedHeaders:
     def leaves(self) -> list[int]:
         """The rows without children."""
         return list(self._leaves)
+
+    def highest_leaves(self, min_height: int) -> Iterator[int]:
+        """Yields the rows without children from a height up, highest first."""
+        for height, row in reversed(self._leaves_by_height):
+            if height < min_height:
+                return
+            yield row
 
     def is_leaf(self, row: int) -> bool:
         return row in self._leaves

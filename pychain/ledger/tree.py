@@ -12,7 +12,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from weakref import ref
 
@@ -40,7 +40,7 @@ Rank = tuple[int, int]
 
 
 class BlockTree:
-    """All entries by hash, the active chain by height, and the candidates for the next tip."""
+    """All entries by hash, the active chain by height, and the candidate for the next tip."""
 
     def __init__(self, rulebook: Rulebook) -> None:
         """A tree of genesis alone, which is active."""
@@ -54,8 +54,9 @@ class BlockTree:
         """Rows of the active chain, by height."""
         self._invalid: dict[int, None] = {}
         """Rows that are invalid by themselves."""
-        self._candidates: dict[int, Rank] = {}
-        """Rows that may rank above the active tip."""
+        self._candidate: tuple[Rank, int] | None = None
+        """Rank and row of the best block that could become the tip. The second best is not kept, because whatever
+        disqualifies a block calls `recount`."""
         self._precious: dict[int, int] = {}
         """Rows that count as arrived before all others, and their places: the later a call, the lower."""
         self._final = 0
@@ -237,16 +238,13 @@ class BlockTree:
 
     def best_candidate(self) -> Entry | None:
         """The block to extend or switch the active chain to, None if the tip is already best."""
-        if not self._candidates and not self._tip_is_invalid:  # the usual case, and this is called all the time
+        if self._candidate is None and not self._tip_is_invalid:  # the usual case, and this is called all the time
             return None
-        valid_tip = self.valid_tip
-        best, best_rank = valid_tip.row, self._rank(valid_tip.row)
-        bar = best_rank
-        for row, rank in list(self._candidates.items()):
-            if rank <= bar:
-                del self._candidates[row]
-            elif rank > best_rank:
-                best, best_rank = row, rank
+        best = self.valid_tip.row
+        if self._candidate is not None and self._candidate[0] > self._rank(best):
+            best = self._candidate[1]
+        else:
+            self._candidate = None
         return None if best == self.tip.row else self.entry(best)
 
     def activate(self, entry: Entry) -> None:
@@ -260,7 +258,8 @@ class BlockTree:
         active.extend(reversed(path))
         self.tip = entry
         self._tip_is_invalid = self._is_invalid(entry.row)
-        self._candidates.pop(entry.row, None)
+        if self._candidate is not None and self._candidate[1] == entry.row:
+            self._candidate = None
 
     def mark_connected(self, row: int) -> None:
         """Record that a block is valid on its parent's state."""
@@ -278,17 +277,18 @@ class BlockTree:
         return self.rulebook.weight(self.headers.work(row), self.headers.height(row))
 
     def _consider(self, linked: Sequence[int]) -> None:
-        """Add candidates. Weight grows along a chain, so of a parent and its child only the child is one."""
+        """Make the best of these rows the candidate, if it is better. Weight grows along a chain, so a parent need not
+        be compared with its child."""
         sound = [row for row in linked if not self.headers.has(row, INVALID_BRANCH)]
         surpassed = dict.fromkeys(map(self.headers.parent, sound))
-        for row in surpassed if self._candidates else ():
-            self._candidates.pop(row, None)
         bar = self._rank(self.valid_tip.row)
+        if self._candidate is not None:
+            bar = max(bar, self._candidate[0])
         for row in sound:
             if row not in surpassed:
                 rank = self._rank(row)
                 if rank > bar and self._has_final(row):
-                    self._candidates[row] = rank
+                    self._candidate, bar = (rank, row), rank
 
     def prefer(self, entry: Entry) -> None:
         """Treat `entry` as if it had arrived before all others, as Bitcoin Core's preciousblock. Not stored."""
@@ -368,9 +368,8 @@ class BlockTree:
         self.recount()
 
     def recount(self) -> None:
-        """Recompute the best header and all candidates, after validity has changed."""
-        self._candidates.clear()
-        self._missed = self._beyond = None
+        """Recompute the best header and the candidate, after validity has changed."""
+        self._candidate = self._missed = self._beyond = None
         self._tip_is_invalid = self._is_invalid(self.tip.row)
         self._best = self.valid_tip.row
         bar = self._rank(self._best)
@@ -482,6 +481,10 @@ class BlockTree:
         """The blocks of all branches at a height."""
         higher = [leaf for leaf in self.leaves() if leaf.height >= height]
         return list(dict.fromkeys([leaf.ancestor(height) for leaf in higher]))
+
+    def highest_leaves(self, min_height: int) -> Iterator[Entry]:
+        """Yields the ends of the branches that reach a height, highest first. The tree must not change meanwhile."""
+        return map(self.entry, self.headers.highest_leaves(min_height))
 
     def leaves(self) -> list[Entry]:
         """The ends of all branches, and the active tip."""

@@ -6,7 +6,7 @@ transfers it has sent. The mempool follows the working tip, which may be slightl
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Literal
 
 from msgspec import Struct
@@ -159,14 +159,16 @@ class Queries:
 
     def tips(self) -> list[ChainTip]:
         """All tips of the tree, the active one first, then by descending height."""
-        tips = []
-        for entry in self._tree.leaves():
+        others = sorted(self.other_tips(), key=lambda tip: (-tip.entry.height, tip.entry.hash))
+        return [ChainTip(self.tip, 0, "active"), *others]
+
+    def other_tips(self, min_height: int = 0) -> Iterator[ChainTip]:
+        """Yields the tips other than the active one from a height up, highest first. The cost is that of the tips which
+        are consumed, and they must be consumed before the node handles anything else."""
+        for entry in self._tree.highest_leaves(min_height):
             fork = self._tree.fork_point(entry, self.tip)
-            if entry is self.tip:
-                tips.append(ChainTip(entry, 0, "active"))
-            elif fork is not entry:
-                tips.append(ChainTip(entry, entry.height - fork.height, _status(entry)))
-        return sorted(tips, key=lambda tip: (tip.status != "active", -tip.entry.height, tip.entry.hash))
+            if fork is not entry:
+                yield ChainTip(entry, entry.height - fork.height, _status(entry))
 
     def warnings(self) -> list[str]:
         """Faults of the chain and of connections that the operator has to know, a line each."""

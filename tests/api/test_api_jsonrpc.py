@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from msgspec import Meta
 
 from pychain.api.errors import Code, RpcError
-from pychain.api.jsonrpc import MAX_BATCH_CALLS, JsonRpc
+from pychain.api.jsonrpc import MAX_BATCH_CALLS, MAX_REFUSED_CALLS, JsonRpc
 from pychain.api.meters import CallMeter
 from pychain.api.method import Group, table
 from pychain.base.errors import DecodeError
@@ -260,6 +260,15 @@ def test_a_batch_has_a_bounded_number_of_calls() -> None:
     assert [each["id"] for each in found] == [*range(MAX_BATCH_CALLS), "old"]
     assert {each["error"]["code"] for each in found} == {-32600}
     assert found[-1]["result"] is None
+    assert context.calls == []
+
+
+@pytest.mark.parametrize("batch", [[1] * (MAX_BATCH_CALLS + 1), [call("add", [1])] * (MAX_REFUSED_CALLS + 1)])
+def test_a_huge_batch_gets_a_single_error(batch: list[object]) -> None:
+    context = Context()
+    status, text = serve(batch, context=context)
+    assert status == HTTPStatus.BAD_REQUEST
+    assert f"none of these {len(batch)} was executed" in json.loads(text)["error"]["message"]
     assert context.calls == []
 
 

@@ -55,7 +55,7 @@ def context(hub: EventHub | None = None, **changes: Any) -> Any:
         mempool=Pool(),
         sync=lambda: parts["sync"],
         peers=lambda: parts["peers"],
-        tips=lambda: parts["tips"],
+        other_tips=lambda min_height: parts["tips"],
         mining_to=parts["mining_to"],
     )
     miner = SimpleNamespace(template=parts["template"], hash_rate=lambda: 2_500_000.0, threads=3)
@@ -143,7 +143,7 @@ def test_branches_hang_beside_the_chain() -> None:
     def tip(height: int, length: int) -> Any:
         return ChainTip(SimpleNamespace(height=height), length, "valid-fork")  # type: ignore[arg-type]
 
-    text = shown(live(context(tips=[tip(1234, 0), tip(1235, 1), tip(1233, 2)])))
+    text = shown(live(context(tips=[tip(1235, 1), tip(1233, 2)])))
     assert "■─■─■─■  height 1,234, active" in text
     assert "└─□─□    height 1,233, 2 blocks, valid-fork" in text
     assert "1,235" not in text

@@ -26,13 +26,14 @@ class FakeNode:
 
     def __init__(self, chain: str) -> None:
         self.chain = chain
-        self.left: dict[str, int] = {}
+        self.left: dict[str, str] = {}
+        """The chain up to each block that was disconnected."""
         self.silent = False
 
     def become(self, chain: str) -> None:
-        common = next((i for i, (a, b) in enumerate(zip(self.chain, chain, strict=False)) if a != b), None)
-        if common is not None:
-            self.left[self.chain[-1]] = len(self.chain) - common
+        for end, block in enumerate(self.chain, 1):
+            if block not in chain:
+                self.left[block] = self.chain[:end]
         self.chain = chain
 
     async def batch(self, calls: Any, *, timeout_s: float) -> list[Any]:
@@ -59,12 +60,12 @@ class FakeNode:
     async def call(self, method: str, *params: Any, result: Any, timeout_s: float) -> Any:
         if self.silent:
             raise UnreachableError("gone")
-        if method == "getchaintips":
-            tips = [
-                {"height": 1, "hash": name, "branchlen": n, "status": "valid-fork"} for name, n in self.left.items()
-            ]
-            active = {"height": len(self.chain) - 1, "hash": self.chain[-1], "branchlen": 0, "status": "active"}
-            return msgspec.convert([active, *tips], result)
+        if method == "getblockheader":
+            if params[0] not in self.chain and params[0] not in self.left:
+                raise RefusedError(-5, "Block not found")
+            branch = self.chain[: self.chain.index(params[0]) + 1] if params[0] in self.chain else self.left[params[0]]
+            header = {"height": len(branch) - 1, "previousblockhash": branch[-2] if branch[1:] else None}
+            return msgspec.convert(header | {"confirmations": 1 if params[0] in self.chain else -1}, result)
         assert method == "getblock"
         height = self.chain.index(params[0])
         block: dict[str, Any] = {"height": height, "tx": [{"recipient": f"miner of {params[0]}"}]}
@@ -150,7 +151,7 @@ def test_a_race_is_followed_through_a_fork() -> None:
     assert [state.deepest for state in picture.alive] == [1, 2, 0]
     assert picture.news == (
         "node0 left 1 block of its own branch at height 1",
-        "node1 left 2 blocks of its own branch at height 1",
+        "node1 left 2 blocks of its own branch at height 2",
         "healed: all on one branch again at height 3",
     )
     assert [block.hash for block in picture.recent] == ["a", "b", "c"]

@@ -22,7 +22,7 @@ from pychain.api.views.history import Confirmed, HistoryView, history_view, pend
 from pychain.api.views.transactions import PendingPaymentView, pending_payment_view
 from pychain.base.errors import DecodeError
 from pychain.chain.address import encode_address
-from pychain.chain.block import decode_block
+from pychain.chain.block import transactions_at
 from pychain.chain.condition import decode_condition
 from pychain.chain.hashes import hash_hex, parse_hash_hex
 from pychain.consensus.subsidy import issued
@@ -244,8 +244,8 @@ def getaccountpending(context: Context, address: Address) -> list[PendingPayment
 def _history(
     read: Callable[[bytes], bytes | None], hrp: str, key: bytes, blocks: list[tuple[Confirmed, list[TransactionPlace]]]
 ) -> tuple[list[HistoryView], int]:
-    """The views of an account's transactions, and the number of those in pruned blocks. Blocks are read and decoded one
-    at a time. It runs on a thread."""
+    """The views of an account's transactions, and the number of those in pruned blocks. Blocks are read one at a
+    time. It runs on a thread."""
     views: list[HistoryView] = []
     pruned = 0
     for block, places in blocks:
@@ -253,6 +253,6 @@ def _history(
         if raw is None:
             pruned += len(places)
             continue
-        transactions = decode_block(raw).transactions
-        views += [history_view(hrp, key, transactions[place.position], block) for place in places]
+        transactions = transactions_at(raw, [place.position for place in places])
+        views += [history_view(hrp, key, transaction, block) for transaction in transactions]
     return views, pruned

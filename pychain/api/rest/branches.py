@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from bisect import bisect_right
+from itertools import chain, islice
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
@@ -24,6 +25,8 @@ MAX_TREE_BLOCKS = 2_000
 """Blocks in a tree; beyond it the oldest are left out."""
 LATEST = 3
 """Heights below the tip that every tree shows."""
+TIPS_A_HEIGHT = 16
+"""The search for older forks looks at this many tips for each height that is wanted."""
 
 
 class TreeBlock(Struct, kw_only=True):
@@ -66,19 +69,21 @@ def tree(
     """The upper part of the block tree with all its branches, for drawing it."""
     queries = context.queries
     tip = queries.tip
-    ends = [end.entry for end in queries.tips()]
-    heights = _forked(queries, ends, depth) if forks else range(max(0, tip.height - depth), tip.height + 1)
+    heights = _forked(queries, depth) if forks else range(max(0, tip.height - depth), tip.height + 1)
     floor = heights[0]
     active = [queries.at(height) for height in heights]
     found = {each.hash: each for each in active if each is not None}
-    for end in ends:
-        entry: Entry | None = end
-        while entry is not None and entry.height >= floor and not queries.is_active(entry) and entry.hash not in found:
-            if len(found) >= MAX_TREE_BLOCKS:
+    for end in islice(queries.other_tips(floor), MAX_TREE_BLOCKS):
+        entry, lowest = end.entry, max(floor, end.entry.height - end.branch_length + 1)
+        above = range(entry.height, tip.height, -1)
+        within = (heights[at] for at in range(bisect_right(heights, entry.height) - 1, -1, -1))
+        for height in chain(above, within):
+            if height < lowest or len(found) >= MAX_TREE_BLOCKS:
                 break
-            if entry.height in heights or entry.height > tip.height:
-                found[entry.hash] = entry
-            entry = entry.parent
+            entry = entry.ancestor(height)
+            if entry.hash in found:
+                break
+            found[entry.hash] = entry
     ordered = sorted(found.values(), key=lambda each: (each.height, hash_hex(each.hash)))
     return TreeView(tip=hash_hex(tip.hash), blocks=[_block(queries, entry) for entry in ordered])
 
@@ -93,16 +98,16 @@ def _block(queries: Queries, entry: Entry) -> TreeBlock:
     )
 
 
-def _forked(queries: Queries, ends: Iterable[Entry], count: int) -> list[int]:
+def _forked(queries: Queries, count: int) -> list[int]:
     """About so many heights: the latest, and those of the highest branches, each with the block where it begins and the
     height after its end."""
     tip = queries.tip
     wanted = set(range(max(0, tip.height - LATEST), tip.height + 1))
-    for end in sorted(ends, key=lambda each: -each.height):
+    for end in islice(queries.other_tips(), count * TIPS_A_HEIGHT):
         if len(wanted) > count:
             break
-        last = min(end.height + 1, tip.height)
-        first = max(queries.fork_point(end, tip).height, last - count)
+        last = min(end.entry.height + 1, tip.height)
+        first = max(end.entry.height - end.branch_length, last - count)
         wanted.update(range(first, last + 1))
     return sorted(wanted)
 

@@ -207,7 +207,7 @@ def _header(context: Context, entry: Entry) -> HeaderDetail:
 def _detail(hrp: str, header: HeaderDetail, raw: bytes, offset: int, limit: int) -> BlockDetail:
     """Reads nothing of the node: it may run on a thread."""
     block = decode_block(raw)
-    shown = block.transactions[offset : offset + limit]
+    shown = [block.transaction(position) for position in range(block.count)[offset : offset + limit]]
     end = offset + len(shown)
     coinbase = block.coinbase
     assert coinbase is not None, "a stored block has a coinbase"

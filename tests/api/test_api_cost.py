@@ -1,0 +1,90 @@
+"""The work for a request or a block does not grow with what is not asked for. Operations are counted, not timed."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from pychain.chain.block import decode_block, transactions_at
+from pychain.ledger.jobs import ReadBlocks
+from pychain.sim.host import Host
+from pychain.wallet.keys import PrivateKey
+from tests.api.node import address
+from tests.api.simulated import mine, pay, read, simulated
+from tests.support.operations import operations_of
+
+LENGTH = 40
+
+
+def new_key(number: int) -> PrivateKey:
+    return PrivateKey(number.to_bytes(32, "big"))
+
+
+def with_stale_blocks(count: int) -> Host:
+    """A chain that has this many stale blocks in its middle, and a few near its tip."""
+    host = simulated()
+    for stale in (0,) * (LENGTH // 2) + (count,) + (1,) * (LENGTH // 2):
+        made = [host.api.call("generateblock", address(new_key(100 + each)), [], False) for each in range(stale)]
+        mine(host)
+        for block in made:
+            host.api.call("submitblock", block["hex"])
+    return host
+
+
+@pytest.fixture(scope="module")
+def hosts() -> tuple[Host, Host]:
+    return with_stale_blocks(5), with_stale_blocks(200)
+
+
+@pytest.mark.parametrize("target", ["/tree?depth=10", "/tree?depth=10&forks=true"])
+def test_a_tree_costs_nothing_for_branches_that_it_does_not_show(hosts: tuple[Host, Host], target: str) -> None:
+    assert len(read(hosts[0], target)["blocks"]) == len(read(hosts[1], target)["blocks"]) > 15
+    few, many = (operations_of(partial(read, host, target)) for host in hosts)
+    assert many < 1.2 * few
+
+
+def test_choosing_the_next_block_costs_nothing_for_stale_ones(hosts: tuple[Host, Host]) -> None:
+    def cost(host: Host) -> int:
+        tree = host.node.queries._tree
+        tip = tree.tip
+        tree.activate(tree.genesis)
+        tree.recount()
+        assert tree.best_candidate() is tip
+        operations = operations_of(tree.best_candidate)
+        tree.activate(tip)
+        return operations
+
+    assert cost(hosts[1]) == cost(hosts[0])
+
+
+def test_an_entry_of_a_history_costs_the_same_in_a_large_block() -> None:
+    host = simulated()
+    for number in range(100):
+        pay(host, number % 5)
+    full, _ = mine(host, key=new_key(50)), mine(host, key=new_key(51))
+    targets = [f"/account/{address(new_key(key))}/history" for key in (50, 51)]
+    read(host, targets[0])
+    large, small = (operations_of(partial(read, host, target)) for target in targets)
+    assert large < small + 50
+    block = decode_block(bytes.fromhex(host.api.call("getblock", full[0], 0)))
+    assert transactions_at(block.raw, [100, 0, 7]) == [block.transactions[at] for at in (100, 0, 7)]
+
+
+@pytest.mark.parametrize(("read_bytes", "jobs"), [(10**6, range(1, 3)), (1, range(LENGTH, 2 * LENGTH + 1))])
+def test_a_reorganisation_reads_small_blocks_together(
+    read_bytes: int, jobs: range, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = simulated()
+    hashes = mine(host, LENGTH)
+    host.crash()
+    host.start()  # with no block in memory
+    reads: list[ReadBlocks] = []
+    blocks = ReadBlocks.blocks
+    monkeypatch.setattr("pychain.ledger.bodies.READ_BYTES", read_bytes)
+    monkeypatch.setattr(ReadBlocks, "blocks", lambda job, read: reads.append(job) or blocks(job, read))  # type: ignore[func-returns-value]
+    host.api.call("invalidateblock", hashes[0])
+    assert host.api.call("getblockcount") == 0
+    host.api.call("reconsiderblock", hashes[0])
+    assert host.api.call("getbestblockhash") == hashes[-1]
+    assert len(reads) in jobs
