@@ -34,7 +34,10 @@ PINNED_PLAIN = [
 """These were found before the swarm had its genes for payers, upgrades and settings."""
 PINNED = [
     *[(seed, f"{PLAIN}/{genes}") for seed, genes in PINNED_PLAIN],
+    (65, ""),
     (102, ""),
+    (344, ""),
+    pytest.param(413, "", marks=pytest.mark.wide),
 ]
 NEW_SEEDS = 4
 LONG_RUNS = 1_000

@@ -29,6 +29,7 @@ KEPT_DEPTH = 100
 SOON_NS = NS // 10
 """A node is also checked this long after a reorganisation, when it is most likely to miss a transfer."""
 ANY_HEIGHT = 2**31
+UNFUNDED = "bad-tx-balance"
 
 
 class _Accepted(Struct, eq=False):
@@ -237,16 +238,24 @@ class PaymentChecker:
         return found
 
     def _may_wait(self, books: _Books, accepted: _Accepted) -> bool:
-        """Whether a transfer cannot be mined for a reason that its node need not see, so that it may wait for expiry.
+        """Whether a transfer has lost its funding in a way that its node need not see, so that it may wait for expiry.
 
-        A node need not notice what became of its funding while it was down, nor what became of the funding's funding.
+        A node need not notice that another node has dropped the funding, a conflict while it was down, or a conflict of
+        the funding's funding. But it must say that the transfer waits for coins.
         """
-        funding = self._history.funding(accepted.transfer)
-        if all(books.chain.has(each) for each in funding):
+        transfer, history, host = accepted.transfer, self._history, books.host
+        funding = history.funding(transfer)
+        if all(map(books.chain.has, funding)) or host.node.queries.pending.obstacle(transfer.txid) != UNFUNDED:
             return False
-        if accepted.life_ns == books.host.started_ns and all(map(books.chain.conflicts_with, funding)):
+        if accepted.life_ns == host.started_ns and all(map(books.chain.conflicts_with, funding)):
             return False
-        return any(self._history.is_contested(each) for source in funding for each in self._history.ancestry(source))
+        sources = [each for source in funding for each in history.ancestry(source)]
+        return any(history.is_contested(each) or self._is_dropped(each) for each in sources)
+
+    def _is_dropped(self, transfer: Payment) -> bool:
+        """Whether a node that had accepted a transfer has reported it as dropped."""
+        accepted = [books.unmined.get(transfer.txid) for books in self._books.values()]
+        return any(each is not None and each.reason is not None for each in accepted)
 
     def examine(self, hosts: Iterable[Host], blocks: int) -> None:
         """Report what is still waiting, after this many blocks that had room and brought no progress."""
