@@ -132,9 +132,19 @@ class OwnTable:
                 self._segment = number + 1  # never append behind an entry that may be cut off
                 warnings += self._replay(segment)
         self._own.unlogged.clear()
+        self._find_mined_among_dropped()
         self._read_back_disconnected(now)
         self._ledger.transfers.offer_held()
         return warnings
+
+    def _find_mined_among_dropped(self) -> None:
+        """A dropped transfer may have been mined after all, which the log does not record. It must then be kept like
+        any mined transfer, because later transfers of its account depend on it after a reorganisation."""
+        for txid in list(self._own.dropped):
+            place = self._ledger.store.transaction(txid)
+            entry = None if place is None else self._ledger.tree.get(place.block_hash)
+            if place is not None and entry is not None:
+                self._own.mark_mined(txid, entry.hash, entry.height, place.position)
 
     def _read_back_disconnected(self, now: Now) -> None:
         """After a power cut, or a run of an older version, the chain may have moved without this table."""

@@ -229,6 +229,19 @@ def test_a_dropped_transfer_comes_back_only_by_a_new_submission():
     assert (chain.pool(), chain.reason(raws[1])) == (raws[:2], None)
 
 
+@pytest.mark.parametrize("crashes", [False, True])
+def test_a_replaced_transfer_that_was_mined_after_all_is_kept(crashes):
+    chain, first, second = Chain(), pay(COLD, 0), pay(COLD, 1)
+    chain.submit(first, second, pay(COLD, 0, fee=5000))
+    chain.mine(first)
+    if crashes:
+        chain.restart()
+    assert chain.reason(first) is None
+    chain.reorganise(1)
+    assert sorted(chain.pool()) == sorted([first, second])
+    assert chain.pending(COLD) == [first, second]
+
+
 def test_the_operator_drops_a_deferred_transfer():
     chain = Chain()
     chain.defer_spending()
