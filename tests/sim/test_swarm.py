@@ -35,8 +35,9 @@ PINNED_PLAIN = [
 PINNED = [
     *[(seed, f"{PLAIN}/{genes}") for seed, genes in PINNED_PLAIN],
     (65, ""),
-    (102, ""),
-    (344, ""),
+    pytest.param(102, "", marks=pytest.mark.wide),
+    pytest.param(344, "", marks=pytest.mark.wide),
+    (721, ""),
     pytest.param(413, "", marks=pytest.mark.wide),
 ]
 NEW_SEEDS = 4

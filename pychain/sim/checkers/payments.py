@@ -29,7 +29,7 @@ KEPT_DEPTH = 100
 SOON_NS = NS // 10
 """A node is also checked this long after a reorganisation, when it is most likely to miss a transfer."""
 ANY_HEIGHT = 2**31
-UNFUNDED = "bad-tx-balance"
+UNFUNDED, GAP = "bad-tx-balance", "bad-tx-sequence-gap"
 
 
 class _Accepted(Struct, eq=False):
@@ -238,14 +238,28 @@ class PaymentChecker:
         return found
 
     def _may_wait(self, books: _Books, accepted: _Accepted) -> bool:
-        """Whether a transfer has lost its funding in a way that its node need not see, so that it may wait for expiry.
+        """Whether a transfer cannot be mined through no fault of its node, which says what the transfer waits for."""
+        obstacle = books.host.node.queries.pending.obstacle(accepted.transfer.txid)
+        if obstacle == GAP:
+            return self._has_lost_predecessor(books, accepted.transfer)
+        return obstacle == UNFUNDED and self._has_lost_funding(books, accepted)
+
+    def _has_lost_predecessor(self, books: _Books, transfer: Payment) -> bool:
+        """Whether the node has dropped the account's next transfer for a rival, which the chain then lost too."""
+        sequence = self._case.oracle.state(books.chain.tip).account(transfer.sender).sequence
+        missing = [books.unmined.get(each.txid) for each in self._history.up_to(transfer) if each.sequence == sequence]
+        reasons = [each.reason for each in missing if each is not None]
+        return bool(reasons) and all(reason in ("replaced", "conflict") for reason in reasons)
+
+    def _has_lost_funding(self, books: _Books, accepted: _Accepted) -> bool:
+        """Whether a transfer has lost its funding in a way that its node need not see.
 
         A node need not notice that another node has dropped the funding, a conflict while it was down, or a conflict of
-        the funding's funding. But it must say that the transfer waits for coins.
+        the funding's funding.
         """
         transfer, history, host = accepted.transfer, self._history, books.host
         funding = history.funding(transfer)
-        if all(map(books.chain.has, funding)) or host.node.queries.pending.obstacle(transfer.txid) != UNFUNDED:
+        if all(map(books.chain.has, funding)):
             return False
         if accepted.life_ns == host.started_ns and all(map(books.chain.conflicts_with, funding)):
             return False
