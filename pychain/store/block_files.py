@@ -58,6 +58,10 @@ class Appended(NamedTuple):
     end: Position
 
 
+def _name(file: int) -> str:
+    return f"blk{file:05d}.dat"
+
+
 class BlockFiles:
     """The block files of one directory. `read` is safe in any thread; one thread at a time may append."""
 
@@ -66,7 +70,7 @@ class BlockFiles:
         self._roll_bytes = roll_bytes
 
     def path(self, file: int) -> Path:
-        return self._directory / f"blk{file:05d}.dat"
+        return self._directory / _name(file)
 
     def exist(self) -> bool:
         """Whether there is any block file."""
@@ -136,17 +140,19 @@ class BlockFiles:
 
     def read(self, block_hash: bytes, place: Place) -> bytes:
         """The body at `place`; DamagedBlockError unless magic, length and checksum match."""
-        path = self.path(place.file)
 
         def damaged(fault: str) -> DamagedBlockError:
-            return DamagedBlockError(block_hash, fault, f" in {path} at offset {place.offset}")
+            return DamagedBlockError(block_hash, fault, f" in {self.path(place.file)} at offset {place.offset}")
 
         try:
-            with path.open("rb") as file:
-                file.seek(place.offset)
-                if file.read(_RECORD.size) != _RECORD.pack(_MAGIC, place.length, place.crc):
+            # A `Path` and a buffered file would cost several times as much as reading a small block.
+            descriptor = os.open(f"{self._directory}/{_name(place.file)}", os.O_RDONLY)
+            try:
+                if os.pread(descriptor, _RECORD.size, place.offset) != _RECORD.pack(_MAGIC, place.length, place.crc):
                     raise damaged("no record with its length and checksum is there")
-                body = file.read(place.length)
+                body = os.pread(descriptor, place.length, place.offset + _RECORD.size)
+            finally:
+                os.close(descriptor)
         except DamagedBlockError:
             raise
         except OSError as error:
