@@ -12,9 +12,10 @@ Obstacle = tuple[int, str, str]
 """The number of a step, the key that is wrong, and the reason."""
 
 
-def impossible_steps(schedule: Schedule, links: Links) -> Iterator[Obstacle]:
+def impossible_steps(schedule: Schedule, links: Links, *, is_endless: bool) -> Iterator[Obstacle]:
     """Yields why steps cannot happen. The schedule's values must be valid."""
-    yield from _after_the_end(schedule)
+    if not is_endless or any(step.stop for step in schedule.at):
+        yield from _after_the_end(schedule)
     yield from _partitions(schedule)
     linked = dict.fromkeys(links)
     for number, step in enumerate(schedule.at):

@@ -54,15 +54,15 @@ __all__ = [
 ]
 
 
-def read_schedule(path: Path, *runtimes: World, plugins: Sequence[Plugin] = ()) -> Schedule:
+def read_schedule(path: Path, *runtimes: World, plugins: Sequence[Plugin] = (), is_endless: bool = False) -> Schedule:
     """The schedule in a file, which must be possible in these runtimes. ConfigError names the line and the key that are
-    wrong."""
+    wrong. is_endless: only a `stop` ends the run, as in a served world."""
     text = read_text(path, MAX_SCHEDULE_BYTES)
     with naming(path):
-        return parse_schedule(text, *runtimes, plugins=plugins)
+        return parse_schedule(text, *runtimes, plugins=plugins, is_endless=is_endless)
 
 
-def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = ()) -> Schedule:
+def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = (), is_endless: bool = False) -> Schedule:
     """The schedule in a text. ConfigError as above."""
     try:
         document = toml_of(text)
@@ -73,7 +73,7 @@ def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = ()) 
     except msgspec.ValidationError as error:
         what, _, place = str(error).partition(" - at `$")
         raise _wrong(text, place.rstrip("`"), what) from None
-    check_schedule(schedule, text)
+    check_schedule(schedule, text, is_endless=is_endless)
     for world in runtimes:
         check_world(schedule, world, plugins, text)
     return schedule
@@ -96,14 +96,14 @@ def check_world(schedule: Schedule, world: World, plugins: Sequence[Plugin] = ()
                 raise _wrong(text, strategy, str(error)) from None
 
 
-def check_schedule(schedule: Schedule, text: str = "") -> None:
+def check_schedule(schedule: Schedule, text: str = "", *, is_endless: bool = False) -> None:
     """Raise ConfigError if a schedule breaks a rule that its types cannot express, or has a step that cannot happen."""
     _check_values(schedule, text)
     try:
         links = planned_links(schedule, schedule.seed)
     except ValueError as error:
         raise _wrong(text, ".topology", str(error)) from None
-    for number, key, why in impossible_steps(schedule, links):
+    for number, key, why in impossible_steps(schedule, links, is_endless=is_endless):
         raise _wrong(text, f".at[{number}].{key}", why)
 
 
@@ -203,7 +203,7 @@ def _line_of(text: str, place: str) -> int:
 def as_toml(schedule: Schedule) -> str:
     """A schedule as a file, without what is as usual."""
     plain: dict[str, Any] = msgspec.to_builtins(schedule)
-    usual: dict[str, Any] = msgspec.to_builtins(Schedule(1))
+    usual: dict[str, Any] = msgspec.to_builtins(Schedule(0))  # `nodes` has no default, so it is always written
     lines = [f"{name} = {_toml(value)}" for name, value in plain.items() if name in _PLAIN and value != usual[name]]
     for name, usual_table in (("node", NodePlan(0)), ("at", Step())):
         known = msgspec.to_builtins(usual_table)

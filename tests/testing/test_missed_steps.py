@@ -42,6 +42,10 @@ def test_an_impossible_step_is_refused_with_its_line(steps: list[str], says: str
     assert str(error.value).startswith(says)
 
 
+def test_a_served_world_has_time_for_every_step() -> None:
+    assert parse_schedule("nodes = 2\n[[at]]\nevery = '1h'\nrestart = [1]", is_endless=True).at[0].every == "1h"
+
+
 def test_a_schedule_from_python_is_checked_too() -> None:
     with pytest.raises(ConfigError, match="blocks: '0s' is too short"):
         run(Schedule(nodes=1, blocks="0s"))

@@ -187,6 +187,7 @@ def test_a_long_file_is_read_to_its_end_or_refused(tmp_path: Path) -> None:
 
 def test_a_schedule_is_written_as_it_is_read() -> None:
     assert parse_schedule(as_toml(STORM)) == STORM
+    assert parse_schedule(as_toml(Schedule(nodes=1))) == Schedule(nodes=1)
 
 
 def reports(stale: Sequence[int]) -> list[Report]:

@@ -115,18 +115,17 @@ def _plain(nodes: int, topology: str, seed: int, interval_s: float | None) -> Wo
 def _schedule(context: Context, file: Path, seed: int | None) -> World:
     """The network of a fault schedule. What the file plans happens as time passes."""
     from pychain.daemon.settings import load_spec
-    from pychain.devnet.topology import links_of
     from pychain.plugins import load_plugins
     from pychain.sim.participants import PARTICIPANTS
     from pychain.testing.networks import Network
     from pychain.testing.running import Run
-    from pychain.testing.schedule import participants_of, read_schedule
+    from pychain.testing.schedule import participants_of, planned_links, read_schedule
     from pychain.testing.virtual import VirtualNetwork
 
     plugins = load_plugins(context.plugins, PARTICIPANTS)
-    schedule = read_schedule(file, "virtual", plugins=plugins)
+    schedule = read_schedule(file, "virtual", plugins=plugins, is_endless=True)
     chosen = schedule.seed if seed is None else seed
-    rules, links = load_spec(schedule.network), links_of(schedule.topology, schedule.nodes, chosen)
+    rules, links = load_spec(schedule.network), planned_links(schedule, chosen)
     participants = participants_of(schedule, plugins)
     runtime = VirtualNetwork.connected(rules, schedule.nodes, links, chosen, participants)
     net = Network(runtime)
