@@ -116,6 +116,10 @@ class Machine(Protocol):
         """The height below which blocks have been pruned, 0 if none have; None if the node does not prune either."""
         ...
 
+    def block_file_bytes(self) -> int:
+        """The size of the files that hold the blocks."""
+        ...
+
     async def prune(self, below: int, /) -> None:
         """Remove stored blocks below a height, as far as whole files hold no other ones; the newest blocks stay."""
         ...

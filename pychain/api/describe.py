@@ -45,10 +45,12 @@ answered with -1 and the method's help, `help` for an unknown method is a result
 empty list. The `version` of `getnetworkinfo` is that of Core 27, whose `warnings` are one text, as here. These fields
 exist only at `/`:
 
+- `getblockchaininfo`: `size_on_disk`, the bytes of the block files.
 - `getblockheader`: `nTx`, which is 0 if the block is not stored.
 - `getrawtransaction`: `time`, and `in_active_chain` if the call names a block.
 - `testmempoolaccept`: `vsize` and `fees.base`.
-- `getpeerinfo`: `bip152_hb_to` and `bip152_hb_from`, which are always false.
+- `getpeerinfo`: `synced_headers` and `synced_blocks`, which are -1 until the peer has announced a block; also
+  `bip152_hb_to` and `bip152_hb_from`, which are always false.
 
 Released fields keep their values, so the following differ from Core at both paths. Check them before you reuse a
 program that was written for Core.

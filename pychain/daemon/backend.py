@@ -67,6 +67,7 @@ class ThisMachine(Struct, frozen=True):
     stop: Callable[[], None]
     warnings: tuple[str, ...]
     prune_height: Callable[[], int | None]
+    block_file_bytes: Callable[[], int]
     prune: Callable[[int], Coroutine[Any, Any, None]]
 
     @property

@@ -61,6 +61,7 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import MAX_HALF_OPEN, MAX_INBOUND
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.secure_channel import channels
+from pychain.store.block_files import BlockFiles
 from pychain.system.entropy import SystemEntropy
 from pychain.system.proxy import ProxyClient
 from pychain.system.signals import heeded, on_first
@@ -221,6 +222,7 @@ class Daemon:
             stop=self._stop_wanted.set,
             warnings=warnings,
             prune_height=prune_height(engine),
+            block_file_bytes=BlockFiles(directory.path / "blocks").total_bytes,
             prune=engine.prune,
         )
         self.context = Context(DaemonBackend(engine, self._events, machine))

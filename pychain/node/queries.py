@@ -238,6 +238,11 @@ class Queries:
         """Traffic to all peers since the start."""
         return self._peers.sent()
 
+    def best_header_of(self, peer_id: int) -> Entry | None:
+        """The heaviest known header that a peer has shown. Returns None if it has shown none."""
+        block_hash = self._sync.best_header_of(peer_id)
+        return None if block_hash is None else self.entry(block_hash)
+
     def points(self, peer_id: int, now: Now) -> int:
         """A peer's misbehaviour points."""
         return self._misbehaviour.points(peer_id, now)

@@ -195,6 +195,11 @@ class SyncManager(Manager):
                 self._release(block_hash)
         self.replan()
 
+    def best_header_of(self, peer_id: int) -> bytes | None:
+        """The heaviest known header that a peer has shown. Returns None if it has shown none."""
+        source = self._peers.get(peer_id)
+        return None if source is None else source.best
+
     @property
     def in_flight(self) -> int:
         """Number of pending block requests."""

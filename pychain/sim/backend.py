@@ -90,6 +90,10 @@ class HostMachine:
     def prune_height(self) -> int | None:
         return self._host.store.pruned_below or None
 
+    def block_file_bytes(self) -> int:
+        """A simulated node keeps its blocks in memory."""
+        return 0
+
     async def prune(self, below: int, /) -> None:
         self._host.store.prune(below, 0)
 

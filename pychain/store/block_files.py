@@ -15,6 +15,7 @@ import os
 import struct
 import zlib
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -83,7 +84,11 @@ class BlockFiles:
 
     def total_bytes(self) -> int:
         """The size of all files together."""
-        return sum([self.path(number).stat().st_size for number in self.numbers()])
+        total = 0
+        for number in self.numbers():
+            with suppress(FileNotFoundError):  # another thread has just pruned it
+                total += self.path(number).stat().st_size
+        return total
 
     def remove(self, number: int) -> int:
         """Delete a file; returns its size."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -69,3 +70,24 @@ def test_a_second_ban_replaces_the_first(core: Caller) -> None:
     for seconds in (100_000, 1_000):
         core.call("setban", "192.0.2.1", "add", seconds)
     assert [ban["ban_duration"] for ban in core.call("listbanned")] == [1_000]
+
+
+def test_the_size_on_disk_is_that_of_the_block_files(node: ApiNode, core: Caller) -> None:
+    node.generate(1)
+    size = sum(file.stat().st_size for file in (node.process.datadir / "blocks").glob("blk*.dat"))
+    assert size > 0
+    assert core.call("getblockchaininfo") == node.call("getblockchaininfo") | {"size_on_disk": size}
+
+
+def test_a_peer_is_synced_as_far_as_it_has_shown(node: ApiNode, core: Caller, tmp_path: Path) -> None:
+    def synced() -> list[tuple[int, int]]:
+        return [(peer["synced_headers"], peer["synced_blocks"]) for peer in core.call("getpeerinfo")]
+
+    node.generate(2)
+    height = node.call("getblockcount")
+    with ApiNode(tmp_path / "peer", connect=[node.process.p2p]) as peer:
+        peer.call("waitforblockheight", height)
+        (block,) = peer.generate(1)
+        node.process.until(lambda: synced() == [(height + 1, height + 1)])
+        node.call("invalidateblock", block)
+        assert synced() == [(height + 1, height)]

@@ -15,7 +15,8 @@ from pychain.api.context import Context
 from pychain.api.errors import RpcError
 from pychain.api.feelimit import DEFAULT_MAX_FEE_RATE, MaxFeeRate
 from pychain.api.method import Group, Method, table
-from pychain.api.methods import control, mempool, network
+from pychain.api.methods import blockchain, control, mempool, network
+from pychain.api.methods.blockchain import ChainInfo
 from pychain.api.methods.lookups import known_block
 from pychain.api.methods.mempool import Acceptance, TestedTransfers
 from pychain.api.methods.network import NetworkInfo
@@ -25,6 +26,7 @@ from pychain.api.views.peers import PeerView
 from pychain.api.views.transactions import CoinbaseView, PendingFees, TransferView
 from pychain.base.codec import Reader
 from pychain.chain.header import HEADER_BYTES
+from pychain.node.queries import Queries
 
 group = Group("core", "As Bitcoin Core answers")
 
@@ -34,10 +36,22 @@ CORE_VERSION = 270_200
 
 class CorePeer(PeerView, kw_only=True):
     """A peer with all fields that `bitcoin-cli -netinfo` reads of every peer. Compact blocks have messages of their own
-    here, so nobody uses BIP 152."""
+    here, so nobody uses BIP 152.
 
+    synced_headers: the height of the best header that the peer has shown, or -1 before it has shown one.
+    synced_blocks: the height of the last block that its chain and our active chain have in common, or -1 likewise.
+    """
+
+    synced_headers: int = -1
+    synced_blocks: int = -1
     bip152_hb_to: bool = False
     bip152_hb_from: bool = False
+
+
+class CoreChainInfo(ChainInfo, kw_only=True):
+    """The state of the chain, with the size of the block files."""
+
+    size_on_disk: Bytes
 
 
 class CoreHeader(HeaderView, kw_only=True):
@@ -65,6 +79,13 @@ class CoreAcceptance(Acceptance, kw_only=True):
 
     vsize: Bytes | UnsetType = UNSET
     fees: PendingFees | UnsetType = UNSET
+
+
+@group.method()
+def getblockchaininfo(context: Context) -> CoreChainInfo:
+    """Adds `size_on_disk`."""
+    info = blockchain.getblockchaininfo(context)
+    return CoreChainInfo(**structs.asdict(info), size_on_disk=context.machine.block_file_bytes())
 
 
 @group.method()
@@ -121,13 +142,16 @@ def getnetworkinfo(context: Context) -> NetworkInfo:
 @group.method()
 def getpeerinfo(context: Context) -> list[CorePeer]:
     """Peers that have not said hello have a version, too."""
-    return [_core_peer(view) for view in network.getpeerinfo(context)]
+    return [_core_peer(view, context.queries) for view in network.getpeerinfo(context)]
 
 
-def _core_peer(view: PeerView) -> CorePeer:
+def _core_peer(view: PeerView, queries: Queries) -> CorePeer:
     peer = CorePeer(**structs.asdict(view))
     if peer.version is UNSET:
         peer.version, peer.subver = 0, ""
+    best = queries.best_header_of(view.id)
+    if best is not None:
+        peer.synced_headers, peer.synced_blocks = best.height, queries.fork_point(best, queries.tip).height
     return peer
 
 
