@@ -38,6 +38,8 @@ PINNED = [
     pytest.param(102, "", marks=pytest.mark.wide),
     pytest.param(344, "", marks=pytest.mark.wide),
     (721, ""),
+    pytest.param(1568, "", marks=pytest.mark.wide),
+    pytest.param(1642, "", marks=pytest.mark.wide),
     pytest.param(413, "", marks=pytest.mark.wide),
 ]
 NEW_SEEDS = 4

@@ -16,7 +16,6 @@ from msgspec import Struct
 from pychain.base.time import NS
 from pychain.node.events import Event, NewTip, TransferAccepted, TransferDropped
 from pychain.node.requests import Answer, DropTransfer, Refused, SubmitTransfer
-from pychain.sim.checkers.chains import has_body
 from pychain.sim.checkers.history import ChainView, History, Slot, slot_of
 from pychain.sim.checkers.oracle import shown
 from pychain.sim.checkers.violation import Case, is_honest
@@ -37,6 +36,7 @@ class _Accepted(Struct, eq=False):
 
     life_ns: when that node had started. reason: why the node has reported it as dropped; None if it has not.
     is_checked: whether that reason was judged. came_back: whether the node has accepted it again since the drop.
+    had_old_rules: whether the node had not yet followed an upgrade when it dropped the transfer.
     """
 
     transfer: Payment
@@ -45,6 +45,7 @@ class _Accepted(Struct, eq=False):
     reason: str | None = None
     is_checked: bool = False
     came_back: bool = False
+    had_old_rules: bool = False
 
 
 class _Books(Struct, eq=False):
@@ -119,6 +120,7 @@ class PaymentChecker:
             return
         elif isinstance(event, TransferDropped) and (accepted := books.accepted.get(event.transfer.txid)):
             accepted.reason, accepted.is_checked, accepted.came_back = event.reason, False, False
+            accepted.had_old_rules = not host.has_todays_rules
         elif isinstance(event, NewTip) and event.disconnected:
             host.later(SOON_NS, partial(self._check, books))
 
@@ -211,10 +213,10 @@ class PaymentChecker:
                 rivals = [rival for each in earlier for rival in history.rivals(each) if rival.fee > each.fee]
                 return any(books.host.name in self._holders.get(rival.txid, ()) for rival in rivals)
             case "conflict" | "bad-tx-sequence-used":
-                blocks = [
-                    block for each in earlier for rival in history.rivals(each) for block in history.blocks_with(rival)
-                ]
-                return any(has_body(books.host, block.hash) for block in blocks)
+                # The node need not have the block any more, since a crash may have come before its commit. Blocks
+                # of a node with old rules are invalid for the oracle, which therefore does not know their transfers.
+                rivals = [rival for each in earlier for rival in history.rivals(each)]
+                return any(accepted.had_old_rules or history.blocks_with(rival) for rival in rivals)
             case "bad-tx-balance":
                 return bool(history.funding(transfer)) and any(map(history.is_contested, history.ancestry(transfer)))
             case "dropped":
