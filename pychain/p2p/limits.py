@@ -210,6 +210,10 @@ UNREQUESTED_NS: Final = seconds(1)
 """A peer of version 0.3 sends no `inv_ack`. If it has requested nothing for this long and then answers a ping, it has
 received the announced transactions from others."""
 
+MAX_UNTAKEN: Final = MAX_UNACKNOWLEDGED
+UNTAKEN_NS: Final = UNREQUESTED_NS
+"""The names under which versions 0.2 and 0.3 documented these two limits."""
+
 UNSENT_ANNOUNCEMENTS: Final = 256 * KIB
 """Unsent bytes of a peer at which announcements of transactions to it pause."""
 
