@@ -60,6 +60,8 @@ class Ledger:
     ) -> None:
         """`read` and `verified`: see `NodeConfig`. Raises `ConfigError` where the store holds another chain."""
         self.store = store
+        self.is_first_run = store.tip() is None
+        """Whether the store was empty at the start."""
         self.deadlines = deadlines = Deadlines()
         self.outbox = outbox = Outbox()
         self.outcomes = outcomes = Outcomes()

@@ -118,6 +118,11 @@ class Queries:
         return self._tree.tip is not commits.durable or not (commits.has_state and self._ledger.transfers.matches_tip)
 
     @property
+    def is_first_run(self) -> bool:
+        """Whether no node has run on this store before."""
+        return self._ledger.is_first_run
+
+    @property
     def best_header(self) -> Entry:
         return self._tree.best_header
 

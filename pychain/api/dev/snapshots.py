@@ -26,8 +26,8 @@ from pychain.node.requests import (
 MAX_SNAPSHOTS = 1_000
 """At the limit the oldest is dropped; each holds references to the transfers that were pending."""
 _FIRST_NUMBERS = 1 << 30
-"""Each run of a node draws its first number from this range, so that a number from before a restart does not name
-another snapshot. The numbers still fit a signed 32-bit integer."""
+"""A new node counts from 1. After a restart it draws its first number from this range, so that a number from before the
+restart does not name another snapshot. The numbers still fit a signed 32-bit integer."""
 MAX_STEPS = 10_000
 """Branches to leave on the way back; a miner that never stops could keep us busy for ever."""
 _ACCOUNTS_A_TURN = 500
@@ -62,7 +62,7 @@ class Snapshots:
         self._ask = backend.ask
         self._queries = backend.queries
         self._kept: dict[int, Snapshot] = {}
-        self._last: int | None = None
+        self._last = 0 if self._queries.is_first_run else None
         self._reverting = False
         self._free = backend.signal()
 

@@ -81,8 +81,8 @@ def dev_shiftclock(
 def dev_snapshot(context: Context) -> SnapshotId:
     """Take a snapshot: tip, pending transfers, clock. Returns a number for dev_revert.
 
-    Snapshots are in memory and end with the node. The first number of each run is random, so dev_revert does not
-    mistake a number from before a restart for a new one.
+    Snapshots are in memory and end with the node. A new node counts from 1. After a restart the first number is
+    random, so that dev_revert does not mistake an earlier number for a new one.
     """
     return context.snapshots.take()
 
