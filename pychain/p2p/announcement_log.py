@@ -42,11 +42,12 @@ class AnnouncementLog:
 
     def add(self, txids: Sequence[bytes]) -> None:
         """Append at least one transaction."""
-        numbers = range(self.end, self.end + len(txids))
-        self._numbers.extend(numbers)
+        for txid in txids:
+            self._numbers.append(self.end)
+            self._latest_number[txid] = self.end
+            self.end += 1
         self._txids += txids
-        self._latest_number.update(zip(txids, numbers, strict=True))
-        self.end, self.last = numbers.stop, txids[-1]
+        self.last = txids[-1]
         if len(self._txids) > 2 * len(self._pending) + _SPARE:
             self._sweep(_SWEPT_AT_ONCE + 2 * len(txids))
 
@@ -64,8 +65,11 @@ class AnnouncementLog:
 
     def _current(self, first: int, last: int) -> list[bytes]:
         """The transactions at these indexes that are pending and have no later entry."""
-        entries = zip(self._txids[first:last], self._numbers[first:last], strict=True)
-        return [txid for txid, number in entries if txid in self._pending and self._latest_number.get(txid) == number]
+        current = []
+        for index, txid in enumerate(self._txids[first:last], first):
+            if txid in self._pending and self._latest_number.get(txid) == self._numbers[index]:
+                current.append(txid)
+        return current
 
     def _sweep(self, count: int) -> None:
         """Remove the obsolete entries among the next `count`."""

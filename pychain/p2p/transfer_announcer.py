@@ -117,6 +117,8 @@ class TransferAnnouncer(Manager):
         self._hides_origins = hides_origins
         self._trickle = trickle
         self._receivers: dict[int, _Receiver] = {}
+        self._inbound: dict[int, _Receiver] = {}
+        """The receivers that share one timer."""
         self._holders = Holders(limits.KNOWN_TXS)
         self._log = AnnouncementLog(pending)
         self._replay_bucket = TokenBucket(limits.REPLAY_RATE, 0)
@@ -135,12 +137,16 @@ class TransferAnnouncer(Manager):
         delay_ns = round(delay_ns * self._trickle) if self._hides_origins else limits.TRICKLE_DEV_NS
         if peer.role.relays:
             window = InvWindow(peer, self._ping, now)
-            self._receivers[peer.peer_id] = _Receiver(peer, window, delay_ns, self._holders.join(), self._log.end)
+            receiver = _Receiver(peer, window, delay_ns, self._holders.join(), self._log.end)
+            self._receivers[peer.peer_id] = receiver
+            if peer.inbound:
+                self._inbound[peer.peer_id] = receiver
             self.replay(peer.peer_id, now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         receiver = self._receivers.pop(peer.peer_id, None)
         if receiver is not None:
+            self._inbound.pop(peer.peer_id, None)
             self._holders.leave(receiver.bit)
             self._release_ns.pop(peer.peer_id, None)
             self._send_ns.pop(peer.peer_id, None)
@@ -241,19 +247,23 @@ class TransferAnnouncer(Manager):
     def poll(self, now: Now) -> None:
         """End the delays that are over, and send the announcements that are due."""
         mono_ns = now.mono_ns
-        for timer in [timer for timer, at_ns in self._release_ns.items() if at_ns <= mono_ns]:
-            del self._release_ns[timer]
-            for receiver in self._receivers.values() if timer == _INBOUND else (self._receivers[timer],):
-                if receiver.timer == timer:
+        for timer, at_ns in tuple(self._release_ns.items()):
+            if at_ns <= mono_ns:
+                del self._release_ns[timer]
+                for receiver in self._inbound.values() if timer == _INBOUND else (self._receivers[timer],):
                     self._release(receiver, mono_ns)
-        for peer_id in [peer_id for peer_id, at_ns in self._send_ns.items() if at_ns <= mono_ns][:_BATCHES_A_TURN]:
-            del self._send_ns[peer_id]
-            retry_ns = self._send(self._receivers[peer_id], now)
-            if retry_ns != NEVER:
-                self._send_ns[peer_id] = retry_ns
+        budget = _BATCHES_A_TURN
+        for peer_id, at_ns in tuple(self._send_ns.items()):
+            if at_ns <= mono_ns and budget:
+                budget -= 1
+                del self._send_ns[peer_id]
+                retry_ns = self._send(self._receivers[peer_id], now)
+                if retry_ns != NEVER:
+                    self._send_ns[peer_id] = retry_ns
 
     def deadline(self) -> int | None:
-        return min([*self._release_ns.values(), *self._send_ns.values()], default=None)
+        times = (*self._release_ns.values(), *self._send_ns.values())
+        return min(times) if times else None
 
     def _release(self, receiver: _Receiver, mono_ns: int) -> None:
         receiver.released = self._log.end
@@ -300,6 +310,8 @@ class TransferAnnouncer(Manager):
         return self._holders.add(self._above_filter(receiver, txids), receiver.bit)
 
     def _above_filter(self, receiver: _Receiver, txids: list[bytes]) -> list[bytes]:
-        if not receiver.fee_filter:
-            return txids
-        return [txid for txid in txids if fee_rate(self._pending[txid].transfer) >= receiver.fee_filter]
+        wanted = []
+        for txid in txids:
+            if fee_rate(self._pending[txid].transfer) >= receiver.fee_filter:
+                wanted.append(txid)
+        return wanted

@@ -80,7 +80,8 @@ class TransferGossip(Manager):
         self._announcer.mark_known(peer_id, txids)
         if self._own.held:
             self._own.on_inv(peer_id, txids, now)
-        unknown = self._ledger.transfers.unknown(txids)
+        # Where transfers come one by one, most announcements name a single transfer that is pending already.
+        unknown = () if len(txids) == 1 and txids[0] in self._pending else self._ledger.transfers.unknown(txids)
         if unknown and peer.role.relays:
             if self._ledger.is_behind():
                 self._recovery.on_missed(peer_id, now)
