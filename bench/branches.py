@@ -31,9 +31,9 @@ from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_spec
 from pychain.consensus.subsidy import subsidy
+from pychain.daemon.store import LmdbStore
 from pychain.ledger.store import Batch, IndexRecord, Status
 from pychain.ledger.template import BlockTemplate
-from pychain.store import LmdbStore
 from pychain.wallet.keys import dev_key
 
 SPEC = packaged_spec(NETWORK)

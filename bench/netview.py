@@ -21,9 +21,9 @@ import psutil
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from pychain.netview.document import document
-from pychain.netview.recording import Carried, LinkChanged, NodeAdded, Recording, TipChanged, Traffic
-from tests.explorer.browser import DESKTOP, PROJECTOR, Browser
+from pychain.testing.netview.document import document
+from pychain.testing.netview.recording import Carried, LinkChanged, NodeAdded, Recording, TipChanged, Traffic
+from tests.integration.explorer.browser import DESKTOP, PROJECTOR, Browser
 
 NODES = 200
 BLOCKS = 60

@@ -16,12 +16,12 @@ MODULES = MappingProxyType(
         "base": "deadlines entropy rate rolling",
         "consensus": "contextual",
         "ledger": "activation arrivals bodies commits eviction headers ledger mempool mempool_indexes mining outbox "
-        "holding outcomes overlay own packed returning template transfers tree waiting",
+        "holding outcomes overlay own packed returning template transfers tree orphans",
         "node": "assembly block_requests node request_handlers tables",
         "p2p": "address_table addresses announcement_log buckets compact fees framing gossip header_sync inv_window "
-        "isolation own_transfers peer peers ping protocol relay requests serving slots sources sync timers "
+        "network_warnings own_transfers peer peers ping protocol relay requests serving slots sources sync timers "
         "transfer_announcer transfer_gossip transfer_recovery",
-        "sim": "access clock driven drains entropy events guest host network shared world",
+        "sim": "access clock driven send_acks entropy events guest host network shared world",
     }
 )
 """By package. None of them has classes from which others derive, or records that msgspec decodes."""

@@ -7,6 +7,7 @@ import sys
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
+    from importlib.machinery import ModuleSpec
     from typing import Any
 
 __version__ = "0.4.0"
@@ -31,3 +32,18 @@ def door(package: str, places: Mapping[str, str]) -> tuple[Callable[[str], Any],
         raise AttributeError(f"module {package!r} has no attribute {name!r}")
 
     return load, lambda: sorted({*vars(sys.modules[package]), *modules})
+
+
+class _MovedModuleFinder:
+    """Imports modules by their old names. Python asks this finder last, when no file has the requested name."""
+
+    @staticmethod
+    def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        if not name.startswith("pychain."):
+            return None
+        from pychain.moved import find_alias
+
+        return find_alias(name)
+
+
+sys.meta_path.append(_MovedModuleFinder)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from pychain.api.describe import page
 from pychain.api.methods.control import GROUPS
+from pychain.api.reference.describe import page
 
 if __name__ == "__main__":
     sys.stdout.write(page(GROUPS))

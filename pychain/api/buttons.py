@@ -14,10 +14,10 @@ from http import HTTPStatus
 import msgspec
 
 from pychain.api.context import Context
+from pychain.api.http.message import JSON, SNIFF_NOT, Outcome, Request, Response, RouteDef, line
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import table
 from pychain.api.methods.control import GROUPS
-from pychain.http.message import JSON, SNIFF_NOT, Outcome, Request, Response, RouteDef, line
 
 CALLS = ("generatetoaddress", "dev_automine", "dev_droptransaction", "dev_fund", "dev_shiftclock")
 HEADER = b"x-pychain-page"

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from pychain.api.backend import Backend
-from pychain.api.contents import BlockContents
 from pychain.api.dev.automine import Automine
 from pychain.api.dev.faults import ApiFaults
 from pychain.api.dev.snapshots import Snapshots
 from pychain.api.events.broadcast import Broadcaster
 from pychain.api.events.ring import Ring
-from pychain.api.fees import FeeEstimator
-from pychain.api.finder import Finder
-from pychain.api.forecast import SyncForecast
 from pychain.api.meters import CallMeter, EventMeter
-from pychain.api.projection import Projection
-from pychain.api.records import Records
-from pychain.api.richest import Richest
-from pychain.api.txcounts import TransactionCounts
+from pychain.api.services.block_summaries import BlockContents
+from pychain.api.services.fees import FeeEstimator
+from pychain.api.services.forecast import SyncForecast
+from pychain.api.services.projection import Projection
+from pychain.api.services.records import Records
+from pychain.api.services.richest import Richest
+from pychain.api.services.search import Finder
+from pychain.api.services.txcounts import TransactionCounts
 from pychain.api.views.stratum import StratumInfo, stratum_info
 
 RUN_ID_BYTES = 4

@@ -17,10 +17,10 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 
 from pychain.api.errors import Code, RpcError, out_of_range, told
+from pychain.api.http.message import JSON, SNIFF_NOT, Request, Response
 from pychain.api.meters import CallMeter
 from pychain.api.method import Method, describe
 from pychain.api.runtime import Clock
-from pychain.http.message import JSON, SNIFF_NOT, Request, Response
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 

@@ -14,14 +14,14 @@ from typing import Any
 import msgspec
 
 from pychain.api.errors import Code, RpcError, told
+from pychain.api.http.message import JSON, SNIFF_NOT, Caller, Response
+from pychain.api.http.message import Request as HttpRequest
 from pychain.api.meters import CallMeter
 from pychain.api.method import Method
 from pychain.api.runtime import Clock
-from pychain.api.substitutes import substitute
+from pychain.api.unknown_methods import substitute
 from pychain.base.text import MAX_NAME
 from pychain.base.time import NS
-from pychain.http.message import JSON, SNIFF_NOT, Caller, Response
-from pychain.http.message import Request as HttpRequest
 
 MAX_BATCH_CALLS = 1_000
 """Enough for any honest batch; it bounds the work and the answers that one request can cause. Each call of a longer one

@@ -14,12 +14,12 @@ from pychain.api.buttons import Buttons
 from pychain.api.context import Context
 from pychain.api.endpoint import ROOT, Rest
 from pychain.api.events.stream import Events
+from pychain.api.http.message import JSON, SNIFF_NOT, Counters, Files, Handler, Request, Response, RouteDef
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import table
 from pychain.api.methods.control import GROUPS, help, openrpc
 from pychain.api.methods.core import as_core
 from pychain.api.rest.resources import RESOURCES, by_prefix
-from pychain.http.message import JSON, SNIFF_NOT, Counters, Files, Handler, Request, Response, RouteDef
 
 RPC_PATH, CORE_PATH = "/rpc", "/"
 """Bitcoin Core's clients post to the root."""
@@ -43,7 +43,7 @@ def routes(context: Context, counters: Counters) -> Iterator[RouteDef]:
 
 
 def _openapi(context: Context) -> dict[str, Any]:
-    from pychain.api.openapi import document, examples  # few nodes are ever asked for it
+    from pychain.api.reference.openapi import document, examples  # few nodes are ever asked for it
 
     return document(RESOURCES, examples(context.spec))
 

@@ -13,7 +13,7 @@ from typing import Any
 import click
 import platformdirs
 
-from pychain.api.describe import method_text
+from pychain.api.reference.describe import method_text
 from pychain.base.errors import PychainError
 from pychain.base.text import did_you_mean
 from pychain.cli.context import Context, common_options, pass_context

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from pychain.chain.spec import ChainSpec
     from pychain.client import Client, Endpoint
     from pychain.daemon.settings import Settings
-    from pychain.keystore import Keystore
+    from pychain.wallet.keystore import Keystore
 
 T = TypeVar("T")
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -101,7 +101,7 @@ class Context:
     @property
     def keystore(self) -> Keystore:
         """The wallets of the data directory."""
-        from pychain.keystore import Keystore
+        from pychain.wallet.keystore import Keystore
 
         return Keystore(self.datadir / "wallets")
 
@@ -110,7 +110,7 @@ class Context:
         from pychain.client import RefusedError
         from pychain.client.client import BlockingClient
         from pychain.client.errors import UnknownFormError
-        from pychain.client.lines import finish
+        from pychain.client.transport import finish
 
         async def put() -> T:
             async with BlockingClient(self.endpoint()) as node:

@@ -12,12 +12,12 @@ from pychain.base.errors import ConfigError, DecodeError
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.client import UnreachableError, stratum_of
 from pychain.daemon.log import set_up_log, take_down_log
-from pychain.miner.pool import PoolMiner, Server, UnreachableServerError
-from pychain.miner.report import LineReporter, LiveReporter, Reporter, summary, summary_line, write_json, write_log
+from pychain.mining.pool import PoolMiner, Server, UnreachableServerError
+from pychain.mining.report import LineReporter, LiveReporter, Reporter, summary, summary_line, write_json, write_log
 from pychain.system.cpus import usable_cpus
 from pychain.system.proxy import Proxy, ProxyClient
 from pychain.system.signals import on_first
-from pychain.terminal import is_drawable
+from pychain.system.terminal import is_drawable
 
 
 def _to_server(ctx: click.Context, parameter: click.Parameter, value: str | None) -> Server | None:

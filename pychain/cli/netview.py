@@ -13,10 +13,10 @@ import click
 
 from pychain.cli.context import Context
 from pychain.cli.explorer import is_desktop
-from pychain.netview.recording import Recording
 from pychain.system.files import write_whole
 from pychain.system.signals import on_first
 from pychain.system.streams import is_terminal
+from pychain.testing.netview.recording import Recording
 
 if TYPE_CHECKING:
     from pychain.chain.spec import ChainSpec
@@ -27,7 +27,7 @@ view_option = click.option("--view", is_flag=True, help="Show the network in a b
 
 def write_page(path: Path, recording: Recording) -> None:
     """Write the view with all that was recorded as one HTML file."""
-    from pychain.netview.document import document  # only for pictures
+    from pychain.testing.netview.document import document  # only for pictures
 
     write_whole(path, document(recording.since(0)), private=False)
 
@@ -37,7 +37,7 @@ def recorded_by(recording: Recording | None) -> Callable[[World], None]:
 
     def watch(world: World) -> None:
         if recording is not None:
-            from pychain.netview.simulated import SimulationRecorder  # only for pictures
+            from pychain.testing.netview.simulated import SimulationRecorder  # only for pictures
 
             SimulationRecorder(world, recording)
 
@@ -70,7 +70,7 @@ def _serve(context: Context, recording: Recording) -> None:
 @asynccontextmanager
 async def viewed(recording: Recording) -> AsyncIterator[str]:
     """Serve a recording, and open it in a browser where there is one. Yields the URL."""
-    from pychain.netview.site import ViewSite  # only for pictures
+    from pychain.testing.netview.site import ViewSite  # only for pictures
 
     site = ViewSite(recording)
     await site.start()
@@ -87,7 +87,7 @@ async def viewed(recording: Recording) -> AsyncIterator[str]:
 @asynccontextmanager
 async def devnet_viewed(directory: Path, spec: ChainSpec) -> AsyncIterator[tuple[str, str]]:
     """The same for a running devnet, as it goes on. Yields a hint for people: what there is, and the URL."""
-    from pychain.netview.devnet import DevnetRecorder  # only for pictures
+    from pychain.testing.netview.devnet import DevnetRecorder  # only for pictures
 
     recording = Recording(f"devnet {spec.name}", live=True)
     following = asyncio.create_task(DevnetRecorder(directory, spec, recording).run())

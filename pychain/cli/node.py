@@ -12,7 +12,7 @@ from pychain.system import processes
 
 if TYPE_CHECKING:
     from pychain.chain.spec import ChainSpec
-    from pychain.keystore import Keystore
+    from pychain.wallet.keystore import Keystore
 
 _OWN_WALLET = "\0"
 """The value of `--mine` without an address."""
@@ -139,8 +139,8 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
 def own_address(spec: ChainSpec, keystore: Keystore) -> str:
     """The address that blocks pay if none is given: the wallet `default`, else on dev networks the first funded key."""
     from pychain.chain.address import encode_address
-    from pychain.keystore import DEFAULT_WALLET
     from pychain.wallet.keys import dev_key
+    from pychain.wallet.keystore import DEFAULT_WALLET
 
     if DEFAULT_WALLET in keystore.names():
         return encode_address(spec.hrp, keystore.load(DEFAULT_WALLET).accounts[0].public_key)

@@ -21,10 +21,10 @@ from pychain.cli.secret import opened
 from pychain.cli.unused import warn_unused
 from pychain.client import Client, RefusedError, UnauthorizedError
 from pychain.client.results import Account, PendingPayment
-from pychain.keystore import AccountName, KeystoreError
-from pychain.keystore.unlocked import AgentKey, unlocked_until
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import Signer
+from pychain.wallet.keystore import AccountName, KeystoreError
+from pychain.wallet.keystore.unlocked import AgentKey, unlocked_until
 from pychain.wallet.payment import Payment, fee_for, sign_transfer
 
 T = TypeVar("T")

@@ -13,10 +13,10 @@ from pychain.chain.spec import ChainSpec
 from pychain.cli.context import Context
 from pychain.cli.output import note
 from pychain.cli.payments import require_same_chain
-from pychain.cli.proofs import PROOF_SUFFIX, Anchor, Subject, digest_of, headers_file
 from pychain.client import Client, RefusedError
 from pychain.stamps.check import Stamped, check_content
 from pychain.stamps.errors import StampError
+from pychain.stamps.fetch import PROOF_SUFFIX, Anchor, Subject, digest_of, headers_file
 from pychain.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof, encode_proof
 from pychain.system.files import write_whole
 from pychain.system.irreplaceable import irreplaceable_content

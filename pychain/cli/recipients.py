@@ -11,8 +11,8 @@ from pychain.base.input import pasted, same_name
 from pychain.chain.address import PACKAGED_PREFIXES, decode_address, encode_address
 from pychain.cli.context import Context
 from pychain.cli.output import complain
-from pychain.keystore import KeystoreError
-from pychain.keystore.contacts import Contacts
+from pychain.wallet.keystore import KeystoreError
+from pychain.wallet.keystore.contacts import Contacts
 
 LONGEST_NAME = 40
 """A longer word is taken for an address, mistyped or not."""

@@ -7,12 +7,12 @@ import secrets
 import click
 import msgspec
 
+from pychain.api.http.guard import credential
 from pychain.base.text import is_line
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json
 from pychain.cli.secret import checked, is_empty, read_line
-from pychain.http.guard import credential
 
 PASSWORD_BYTES = 24
 """192 random bits: nobody guesses it, however fast the API answers."""

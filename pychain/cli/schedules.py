@@ -12,11 +12,11 @@ from pychain.base.errors import PychainError
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context
 from pychain.cli.output import print_json, progress
-from pychain.plugins import load_plugins
 from pychain.system.files import make_directory, write_whole
+from pychain.system.plugins import load_plugins
 
 if TYPE_CHECKING:
-    from pychain.netview.recording import Recording
+    from pychain.testing.netview.recording import Recording
     from pychain.testing.report import Report
     from pychain.testing.runtime import World
 

@@ -18,8 +18,8 @@ import click
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import text_of
 from pychain.cli.arguments import FilePath
-from pychain.keystore import OpenWallet, SealedWallet, WrongPasswordError
 from pychain.system.files import open_input
+from pychain.wallet.keystore import OpenWallet, SealedWallet, WrongPasswordError
 
 PASSWORD_VARIABLE = "PYCHAIN_PASSWORD"
 MAX_SECRET_CHARACTERS = 4096

@@ -27,7 +27,14 @@ from pychain.cli.payments import (
     target_option,
 )
 from pychain.cli.proof_files import earlier_proofs, replace_proof, require_own_headers, without_proofs
-from pychain.cli.proofs import (
+from pychain.cli.secret import password_option
+from pychain.cli.stamp_files import chosen_files
+from pychain.cli.unused import refuse_unused, warn_unused
+from pychain.cli.wallet.common import account_option, wallet_option
+from pychain.client import Client
+from pychain.stamps.check import Stamped, check_content, check_offline
+from pychain.stamps.errors import StampError
+from pychain.stamps.fetch import (
     MAX_REPEATED_BYTES,
     Anchor,
     Subject,
@@ -37,13 +44,6 @@ from pychain.cli.proofs import (
     subjects_of,
     wait_until_mined,
 )
-from pychain.cli.secret import password_option
-from pychain.cli.stamp_files import chosen_files
-from pychain.cli.unused import refuse_unused, warn_unused
-from pychain.cli.wallet.common import account_option, wallet_option
-from pychain.client import Client
-from pychain.stamps.check import Stamped, check_content, check_offline
-from pychain.stamps.errors import StampError
 from pychain.stamps.headers import MAX_HEADERS
 from pychain.stamps.memo import Stamp, decode_memo, encode_memo
 from pychain.stamps.tree import MAX_FILES

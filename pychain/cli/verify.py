@@ -17,10 +17,10 @@ from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import moment, print_facts, print_json, progress
 from pychain.cli.payments import require_same_chain
-from pychain.cli.proofs import PROOF_SUFFIX, digest_of, headers_file
 from pychain.client import Client, RefusedError
 from pychain.stamps.check import Stamped, check_content, check_offline
 from pychain.stamps.errors import StampError
+from pychain.stamps.fetch import PROOF_SUFFIX, digest_of, headers_file
 from pychain.stamps.headers import MAX_HEADERS
 from pychain.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof
 from pychain.system.reading import naming

@@ -12,7 +12,6 @@ import msgspec
 from pychain.client.connection import Connection, Response
 from pychain.client.endpoint import Endpoint
 from pychain.client.errors import ClientError, RefusedError, UnauthorizedError, UnknownFormError
-from pychain.client.lines import BlockingLines, Lines
 from pychain.client.results import (
     Account,
     ChainInfo,
@@ -32,6 +31,7 @@ from pychain.client.results import (
     PendingPayment,
     RawHeaders,
 )
+from pychain.client.transport import BlockingLines, Lines
 
 T = TypeVar("T")
 

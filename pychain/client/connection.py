@@ -11,7 +11,7 @@ import h11
 from pychain import __version__
 from pychain.client.endpoint import Endpoint
 from pychain.client.errors import ClientError, UnreachableError
-from pychain.client.lines import Line, Lines
+from pychain.client.transport import Line, Lines
 
 CONNECT_TIMEOUT_S = 10.0
 MAX_ANSWER_BYTES = 1 << 30

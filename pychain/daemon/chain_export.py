@@ -9,10 +9,10 @@ from pathlib import Path
 from pychain.base.errors import PychainError
 from pychain.daemon.chain_file import write_chain
 from pychain.daemon.settings import Settings
+from pychain.daemon.store import LmdbStore
 from pychain.node.config import NodeConfig
 from pychain.node.node import Node
 from pychain.node.queries import Queries
-from pychain.store import LmdbStore
 from pychain.system.entropy import SystemEntropy
 from pychain.system.files import written
 

@@ -24,7 +24,7 @@ from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.backend import DaemonBackend, LoopSignal, ThisMachine, prune_height
 from pychain.daemon.datadir import DataDirectory, Ready
-from pychain.daemon.discovery import find_local_peers, follow_addresses, map_port
+from pychain.daemon.discovery.service import find_local_peers, follow_addresses, map_port
 from pychain.daemon.engine import Engine, disk_limits
 from pychain.daemon.event_log import EventLog
 from pychain.daemon.greeting import banner, places
@@ -38,6 +38,7 @@ from pychain.daemon.miner import Miner
 from pychain.daemon.resolver import resolve
 from pychain.daemon.rlimit import raise_descriptor_limit
 from pychain.daemon.settings import Settings, unknown_variables
+from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.supervisor import Supervisor
 from pychain.daemon.transport import Transport
 from pychain.daemon.watchdog import LoopWatchdog
@@ -61,11 +62,10 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import MAX_HALF_OPEN, MAX_INBOUND
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.secure_channel import channels
-from pychain.store.block_files import BlockFiles
 from pychain.system.entropy import SystemEntropy
 from pychain.system.proxy import ProxyClient
 from pychain.system.signals import heeded, on_first
-from pychain.terminal import is_drawable
+from pychain.system.terminal import is_drawable
 
 if TYPE_CHECKING:
     from pychain.daemon.live import LiveView

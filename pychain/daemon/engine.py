@@ -19,15 +19,15 @@ from pychain.daemon.driver import Driver
 from pychain.daemon.interpreter import Sharing
 from pychain.daemon.pruner import KEPT_BLOCKS, Pruner
 from pychain.daemon.settings import Options
+from pychain.daemon.store import LmdbStore
+from pychain.daemon.store.block_files import ROLL_BYTES
 from pychain.daemon.workers import Workers
-from pychain.ledger.known import KnownSignatures
+from pychain.ledger.signature_cache import KnownSignatures
 from pychain.ledger.store import WritableStore
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, Effect, Publish, ReadBlocks, VerifyBlocks, VerifyTransfers
 from pychain.node.events import NewTip
 from pychain.node.node import Node
-from pychain.store import LmdbStore
-from pychain.store.block_files import ROLL_BYTES
 from pychain.system.entropy import SystemEntropy
 
 MIN_ROLL_BYTES = 1 << 20

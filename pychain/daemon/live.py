@@ -23,14 +23,14 @@ from pychain.chain.target import work_from_target
 from pychain.daemon.datadir import Ready
 from pychain.daemon.greeting import funded_accounts
 from pychain.daemon.log import describe
-from pychain.miner.figures import rate_text, wait_text
+from pychain.mining.figures import rate_text, wait_text
 from pychain.node.events import Event, NewTip
 from pychain.node.queries import ChainTip
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.streams import say
-from pychain.terminal.forks import Block, Row, tree
-from pychain.terminal.layout import Section, facts, title
-from pychain.terminal.screen import Screen
+from pychain.system.terminal.forks import Block, Row, tree
+from pychain.system.terminal.layout import Section, facts, title
+from pychain.system.terminal.screen import Screen
 
 PERIOD_S = 0.5
 RECENT_LINES = 6

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
 
+from pychain.api.http.guard import Credential, parse_credential
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import expected, pasted, toml_of, visible
 from pychain.base.time import NS
@@ -22,7 +23,6 @@ from pychain.chain.spec import MAX_SPEC_BYTES, PACKAGED_NETWORKS, ChainSpec, pac
 from pychain.consensus.fork_choice import FORK_CHOICE_RULES
 from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.rulebook import Rulebook
-from pychain.http.guard import Credential, parse_credential
 from pychain.ledger.mempool import DEFAULT_MAX_BYTES, DEFAULT_RELAY_FEE, MempoolLimits
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import PING_INTERVAL_NS
@@ -190,7 +190,7 @@ class Settings:
         file is broken. The files are executed here, so that this happens only if the rules are needed."""
         if not self.options.plugins:
             return Rulebook(self.spec)
-        from pychain.plugins import load_plugins  # few nodes have any: the others start faster without it
+        from pychain.system.plugins import load_plugins  # few nodes have any: the others start faster without it
 
         return Rulebook(self.spec, load_plugins(self.options.plugins, RETARGET_RULES, FORK_CHOICE_RULES))
 
@@ -300,7 +300,7 @@ def _check_faults(faults: str, spec: ChainSpec) -> None:
 
 
 def _check_origins(origins: Iterable[str], spec: ChainSpec) -> None:
-    from pychain.http.origins import parse_origin
+    from pychain.api.http.origins import parse_origin
 
     if not spec.dev:
         raise ConfigError(f"api_allowed_origins is only for dev networks, and '{spec.name}' is not one")

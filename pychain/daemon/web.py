@@ -8,14 +8,14 @@ from pathlib import Path
 
 from pychain.api.context import Context
 from pychain.api.dev.faults import parse_misbehaviour
+from pychain.api.http.assets import load_files
+from pychain.api.http.guard import BasicAuth, HostGuard, credential
+from pychain.api.http.limiter import RateLimiter
+from pychain.api.http.message import App
+from pychain.api.http.router import Router
+from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
 from pychain.api.site import FILES, routes
 from pychain.daemon.settings import COOKIE_USER, Settings
-from pychain.http.assets import load_files
-from pychain.http.guard import BasicAuth, HostGuard, credential
-from pychain.http.limiter import RateLimiter
-from pychain.http.message import App
-from pychain.http.router import Router
-from pychain.http.server import MAX_CONNECTIONS, HttpServer
 
 
 class ApiServer:
@@ -35,7 +35,7 @@ class ApiServer:
             context.faults.choose(parse_misbehaviour(options.api_faults))
         app: App = router
         if options.api_allowed_origins:
-            from pychain.http.origins import Origins  # few nodes have any
+            from pychain.api.http.origins import Origins  # few nodes have any
 
             app = Origins(router, options.api_allowed_origins)
         self._server = HttpServer(app, min(MAX_CONNECTIONS, room))

@@ -26,7 +26,7 @@ from pychain.chain.transaction import MIN_TRANSACTION_BYTES, TRANSFER_BYTES, Tra
 from pychain.consensus.semantic import check_strictly, parsed_blocks, signed_blocks, sound_blocks, verify_blocks
 from pychain.daemon.committer import Committer
 from pychain.daemon.interpreter import Sharing
-from pychain.ledger.known import KnownSignatures
+from pychain.ledger.signature_cache import KnownSignatures
 from pychain.ledger.store import Batch, DamagedBlockError, WritableStore
 from pychain.node.effects import ReadBlocks, VerifyBlocks
 from pychain.node.inputs import (

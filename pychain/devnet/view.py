@@ -13,8 +13,8 @@ from rich.text import Text
 from pychain.base.text import format_hash_rate
 from pychain.devnet.branches import MinedBlock
 from pychain.devnet.observer import NodeState, Picture
-from pychain.terminal.forks import Block, Row, tree
-from pychain.terminal.layout import Section, facts, title
+from pychain.system.terminal.forks import Block, Row, tree
+from pychain.system.terminal.layout import Section, facts, title
 
 COLOURS = ("cyan", "magenta", "yellow", "green", "blue", "red", "bright_cyan", "bright_magenta")
 """The nodes' colours; beyond eight nodes they repeat, and the signs still tell them apart."""

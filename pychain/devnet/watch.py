@@ -12,9 +12,9 @@ import msgspec
 from pychain.devnet.observer import Observer
 from pychain.devnet.traffic import Traffic
 from pychain.devnet.view import DevnetView, Moment
-from pychain.terminal import is_drawable
-from pychain.terminal.layout import Section
-from pychain.terminal.screen import Screen
+from pychain.system.terminal import is_drawable
+from pychain.system.terminal.layout import Section
+from pychain.system.terminal.screen import Screen
 
 TERMINAL_PERIOD_S = 0.5
 PIPE_PERIOD_S = 2.0

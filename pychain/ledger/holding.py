@@ -19,11 +19,11 @@ from pychain.chain.transaction import Transfer
 from pychain.consensus.state import AccountReader
 from pychain.ledger.events import TransferDropped
 from pychain.ledger.mempool import Mempool, Policy, PolicyError
+from pychain.ledger.orphans import Waiting, WaitingTransfers
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Outcomes
 from pychain.ledger.own import OwnTransfers
 from pychain.ledger.pending import cost_of
-from pychain.ledger.waiting import Waiting, WaitingTransfers
 
 EXPIRED_A_TURN: Final = 1_000
 """Own transfers that expire in one turn: a few milliseconds, including their events."""

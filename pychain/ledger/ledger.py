@@ -24,7 +24,6 @@ from pychain.consensus.rules import Blame, Rule, RuleError
 from pychain.consensus.semantic import ReadTransfer, read_transfers
 from pychain.consensus.state import Reward, genesis_accounts
 from pychain.ledger.activation import Activation, Finality
-from pychain.ledger.adoption import StoredRules
 from pychain.ledger.bodies import Bodies
 from pychain.ledger.commits import Commits
 from pychain.ledger.events import BlockRefused, Notice
@@ -35,6 +34,7 @@ from pychain.ledger.next_block import next_block_refusal
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import HeaderList, Outcomes
 from pychain.ledger.overlay import Overlay
+from pychain.ledger.revalidation import StoredRules
 from pychain.ledger.store import Store
 from pychain.ledger.transfers import TransferIntake
 from pychain.ledger.tree import BlockTree, Entry

@@ -1,7 +1,7 @@
 """The contract of a store: synchronous reads, and atomic batches one after another.
 
 Three protocols for three users: a node reads `Store`; code that serves and checks blocks reads `BodyStore`; a runtime
-drives `WritableStore`, which is both. `pychain.store` implements it over LMDB and block files,
+drives `WritableStore`, which is both. `pychain.daemon.store` implements it over LMDB and block files,
 `pychain.ledger.memory_store` in memory. Any other store must pass tests/ledger/test_store_contract.py.
 
 Reads show the state as of the last batch whose `CommitDone` the node has handled: the runtime calls `advance` just

@@ -28,12 +28,12 @@ from pychain.ledger.events import TransferAccepted
 from pychain.ledger.holding import Holding
 from pychain.ledger.jobs import VerifyTransfers
 from pychain.ledger.mempool import Mempool, Policy, PolicyError
+from pychain.ledger.orphans import Waiting
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Arrival, Candidate, Outcomes, Refusal, TipChange
 from pychain.ledger.returning import Returning
 from pychain.ledger.store import Store
 from pychain.ledger.tree import BlockTree
-from pychain.ledger.waiting import Waiting
 
 RECENT_REJECTS = 10_000
 """Txids not requested again until the next tip (Core keeps 120,000 in a filter); at most twice as many are kept, under

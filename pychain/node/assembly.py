@@ -27,18 +27,18 @@ from pychain.node.request_handlers import RequestHandlers
 from pychain.node.tables import Tables
 from pychain.p2p import limits
 from pychain.p2p.addresses import AddressManager
-from pychain.p2p.adoption import Adoption, said
+from pychain.p2p.advertised_addresses import Whereabouts
 from pychain.p2p.compact import CompactBlocks
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.external import ExternalAddress
 from pychain.p2p.fees import FeeFilterManager
 from pychain.p2p.gossip import Gossip
-from pychain.p2p.guests import Guests
 from pychain.p2p.handshake import LIBP2P_SERVICE, Handshake, OurSide
-from pychain.p2p.isolation import Isolation
+from pychain.p2p.libp2p_peers import Guests
 from pychain.p2p.manager import Manager, Surroundings
 from pychain.p2p.messages import Codec
 from pychain.p2p.misbehaviour import Misbehaviour
+from pychain.p2p.network_warnings import Isolation
 from pychain.p2p.own_transfers import OwnAnnouncer
 from pychain.p2p.peers import Peers
 from pychain.p2p.ping import PingManager
@@ -53,7 +53,7 @@ from pychain.p2p.tip_announcer import TipAnnouncer
 from pychain.p2p.transfer_announcer import TransferAnnouncer
 from pychain.p2p.transfer_gossip import TransferGossip
 from pychain.p2p.transfer_recovery import TransferRecovery, hello_value
-from pychain.p2p.whereabouts import Whereabouts
+from pychain.p2p.upgrade_signalling import Adoption, said
 
 
 class Parts:

@@ -15,6 +15,7 @@ from pychain.consensus.semantic import ReadTransfer, read_transfers
 from pychain.ledger.mempool import MempoolLimits
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.multiaddr import Multiaddr
+from pychain.p2p.advertised_addresses import Whereabouts
 from pychain.p2p.channel import ChannelFactory, plain_channel
 from pychain.p2p.defences import ALL_DEFENCES, Defences
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
@@ -22,7 +23,6 @@ from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_OUTBOUND, PING_INTERVAL_NS
 from pychain.p2p.manager import ManagerFactory
 from pychain.p2p.messages import STANDARD, Codec
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.whereabouts import Whereabouts
 
 AGENT: Final = f"/pychain:{__version__}/"
 """What nodes call themselves to their peers."""

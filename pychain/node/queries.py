@@ -29,9 +29,9 @@ from pychain.p2p.address_table import Known
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.external import ExternalAddress
-from pychain.p2p.isolation import Isolation
 from pychain.p2p.misbehaviour import Ban, Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.network_warnings import Isolation
 from pychain.p2p.peer import Peer, Traffic
 from pychain.p2p.peers import Peers
 from pychain.p2p.slots import SlotManager

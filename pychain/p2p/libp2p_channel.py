@@ -16,10 +16,10 @@ from pychain.libp2p.keys import PeerId
 from pychain.libp2p.limits import KIB
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.yamux import Ended, GoAway, Received, Reset
+from pychain.p2p.advertised_addresses import Whereabouts
 from pychain.p2p.channel import ChannelBase, ChannelError
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import MAX_CHANNEL_HANDSHAKE
-from pychain.p2p.whereabouts import Whereabouts
 
 PROTOCOL: Final = "/pychain/1.0.0"
 WINDOW: Final = KIB * KIB

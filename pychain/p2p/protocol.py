@@ -15,14 +15,14 @@ from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.time import Now
 from pychain.p2p.channel import ChannelError, ChannelFactory, outdated_channel
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.guests import Guests
 from pychain.p2p.handshake import Handshake
-from pychain.p2p.isolation import Isolation
 from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.libp2p_peers import Guests
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, Goodbye, GoodbyeCode, Hello, printable
 from pychain.p2p.misbehaviour import Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.network_warnings import Isolation
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
 from pychain.p2p.slots import SlotManager

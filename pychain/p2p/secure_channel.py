@@ -12,6 +12,7 @@ from pychain.libp2p.keys import PeerId
 from pychain.libp2p.multistream import HEADER, encoded
 from pychain.libp2p.noise import KEY_BYTES, NoiseError
 from pychain.libp2p.secured import LENGTH_BYTES, SecuredStream
+from pychain.p2p.advertised_addresses import Whereabouts
 from pychain.p2p.channel import (
     Channel,
     ChannelBase,
@@ -22,7 +23,6 @@ from pychain.p2p.channel import (
 )
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.whereabouts import Whereabouts
 
 PROLOGUE: Final = b"pychain/1"
 GREETING_BYTES: Final = 2

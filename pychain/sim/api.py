@@ -24,12 +24,12 @@ from pychain import __version__
 from pychain.api.endpoint import ROOT, message_of
 from pychain.api.errors import Code, RpcError
 from pychain.api.events.stream import EventStream
+from pychain.api.http.assets import load_files
+from pychain.api.http.message import Request, Response, RouteDef
 from pychain.api.jsonrpc import OPERATOR
 from pychain.api.site import FILES
 from pychain.base.errors import PychainError
 from pychain.base.time import seconds
-from pychain.http.assets import load_files
-from pychain.http.message import Request, Response, RouteDef
 from pychain.node.events import Event
 from pychain.sim.backend import HostBackend
 from pychain.sim.coroutines import CancelledError, Future, Timers

@@ -19,7 +19,8 @@ from pychain.base.errors import ConfigError
 from pychain.base.time import NS, seconds
 from pychain.p2p.limits import MAX_MANUAL
 from pychain.sim.access import AccessLinks, Bandwidth
-from pychain.sim.bulk import Bulk
+from pychain.sim.block_padding import Bulk
+from pychain.sim.hashrate_profiles import HASH_TRACES
 from pychain.sim.host import Host
 from pychain.sim.pools import POOLS
 from pychain.sim.processor import Processor
@@ -27,7 +28,6 @@ from pychain.sim.regions import MBIT_BYTES, REGIONS, Geography, Regions
 from pychain.sim.scenario import HashPower, HashRates, Parameters, Where
 from pychain.sim.stage import Stage
 from pychain.sim.topologies import TOPOLOGIES
-from pychain.sim.traces import HASH_TRACES
 from pychain.sim.world import World
 
 UNLIMITED_BYTES_PER_S = 10**12

@@ -58,10 +58,10 @@ from pychain.node.requests import Answer, GetTemplate, Request
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.clock import WallClock
 from pychain.sim.disk import Disk
-from pychain.sim.drains import Drains
 from pychain.sim.entropy import SeededEntropy
 from pychain.sim.events import FULL_LOG
 from pychain.sim.processor import Processor
+from pychain.sim.send_acks import Drains
 from pychain.sim.traced import TRACED
 
 if TYPE_CHECKING:

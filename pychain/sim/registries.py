@@ -7,12 +7,12 @@ from typing import Any
 from pychain.base.registry import Registry
 from pychain.consensus.fork_choice import FORK_CHOICE_RULES
 from pychain.consensus.retarget import RETARGET_RULES
+from pychain.sim.hashrate_profiles import HASH_TRACES
 from pychain.sim.participants import PARTICIPANTS
 from pychain.sim.pools import POOLS
 from pychain.sim.regions import REGIONS
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.topologies import TOPOLOGIES
-from pychain.sim.traces import HASH_TRACES
 
 REGISTRIES: tuple[Registry[Any], ...] = (
     SCENARIOS,

@@ -17,12 +17,12 @@ from pychain.base.text import did_you_mean
 from pychain.consensus.fork_choice import FORK_CHOICE_RULES
 from pychain.consensus.retarget import RETARGET_RULES
 from pychain.sim.chronicle import Figures
+from pychain.sim.hashrate_profiles import HASH_TRACES
 from pychain.sim.participants import PARTICIPANTS
 from pychain.sim.pools import POOLS
 from pychain.sim.regions import REGIONS
 from pychain.sim.stage import Stage
 from pychain.sim.topologies import TOPOLOGIES
-from pychain.sim.traces import HASH_TRACES
 
 Blocks = Annotated[int, Meta(ge=1, le=1_000_000, description="blocks until the end")]
 Interval = Annotated[float, Meta(ge=0.1, le=100_000, description="expected seconds between blocks")]

@@ -8,9 +8,9 @@ from typing import TypeVar
 from pychain.api.context import Context
 from pychain.api.dev.faults import CutAnswer, CutError
 from pychain.api.events.stream import EventStream
+from pychain.api.http.message import Outcome, Request, Response, RouteDef, Sink
+from pychain.api.http.routes import NOT_JSON, Routes, is_acceptable, too_large
 from pychain.api.site import routes
-from pychain.http.message import Outcome, Request, Response, RouteDef, Sink
-from pychain.http.routes import NOT_JSON, Routes, is_acceptable, too_large
 from pychain.node.events import Event
 from pychain.sim.backend import HostBackend
 from pychain.sim.coroutines import Future

@@ -23,9 +23,8 @@ from pychain.node.events import Event
 from pychain.node.inputs import BytesReceived, DialFailed, Input, NameResolved, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from pychain.sim.bulk import Bulk
+from pychain.sim.block_padding import Bulk
 from pychain.sim.directory import Directory
-from pychain.sim.drains import Drain
 from pychain.sim.driven import DrivenHost
 from pychain.sim.errors import NotReachedError
 from pychain.sim.events import EventHeap, Trace
@@ -34,6 +33,7 @@ from pychain.sim.host import Host
 from pychain.sim.memory import tuned_memory
 from pychain.sim.network import DIAL_TIMEOUT_NS, RESOLVE_NS, RESOLVE_TIMEOUT_NS, LinkModel, Network, Nowhere
 from pychain.sim.participants.participant import Participant
+from pychain.sim.send_acks import Drain
 from pychain.sim.shared import SharedResults
 
 PORT = 30700

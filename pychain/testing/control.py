@@ -22,19 +22,19 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
+from pychain.api.http.guard import BasicAuth, HostGuard, credential
+from pychain.api.http.limiter import RateLimiter
+from pychain.api.http.message import JSON, Handler, Request, Response, RouteDef, line
+from pychain.api.http.router import Router
+from pychain.api.http.server import HttpServer
 from pychain.base.errors import PychainError
-from pychain.http.guard import BasicAuth, HostGuard, credential
-from pychain.http.limiter import RateLimiter
-from pychain.http.message import JSON, Handler, Request, Response, RouteDef, line
-from pychain.http.router import Router
-from pychain.http.server import HttpServer
-from pychain.netview.recording import Recording
-from pychain.netview.simulated import SimulationRecorder
-from pychain.netview.site import routes
-from pychain.served.hosts import USER
 from pychain.testing.errors import WaitError
+from pychain.testing.netview.recording import Recording
+from pychain.testing.netview.simulated import SimulationRecorder
+from pychain.testing.netview.site import routes
 from pychain.testing.networks import Network
 from pychain.testing.schedule import Lag, Reorg
+from pychain.testing.sim_server.hosts import USER
 from pychain.testing.virtual import VirtualNetwork
 
 MAX_BODY_BYTES = 64 * 1024

@@ -13,11 +13,11 @@ from nacl.signing import SigningKey
 from pychain.libp2p.identity import Identity
 from pychain.node.inputs import BytesReceived, Input, PeerClosed, PeerOpened
 from pychain.p2p.secure_channel import SecureChannel
-from pychain.served.turns import Turns
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.system.entropy import SystemEntropy
 from pychain.system.sockets import disable_delay
+from pychain.testing.sim_server.turns import Turns
 
 HANDSHAKE_S = 30.0
 LOOK_S = 0.05

@@ -16,13 +16,13 @@ from pychain.base.time import parse_duration
 from pychain.devnet.load import Latency
 from pychain.sim.play import told
 from pychain.testing.errors import RpcError, UnansweredError, WaitError
-from pychain.testing.ledger import Payments
 from pychain.testing.networks import Network
 from pychain.testing.node import Node
 from pychain.testing.report import Happening, Miner, Report
 from pychain.testing.runtime import Tip
 from pychain.testing.schedule import quality_of
 from pychain.testing.steps import TAIL_S, Reorg, Schedule, Step, end_s, last_timed_s
+from pychain.testing.workload import Payments
 
 LOOK_S = 0.05
 """Between two looks at the tips."""

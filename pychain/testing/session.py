@@ -29,11 +29,11 @@ from pychain.testing.runtime import World, world_named
 
 if TYPE_CHECKING:
     from pychain.base.registry import Plugin
-    from pychain.netview.recording import Recording
     from pychain.sim.participants import Participant
+    from pychain.testing.async_api import Waiting
+    from pychain.testing.netview.recording import Recording
     from pychain.testing.report import Report
     from pychain.testing.schedule import Schedule
-    from pychain.testing.waiting import Waiting
 
 MEMORY = Path("/dev/shm")
 """A file system in memory, where there is one: what the nodes of a test write need not survive it."""
@@ -164,7 +164,7 @@ class NetworkContext:
 
     async def __aenter__(self) -> Any:
         """The same network with all methods to be awaited."""
-        from pychain.testing.waiting import Waiting
+        from pychain.testing.async_api import Waiting
 
         self._waiting = Waiting()
         return self._waiting.wrap(await self._waiting.run(self.__enter__))
@@ -213,7 +213,7 @@ def run(
     chosen = schedule.seed if seed is None else seed
     with planned_network(schedule, world, chosen, plugins) as net:
         if recording is not None:
-            from pychain.netview.simulated import SimulationRecorder
+            from pychain.testing.netview.simulated import SimulationRecorder
 
             assert net.simulation is not None
             SimulationRecorder(net.simulation, recording)

@@ -27,8 +27,6 @@ from pychain.ledger.mempool import MempoolLimits
 from pychain.node.config import NodeConfig
 from pychain.node.events import Event as NodeEvent
 from pychain.node.requests import SetNetworking
-from pychain.served.hosts import HostSite
-from pychain.served.turns import Turns
 from pychain.sim.api import HostDownError
 from pychain.sim.api import UnansweredError as SimulatedSilence
 from pychain.sim.driven import DrivenHost
@@ -39,6 +37,8 @@ from pychain.sim.world import World
 from pychain.testing.errors import RpcError, UnansweredError
 from pychain.testing.loop import LoopThread
 from pychain.testing.runtime import CALL_TIMEOUT_S, Runtime, Tip
+from pychain.testing.sim_server.hosts import HostSite
+from pychain.testing.sim_server.turns import Turns
 from pychain.wallet.keys import DEV_KEYS
 
 if TYPE_CHECKING:

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from pychain.api import names
-from pychain.api.describe import method_text, page
 from pychain.api.method import Method, table
 from pychain.api.methods.control import GROUPS
+from pychain.api.reference.describe import method_text, page
 
 METHODS = table(GROUPS, dev=True)
 PROMISED = [

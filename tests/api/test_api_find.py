@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from pychain.api import finder
+from pychain.api.services import search as search_service
 from pychain.base.input import pasted
 from pychain.sim.host import Host
 from pychain.wallet.keys import dev_key
@@ -91,16 +91,16 @@ def test_nothing_is_found(known: Known, text: str) -> None:
 
 def test_a_part_of_many_names_lists_some(known: Known, monkeypatch: pytest.MonkeyPatch) -> None:
     """Two digits are in some of 1,200 hashes."""
-    monkeypatch.setattr(finder, "MIN_HEX_DIGITS", 2)
+    monkeypatch.setattr(search_service, "MIN_HEX_DIGITS", 2)
     monkeypatch.setattr("pychain.api.rest.find.MIN_HEX_DIGITS", 2)
     found = search(known, "ab")
     assert found["kind"] == "several"
-    assert 2 <= len(found["matches"]) <= finder.MAX_MATCHES
+    assert 2 <= len(found["matches"]) <= search_service.MAX_MATCHES
     assert all(match["hash"].startswith("ab") for match in found["matches"] if match["kind"] == "block")
 
 
 def test_all_headers_are_searched_in_slices(known: Known, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(finder, "HEADERS_A_SLICE", 7)
+    monkeypatch.setattr(search_service, "HEADERS_A_SLICE", 7)
     for height in (1, 700, BLOCKS - 1):
         block = known.host.api.call("getblockhash", height)
         assert search(known, block[:12])["hash"] == block

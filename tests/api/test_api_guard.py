@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pychain.api.http.guard import MAX_ACCEPTED, BasicAuth, HostGuard, credential, parse_credential
 from pychain.base.errors import ConfigError
-from pychain.http.guard import MAX_ACCEPTED, BasicAuth, HostGuard, credential, parse_credential
 
 
 def basic(text: str | bytes) -> bytes:

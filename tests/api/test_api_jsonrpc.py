@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from msgspec import Meta
 
 from pychain.api.errors import Code, RpcError
+from pychain.api.http.message import Request, Response
 from pychain.api.jsonrpc import MAX_BATCH_CALLS, MAX_REFUSED_CALLS, JsonRpc
 from pychain.api.meters import CallMeter
 from pychain.api.method import Group, table
 from pychain.base.errors import DecodeError
 from pychain.daemon.clock import Clock
-from pychain.http.message import Request, Response
 
 group = Group("test", "Methods to be called")
 dev_group = Group("dev", "Methods of dev networks", dev_only=True)

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 import pytest
 
+from pychain.api.http.origins import parse_origin
 from pychain.base.errors import ConfigError
 from pychain.daemon.settings import Options, resolve
-from pychain.http.origins import parse_origin
 from tests.api.node import ApiNode
 
 FRONT_END = "http://localhost:5173"

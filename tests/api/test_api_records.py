@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.api import records
+from pychain.api.services import records
 from pychain.sim.host import Host
 from pychain.wallet.keys import dev_key
 from tests.api.node import address

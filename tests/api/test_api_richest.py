@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pychain.api import richest
-from pychain.api.projection import MAX_BLOCKS, project
+from pychain.api.services import richest
+from pychain.api.services.projection import MAX_BLOCKS, project
 from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.chain.transaction import TRANSFER_BYTES

@@ -16,17 +16,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pychain.api.http import server as server_module
+from pychain.api.http.connection import MAX_HEAD_BYTES, Connection
+from pychain.api.http.guard import BasicAuth, HostGuard, credential
+from pychain.api.http.limiter import RateLimiter
+from pychain.api.http.message import RouteDef
+from pychain.api.http.router import Router
+from pychain.api.http.server import HttpServer
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.meters import CallMeter
 from pychain.api.method import Group, table
 from pychain.daemon.clock import Clock
-from pychain.http import server as server_module
-from pychain.http.connection import MAX_HEAD_BYTES, Connection
-from pychain.http.guard import BasicAuth, HostGuard, credential
-from pychain.http.limiter import RateLimiter
-from pychain.http.message import RouteDef
-from pychain.http.router import Router
-from pychain.http.server import HttpServer
 from tests.support.turns import turn_until
 
 MAX_BODY = 100_000

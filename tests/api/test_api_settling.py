@@ -14,7 +14,7 @@ from tests.api.web import get
 
 SLOW_DISK = """
 import time
-from pychain.store.lmdb_store import LmdbStore
+from pychain.daemon.store.lmdb_store import LmdbStore
 commit = LmdbStore.commit
 def slowly(self, batch):
     if batch.tip is not None:

@@ -12,8 +12,8 @@ import pytest
 from pychain import native
 from pychain.api.backend import Backend
 from pychain.api.errors import RpcError
-from pychain.api.search import search
-from pychain.api.verify import MAX_LEVEL, check_chain
+from pychain.api.services.generate import search
+from pychain.api.services.verify import MAX_LEVEL, check_chain
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.state import ABSENT, Account, Reward, decode_undo
 from pychain.daemon.clock import Clock

@@ -17,11 +17,11 @@ from pychain.api.events.broadcast import Broadcaster
 from pychain.api.events.ring import KEPT, Ring
 from pychain.api.events.stream import Events, EventStream
 from pychain.api.events.views import KINDS, Kind
+from pychain.api.http.message import Request, Response
 from pychain.api.hub import EventHub
 from pychain.daemon.backend import LoopSignal
 from pychain.daemon.clock import Clock
 from pychain.daemon.rlimit import raise_descriptor_limit
-from pychain.http.message import Request, Response
 from pychain.node.events import PeerDown
 from tests.api.node import ApiNode
 from tests.daemon.process import TIMEOUT_S

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pychain.api.forecast import SyncForecast
+from pychain.api.services.forecast import SyncForecast
 from pychain.base.time import NS
 from pychain.node.events import NewTip, Notice
 from pychain.node.queries import SyncState

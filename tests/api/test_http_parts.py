@@ -12,14 +12,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pychain.api.http import limiter as limiter_module
+from pychain.api.http.assets import Asset, load_assets
+from pychain.api.http.guard import BasicAuth, HostGuard, credential
+from pychain.api.http.limiter import BURST_S, RateLimiter
+from pychain.api.http.message import Handler, Request, Response, RouteDef, line
+from pychain.api.http.render import CLOSE, http_date, render
+from pychain.api.http.router import Router
 from pychain.base.time import NS
-from pychain.http import limiter as limiter_module
-from pychain.http.assets import Asset, load_assets
-from pychain.http.guard import BasicAuth, HostGuard, credential
-from pychain.http.limiter import BURST_S, RateLimiter
-from pychain.http.message import Handler, Request, Response, RouteDef, line
-from pychain.http.render import CLOSE, http_date, render
-from pychain.http.router import Router
 
 STRANGER = "192.0.2.7"
 

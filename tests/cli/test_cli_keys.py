@@ -293,9 +293,9 @@ def test_blanks_are_no_password(capsys: pytest.CaptureFixture[str], tmp_path: Pa
 def test_a_password_of_earlier_versions_still_opens(tmp_path: Path) -> None:
     """They took marks, blanks and other encodings for a part of it."""
     from pychain.cli.secret import opened
-    from pychain.keystore import COSTS, OpenWallet
-    from pychain.keystore.sealed import seal
     from pychain.wallet.keys import dev_key
+    from pychain.wallet.keystore import COSTS, OpenWallet
+    from pychain.wallet.keystore.sealed import seal
 
     for content in (b"\xef\xbb\xbfpw\n", b"pw \n", b"caf\xe9\n", b"x" * 5000):
         before = content.decode("utf-8", "surrogateescape").rstrip("\n")[:4096]

@@ -17,8 +17,8 @@ from pychain import __version__
 from pychain.cli import settings_page
 from pychain.cli.main import cli, run
 from pychain.cli.reference import page
-from pychain.keystore import Keystore, OpenWallet
 from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore import Keystore, OpenWallet
 from tests.cli.run import Shell
 
 

@@ -101,7 +101,7 @@ def test_a_wallet_can_be_restored_with_all_its_accounts(user: Member) -> None:
 def test_a_later_run_adds_what_is_behind_a_long_history(
     user: Member, node: Daemon, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr("pychain.cli.wallet.further.PAGE", 4)
+    monkeypatch.setattr("pychain.cli.wallet.account_discovery.PAGE", 4)
     other = Member(capsys, tmp_path / "other", node)
     fund(node, other.address, 1)
     vault = other.json("shared", "create", "vault", "--of", 1, "main", address_at(40), "--publish")["address"]

@@ -12,11 +12,11 @@ from nacl.pwhash import argon2id
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
-from pychain.keystore import Keystore, OpenWallet
-from pychain.keystore.kdf import KdfCost
-from pychain.keystore.unlocked import lock
 from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore import Keystore, OpenWallet
+from pychain.wallet.keystore.kdf import KdfCost
+from pychain.wallet.keystore.unlocked import lock
 from pychain.wallet.mnemonic import seed_of
 from tests.cli.run import Shell
 from tests.cli.test_cli_main import all_commands, leaf

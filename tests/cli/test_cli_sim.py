@@ -16,8 +16,6 @@ from pathlib import Path
 import psutil
 import pytest
 
-from pychain.cli.sim import sweeps
-from pychain.cli.sim.sweeps import MAX_RUNS, Cell
 from pychain.sim.chronicle import Figures
 from pychain.sim.play import Report
 from pychain.sim.scenario import Parameters, Scenario
@@ -25,6 +23,8 @@ from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.scenarios.race import Race
 from pychain.sim.scenarios.race import play as play_race
 from pychain.sim.stage import Stage
+from pychain.sim.sweep import sweeps
+from pychain.sim.sweep.sweeps import MAX_RUNS, Cell
 from tests.cli.run import Result, Shell
 from tests.cli.terminal import Terminal
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import pychain
-from pychain.cli.sim.sources import own_code
+from pychain.sim.sweep.sources import own_code
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
 from tests.support.dask_cluster import PATIENCE_S, DaskCluster
@@ -126,7 +126,7 @@ def _until(condition: Callable[[], bool]) -> None:
 
 
 def test_a_cluster_that_is_not_there(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from pychain.cli.sim import cluster as cluster_module
+    from pychain.sim.sweep import cluster as cluster_module
 
     with socket.socket() as closed, monkeypatch.context() as patch:
         closed.bind(("127.0.0.1", 0))

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from pychain.plugins import load_plugins
 from pychain.sim.play import play
 from pychain.sim.registries import REGISTRIES
 from pychain.sim.scenarios import SCENARIOS
+from pychain.system.plugins import load_plugins
 from tests.cli.run import Shell
 from tests.support.user_rules import NAME, write_rules
 

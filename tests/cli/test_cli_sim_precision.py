@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from pychain.base.entropy import Random
-from pychain.cli.sim.precision import FIRST_SEEDS, needed
-from pychain.cli.sim.summary import controlled
+from pychain.sim.sweep.precision import FIRST_SEEDS, needed
+from pychain.sim.sweep.summary import controlled
 from tests.cli.run import Shell
 
 ATTACK = ("sim", "sweep", "attack", "--set", "blocks=10", "--set", "alpha=0.4", "--jobs", "1")

@@ -18,10 +18,10 @@ from pychain.base.entropy import Random
 from pychain.cli.output import progress
 from pychain.cli.sim.panels import SERIES_PANELS
 from pychain.cli.sim.progress import sweep_progress
-from pychain.cli.sim.summary import margin
 from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.series import SeriesRecorder
+from pychain.sim.sweep.summary import margin
 from pychain.sim.world import World
 from tests.cli.run import Shell
 

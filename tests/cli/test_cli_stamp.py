@@ -129,7 +129,7 @@ def test_proofs_that_would_be_too_large_share_their_headers(
     assert "the block's header is not the one at height" in elsewhere.fails(1, "verify", "one", "--offline")
     headers.unlink()
     assert "carries no headers" in elsewhere.fails(1, "verify", "one", "--offline")
-    monkeypatch.setattr("pychain.cli.proofs.MAX_HEADERS", 1)
+    monkeypatch.setattr("pychain.stamps.fetch.MAX_HEADERS", 1)
     assert "need a node to check" in shell("stamp", *names, "--txid", txid, "--force").err
     assert shell.ok("verify", "one", "--json").json["txid"] == txid
 

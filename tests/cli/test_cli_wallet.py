@@ -11,9 +11,9 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
-from pychain.keystore.unlocked import lock
 from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore.unlocked import lock
 from pychain.wallet.mnemonic import parse_mnemonic, seed_of
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal

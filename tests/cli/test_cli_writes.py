@@ -17,13 +17,13 @@ from types import SimpleNamespace
 import pytest
 from nacl.pwhash import argon2id
 
-from pychain.cli.wallet import making
-from pychain.keystore import KdfCost, Keystore, OpenWallet
-from pychain.keystore.contacts import Contacts
+from pychain.cli.wallet import create
 from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore import KdfCost, Keystore, OpenWallet
+from pychain.wallet.keystore.contacts import Contacts
 from tests.cli.payer import PASSWORD, PAYEE
 from tests.cli.run import Result, Shell
-from tests.store.test_full_disk import small_disk
+from tests.daemon.store.test_full_disk import small_disk
 from tests.system.disk import FAULTS, Disk
 
 CHEAP = KdfCost(argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN)
@@ -77,7 +77,7 @@ CASES = {
 
 @pytest.fixture
 def prepared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr(making, "COSTS", {"moderate": CHEAP})
+    monkeypatch.setattr(create, "COSTS", {"moderate": CHEAP})
     before = tmp_path / "before"
     Keystore(before / "cold" / "wallets").create(
         "default", PASSWORD, OpenWallet().with_imported("first", dev_key(0)), CHEAP
@@ -99,7 +99,7 @@ def test_a_change_that_happened_is_told_and_no_other(
     if "terminal" in name:  # where the words are shown first, unless they are for play money
         monkeypatch.setattr(offline, "_options", ("--network", "test", *offline._options[2:]))
         monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True))
-        monkeypatch.setattr(making, "_have_it_written_down", lambda _mnemonic: None)
+        monkeypatch.setattr(create, "_have_it_written_down", lambda _mnemonic: None)
 
     def attempt(disk: Disk) -> Result:
         disk.install(monkeypatch)

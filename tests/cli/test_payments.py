@@ -9,7 +9,7 @@ import pytest
 from pychain.chain.hashes import hash_hex
 from pychain.cli.payments import submit
 from pychain.client import Client, ClientError, UnreachableError
-from pychain.client.lines import finish
+from pychain.client.transport import finish
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 

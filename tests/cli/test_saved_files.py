@@ -13,15 +13,15 @@ from pychain.base.errors import PychainError
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.daemon.settings import load_settings, load_spec
-from pychain.keystore import Keystore, OpenWallet
-from pychain.keystore.contacts import Contacts
-from pychain.plugins import load_plugins
 from pychain.sim.registries import REGISTRIES
 from pychain.stamps.proof import encode_proof
+from pychain.system.plugins import load_plugins
 from pychain.testing.chainspec.network import Network
 from pychain.testing.schedule import Schedule, Step, as_toml, read_schedule
 from pychain.wallet.document import Draft, encode_draft
 from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore import Keystore, OpenWallet
+from pychain.wallet.keystore.contacts import Contacts
 from pychain.wallet.payment import Payment
 from tests.cli.run import Shell
 from tests.stamps.forged import FILE, NETWORK, StampedChain, build

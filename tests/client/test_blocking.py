@@ -13,7 +13,7 @@ import pytest
 
 from pychain.client import Client, ClientError, Endpoint, UnreachableError
 from pychain.client.client import BlockingClient
-from pychain.client.lines import finish
+from pychain.client.transport import finish
 from tests.daemon.process import TIMEOUT_S
 
 

@@ -7,11 +7,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pychain.consensus.retarget import RETARGET_RULES
+from pychain.consensus.specification.state import issued, total
 from pychain.testing.chainspec.driver import ACCEPTED
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from pychain.testing.chainspec.reference import ReferenceChain
-from pychain.testing.specification.state import issued, total
 from tests.support.builder import ChainBuilder
 from tests.support.examples import examples
 

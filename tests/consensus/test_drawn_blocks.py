@@ -12,17 +12,17 @@ from pychain import native
 from pychain.chain.spec import ChainSpec
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import verify_block
+from pychain.consensus.specification import state as specified
+from pychain.consensus.specification.blocks import decode_block, judge_block
+from pychain.consensus.specification.network import Network as SpecifiedNetwork
+from pychain.consensus.specification.network import read_network
+from pychain.consensus.specification.rules import BrokenRuleError
 from pychain.consensus.state import Account, EmptyBlocks, Reward, connect_block
 from pychain.ledger.overlay import AccountLayer
 from pychain.native import reference
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
-from pychain.testing.specification import state as specified
-from pychain.testing.specification.blocks import decode_block, judge_block
-from pychain.testing.specification.network import Network as SpecifiedNetwork
-from pychain.testing.specification.network import read_network
-from pychain.testing.specification.rules import BrokenRuleError
 from tests.support.accounts import Accounts
 from tests.support.builder import spec_of
 from tests.support.undo import encode_undo

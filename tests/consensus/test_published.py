@@ -12,13 +12,13 @@ from typing import Any
 
 import pytest
 
+from pychain.consensus.specification import signatures
+from pychain.consensus.specification.encoding import Reader
+from pychain.consensus.specification.hashing import is_mutated, merkle_root
+from pychain.consensus.specification.headers import Header, bits_of, check_proof_of_work, read_header, target_of
+from pychain.consensus.specification.retarget import next_bits
+from pychain.consensus.specification.rules import BrokenRuleError
 from pychain.testing.chainspec.network import Network
-from pychain.testing.specification import signatures
-from pychain.testing.specification.encoding import Reader
-from pychain.testing.specification.hashing import is_mutated, merkle_root
-from pychain.testing.specification.headers import Header, bits_of, check_proof_of_work, read_header, target_of
-from pychain.testing.specification.retarget import next_bits
-from pychain.testing.specification.rules import BrokenRuleError
 from tests.chain.bitcoin import HEADERS, MERKLE_TREES
 from tests.chain.test_target import NEGATIVE, OVERFLOW, SET_COMPACT, ZERO, ZERO_WITH_SIGN
 from tests.consensus.document_examples import MESSAGE, SENDER, TRANSFER

@@ -7,12 +7,12 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pychain.consensus.specification.state import issued, total
 from pychain.testing.chainspec.driver import ACCEPTED, pending, rejected
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from pychain.testing.chainspec.reference import ReferenceChain
-from pychain.testing.specification.state import issued, total
 from tests.support.examples import examples
 
 ALICE, BOB = signer("alice"), signer("bob")

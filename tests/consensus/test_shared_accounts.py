@@ -16,15 +16,15 @@ from pychain import native
 from pychain.base.errors import DecodeError
 from pychain.chain.condition import Way, decode_condition, payable_condition
 from pychain.chain.transaction import SharedTransfer, decode_transaction
+from pychain.consensus.specification.rules import BrokenRuleError
+from pychain.consensus.specification.transactions import Later, read_shared
+from pychain.consensus.specification.transactions import SharedTransfer as Specified
 from pychain.consensus.structure import SHARED_RULES
 from pychain.native import SharedError, reference
 from pychain.testing.chainspec.cases_shared import ADOPTED
 from pychain.testing.chainspec.forge import Forged, forge
 from pychain.testing.chainspec.limits import ALICE, CLOCK
 from pychain.testing.chainspec.story import Story
-from pychain.testing.specification.rules import BrokenRuleError
-from pychain.testing.specification.transactions import Later, read_shared
-from pychain.testing.specification.transactions import SharedTransfer as Specified
 from tests.support.node_driver import NodeDriver
 from tests.support.strategies import mutants
 

@@ -18,13 +18,13 @@ from pychain.consensus import semantic, structure
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import verify_blocks
+from pychain.consensus.specification.network import read_network
 from pychain.consensus.upgrades import rules_at
 from pychain.sim import shared
 from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
-from pychain.testing.specification.network import read_network
 from tests.support.branches import bare_header, timed_branch
 from tests.support.builder import HeaderBranch, spec_of
 from tests.support.upgrades import funding_block, shared_payment, upgraded

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from pychain.daemon import discovery, libp2p
+from pychain.daemon import libp2p
 from pychain.daemon.backend import ThisMachine
+from pychain.daemon.discovery import service
 from pychain.node.inputs import Input, Moved
 from pychain.p2p.netaddress import NetAddress
 from tests.conftest import Run
@@ -41,13 +42,13 @@ def test_a_wildcard_is_not_an_address_of_the_machine(
 def test_a_machine_with_other_addresses_says_so(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     here, there = (NetAddress("192.168.1.5", 30700),), (NetAddress("10.9.9.9", 30700),)
     found = iter((here, here, there))
-    monkeypatch.setattr(discovery, "LOOK_S", 0.0)
-    monkeypatch.setattr(discovery, "own", lambda bound: next(found, there))
+    monkeypatch.setattr(service, "LOOK_S", 0.0)
+    monkeypatch.setattr(service, "own", lambda bound: next(found, there))
 
     async def scenario() -> None:
         inputs: asyncio.Queue[Input] = asyncio.Queue()
         async with AsyncExitStack() as stack:
-            await discovery.follow_addresses(here, inputs.put_nowait, stack)
+            await service.follow_addresses(here, inputs.put_nowait, stack)
             assert await inputs.get() == Moved(there)
             for _ in range(5):
                 await asyncio.sleep(0)

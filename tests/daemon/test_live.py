@@ -21,7 +21,7 @@ from pychain.daemon.live import LiveView
 from pychain.node.events import NewTip, Notice, PeerUp
 from pychain.node.queries import ChainTip, SyncState
 from pychain.p2p.netaddress import NetAddress
-from pychain.terminal.layout import fitted
+from pychain.system.terminal.layout import fitted
 from tests.cli.terminal import Terminal
 
 HEADER = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)

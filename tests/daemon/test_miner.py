@@ -20,8 +20,8 @@ from pychain.consensus import semantic
 from pychain.daemon.clock import Clock
 from pychain.daemon.miner import Miner
 from pychain.ledger.template import BlockTemplate
-from pychain.miner import threads as threads_module
-from pychain.miner.threads import NONCES
+from pychain.mining import threads as threads_module
+from pychain.mining.threads import NONCES
 from pychain.native import reference
 from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
 from tests.support.builder import spec_of

@@ -19,9 +19,9 @@ from pychain.chain.transaction import Transfer, new_transfer, transfer_body
 from pychain.daemon import notify
 from pychain.daemon.notify import MAX_RUNNING, Notifier
 from pychain.daemon.settings import load_settings
-from pychain.keystore.accounts import MAX_ACCOUNTS
 from pychain.node.events import NewTip
 from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore.accounts import MAX_ACCOUNTS
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.daemon.process import Daemon
 

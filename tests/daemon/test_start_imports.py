@@ -11,14 +11,14 @@ from tests.daemon.process import Daemon
 
 NOT_FOR_ALL = {
     "pychain.daemon.stratum": "only where miners are served",
-    "pychain.stratum.server.session": "only where miners are served",
-    "pychain.plugins": "only under rules from users' files",
+    "pychain.mining.stratum.server.session": "only where miners are served",
+    "pychain.system.plugins": "only under rules from users' files",
     "importlib.metadata": "only under rules that are not built in",
     "pychain.daemon.live": "only on a terminal",
     "rich": "only on a terminal",
     "pychain.api.metrics.exposition": "when Prometheus asks first",
     "prometheus_client": "when Prometheus asks first",
-    "pychain.discovery": "on request",
+    "pychain.daemon.discovery": "on request",
     "zeroconf": "on request",
     "python_socks": "only behind a proxy",
     "segno": "when somebody asks first for a QR code",
@@ -28,7 +28,7 @@ NOT_FOR_ALL = {
     "pychain.cli": "other commands",
     "pychain.client": "other commands",
     "pychain.devnet": "other commands",
-    "pychain.keystore": "other commands",
+    "pychain.wallet.keystore": "other commands",
     "pychain.sim": "other commands",
     "pychain.stamps": "other commands",
     "matplotlib": "other commands",
@@ -81,5 +81,5 @@ def test_a_question_to_a_node_loads_no_loop_and_no_keys(tmp_path: Path) -> None:
 def test_a_world_whose_api_is_not_asked_loads_none() -> None:
     program = "import json, sys; import pychain.sim.world; print(json.dumps(list(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, timeout=60)
-    found = unwanted(json.loads(done.stdout), {"pychain.api": "", "pychain.http": "", "asyncio": "", "socket": ""})
+    found = unwanted(json.loads(done.stdout), {"pychain.api": "", "pychain.api.http": "", "asyncio": "", "socket": ""})
     assert found == []

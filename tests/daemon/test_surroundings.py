@@ -44,7 +44,7 @@ def test_signals_that_a_node_was_started_to_ignore_do_not_end_it(tmp_path: Path)
 def test_a_node_that_hangs_ends_in_time(tmp_path: Path) -> None:
     hanging = """
 from pychain.daemon import supervisor
-from pychain.store import LmdbStore
+from pychain.daemon.store import LmdbStore
 supervisor.MAX_STOP_S = 1
 LmdbStore.close = lambda store: store._writing.acquire() and store._writing.acquire()
 """

@@ -18,8 +18,8 @@ from pychain.consensus.semantic import KnownTxids
 from pychain.daemon import workers as workers_module
 from pychain.daemon.interpreter import ANSWERING
 from pychain.daemon.workers import Workers
-from pychain.ledger.known import KnownSignatures
 from pychain.ledger.memory_store import MemoryStore
+from pychain.ledger.signature_cache import KnownSignatures
 from pychain.ledger.store import Batch, DamagedBlockError, StoreFullError
 from pychain.node.effects import ReadBlocks, VerifyBlocks
 from pychain.node.inputs import (

@@ -16,7 +16,7 @@ from pychain.client import RefusedError, UnreachableError
 from pychain.devnet.branches import Branch, MinedBlock
 from pychain.devnet.observer import Observer, Picture
 from pychain.devnet.view import DevnetView, Moment, standing
-from pychain.terminal.layout import fitted
+from pychain.system.terminal.layout import fitted
 from tests.devnet.pictures import state
 
 

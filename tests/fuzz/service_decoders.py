@@ -12,32 +12,32 @@ from io import BytesIO
 from typing import Any, Protocol, cast
 from zlib import crc32
 
+from pychain.api.http.connection import Connection
+from pychain.api.http.guard import BasicAuth, HostGuard
+from pychain.api.http.limiter import RateLimiter
+from pychain.api.http.message import Request, Response, RouteDef
+from pychain.api.http.router import Router
 from pychain.base.entropy import Random
 from pychain.base.errors import DecodeError
 from pychain.chain.block import decode_block
 from pychain.chain.transaction import decode_transaction
 from pychain.daemon.chain_file import ChainFileError, read_chain, write_chain
-from pychain.http.connection import Connection
-from pychain.http.guard import BasicAuth, HostGuard
-from pychain.http.limiter import RateLimiter
-from pychain.http.message import Request, Response, RouteDef
-from pychain.http.router import Router
+from pychain.mining.stratum.client import PoolSession
+from pychain.mining.stratum.client import Send as SendLine
+from pychain.mining.stratum.lines import LineFramer
+from pychain.mining.stratum.server.jobs import Workbook
+from pychain.mining.stratum.server.registry import Registry
+from pychain.mining.stratum.server.session import Say, Session
 from pychain.node.tables import PendingTable
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.misbehaviour import Misbehaviour, parse_network
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.slots import Anchors
 from pychain.sim.entropy import SeededEntropy
-from pychain.stratum.client import PoolSession
-from pychain.stratum.client import Send as SendLine
-from pychain.stratum.lines import LineFramer
-from pychain.stratum.server.jobs import Workbook
-from pychain.stratum.server.registry import Registry
-from pychain.stratum.server.session import Say, Session
 from tests.fuzz.peer_decoders import pieces
+from tests.mining.stratum.test_stratum_session import MINER, NOW, SPEC, template
 from tests.p2p.recording import START_S, RecordingWire, at
 from tests.p2p.slot_node import SECRET
-from tests.stratum.test_stratum_session import MINER, NOW, SPEC, template
 from tests.support.blocks import plain_block, unsigned
 
 _LINE_LIMIT = 4096

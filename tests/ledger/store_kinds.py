@@ -13,11 +13,11 @@ from typing import Protocol
 
 import pytest
 
+from pychain.daemon.store import LmdbStore, block_files
+from pychain.daemon.store.environment import Environment
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, WritableStore
-from pychain.store import LmdbStore, block_files
-from pychain.store.environment import Environment
-from tests.store.batches import GENESIS
+from tests.daemon.store.batches import GENESIS
 
 ROLL_BYTES = 1_000
 """Small files, so that pruning has something to remove."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.api.fees import Offer, block_floor, offers_of, overtaking_rate, recent_rate
+from pychain.api.services.fees import Offer, block_floor, offers_of, overtaking_rate, recent_rate
 from pychain.chain.block import Block, new_block
 from pychain.chain.header import new_header
 from pychain.chain.transaction import Transfer, new_coinbase, new_transfer, transfer_body

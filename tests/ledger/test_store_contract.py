@@ -22,8 +22,8 @@ from pychain.ledger.store import (
     TransactionPlace,
     WritableStore,
 )
+from tests.daemon.store.batches import Series, assert_same, assert_same_after
 from tests.ledger.store_kinds import KINDS, Kind
-from tests.store.batches import Series, assert_same, assert_same_after
 from tests.support.blocks import plain_block, unsigned
 from tests.support.index import known, packed, unpacked
 

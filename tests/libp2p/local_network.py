@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import sys
 
-from pychain.discovery.mdns import LocalPeers
+from pychain.daemon.discovery.mdns import LocalPeers
 from tests.libp2p.foreign import STACKS, TIMEOUT_S, Foreign
 from tests.libp2p.pair import ADDRESS, identity
 

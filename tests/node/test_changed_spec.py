@@ -8,7 +8,7 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import decode_header
-from pychain.ledger.adoption import TABLE
+from pychain.ledger.revalidation import TABLE
 from pychain.ledger.store import Batch
 from pychain.ledger.template import BlockTemplate
 from pychain.node.effects import Commit, ReadBlocks

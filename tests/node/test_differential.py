@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
+from pychain.consensus.specification.chain import OPERATOR
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
-from pychain.testing.specification.chain import OPERATOR
 from tests.support.examples import examples
 from tests.support.faults import FUNDS, PEOPLE, Grown, World, grown, root
 from tests.support.twin import Twin

@@ -15,8 +15,8 @@ from pychain.libp2p.identify import About
 from pychain.node.config import Libp2pConfig, NodeConfig
 from pychain.node.inputs import BlockMined
 from pychain.node.libp2p.gossip_bridge import block_message, message_id, topics
-from pychain.p2p.guests import MAX_GUESTS, MAX_OF_GUEST
 from pychain.p2p.libp2p_channel import PROTOCOL
+from pychain.p2p.libp2p_peers import MAX_GUESTS, MAX_OF_GUEST
 from pychain.p2p.limits import CHANNEL_TIMEOUT_NS
 from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.testing.chainspec.forge import Forged, genesis

@@ -18,11 +18,11 @@ from pychain.base.errors import ConfigError
 from pychain.base.registry import Plugin
 from pychain.base.time import NS
 from pychain.base.topology import mesh
-from pychain.plugins import load_plugins
 from pychain.sim.access import AccessLinks, lossy_bytes_per_s, stall_ns
 from pychain.sim.chronicle import Chronicle
 from pychain.sim.conditions import Conditions, links, set_conditions, set_hash_rates
 from pychain.sim.events import EventHeap
+from pychain.sim.hashrate_profiles import HashTrace
 from pychain.sim.network import LinkModel, Network, Stream
 from pychain.sim.play import Value, play
 from pychain.sim.processor import Processor
@@ -32,8 +32,8 @@ from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.scenarios.internet import InternetFigures
 from pychain.sim.stage import GENESIS_WORK, Stage, spec_of
 from pychain.sim.topologies import TOPOLOGIES, Listed
-from pychain.sim.traces import HashTrace
 from pychain.sim.world import World
+from pychain.system.plugins import load_plugins
 
 MS = 1_000_000
 

@@ -10,15 +10,15 @@ from typing import Any
 
 from hypothesis import strategies as st
 
+from pychain.consensus.specification.branch import median_time
+from pychain.consensus.specification.encoding import Reader
+from pychain.consensus.specification.headers import Header, read_header
+from pychain.consensus.specification.network import read_network
+from pychain.consensus.specification.retarget import next_bits
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import FEES, MINER, Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
-from pychain.testing.specification.branch import median_time
-from pychain.testing.specification.encoding import Reader
-from pychain.testing.specification.headers import Header, read_header
-from pychain.testing.specification.network import read_network
-from pychain.testing.specification.retarget import next_bits
 
 PEOPLE = [signer(name) for name in ("alice", "bob", "carol")]
 FUNDS = 1000

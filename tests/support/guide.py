@@ -24,7 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO
 
-from pychain.keystore.unlocked import lock
+from pychain.wallet.keystore.unlocked import lock
 from tests.support import warm
 
 PATIENCE_S = 500.0

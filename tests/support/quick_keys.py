@@ -9,6 +9,6 @@ from nacl.pwhash import argon2id
 
 def lower_costs() -> None:
     """Before the package reads what libsodium recommends."""
-    assert "pychain.keystore" not in sys.modules, "the package has read the costs already"
+    assert "pychain.wallet.keystore" not in sys.modules, "the package has read the costs already"
     argon2id.MEMLIMIT_INTERACTIVE = argon2id.MEMLIMIT_MIN
     argon2id.MEMLIMIT_MODERATE = 2 * argon2id.MEMLIMIT_MIN

@@ -6,13 +6,13 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
+from pychain.consensus.specification.transactions import SIGNATURE_BYTES
 from pychain.node.events import Notice
 from pychain.node.requests import SubmitBlock
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
-from pychain.testing.specification.transactions import SIGNATURE_BYTES
 from tests.support.puppet import Stage
 
 PAYER = signer("payer")

@@ -39,7 +39,7 @@ LOADED: Final = (
     "pychain.cli.wallet",
     "pychain.daemon.daemon",
     "pychain.devnet.guard",
-    "pychain.keystore.agent",
+    "pychain.wallet.keystore.agent",
     "pychain.sim.play",
     "pychain.sim.scenarios",
     "pychain.testing.plugin",

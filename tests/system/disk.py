@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from pychain.store import block_files
+from pychain.daemon.store import block_files
 from pychain.system import changes, files
 
 FAULTS = (errno.EINVAL, errno.EIO, errno.ENOSPC, signal.SIGINT)

@@ -16,10 +16,10 @@ import pytest
 
 from pychain.devnet.identity import identify
 from pychain.devnet.processes import NodeProcess
-from pychain.keystore.unlocked import lock, unlock
 from pychain.system import processes
 from pychain.system.processes import bare_environment, isolated_python, isolated_workers
 from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore.unlocked import lock, unlock
 
 TIMEOUT_S = 60.0
 HOSTILE = ("msgspec", "json", "struct", "multiprocessing", "sitecustomize", "usercustomize", "pychain", "nacl")

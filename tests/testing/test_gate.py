@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from pychain.base.errors import ConfigError
-from pychain.served.gate import Gate
 from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.testing import Network
+from pychain.testing.sim_server.gate import Gate
 from pychain.testing.virtual import VirtualNetwork
 
 GIVEN = {"nodes": 2, "blocks": 8, "transfers": 0}

@@ -8,7 +8,7 @@ from typing import Literal
 from pychain.api.backend import Backend
 from pychain.api.errors import granted
 from pychain.api.runtime import Task
-from pychain.api.search import search_block
+from pychain.api.services.generate import search_block
 from pychain.base.errors import PychainError
 from pychain.ledger.template import BlockTemplate
 from pychain.node.events import Event, TransferAccepted

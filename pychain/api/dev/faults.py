@@ -16,10 +16,10 @@ import msgspec
 from msgspec import Meta, Struct
 
 from pychain.api.backend import Backend
+from pychain.api.http.message import JSON, Handler, Header, Outcome, Request, Response, Sink, line
 from pychain.api.jsonrpc import OPERATOR
 from pychain.base.entropy import Random
 from pychain.base.errors import ConfigError
-from pychain.http.message import JSON, Handler, Header, Outcome, Request, Response, Sink, line
 
 SCALE = 1_000_000
 """Shares are compared in millionths."""

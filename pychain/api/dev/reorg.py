@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from pychain.api.backend import Backend
 from pychain.api.errors import granted
-from pychain.api.search import search_block
+from pychain.api.services.generate import search_block
 from pychain.base.errors import PychainError
 from pychain.chain.block import Block, decode_block
 from pychain.chain.transaction import Transfer

@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from pychain.api.backend import Backend
-from pychain.api.records import Dropped, Records, Reorganisation
+from pychain.api.services.records import Dropped, Records, Reorganisation
 from pychain.base.errors import PychainError
 from pychain.base.time import seconds
 from pychain.ledger.tree import Entry

@@ -8,8 +8,8 @@ from pychain.api.endpoint import fields_of, problem
 from pychain.api.errors import RpcError, out_of_range
 from pychain.api.events.broadcast import STALL_S, Broadcaster
 from pychain.api.events.views import KINDS, Kind
+from pychain.api.http.message import SNIFF_NOT, Header, Request, Response, Sink, line
 from pychain.base.time import seconds
-from pychain.http.message import SNIFF_NOT, Header, Request, Response, Sink, line
 
 _HEADERS: tuple[Header, ...] = (
     (b"content-type", b"text/event-stream"),

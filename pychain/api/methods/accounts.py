@@ -16,7 +16,7 @@ from pychain.api.errors import Code, RpcError
 from pychain.api.method import Group
 from pychain.api.methods.lookups import key_of, payable_key
 from pychain.api.render import rendered
-from pychain.api.statehash import state_hash
+from pychain.api.services.statehash import state_hash
 from pychain.api.types import Address, Amount, Count, HashHex, Height
 from pychain.api.views.history import Confirmed, HistoryView, history_view, pending_history_view
 from pychain.api.views.transactions import PendingPaymentView, pending_payment_view

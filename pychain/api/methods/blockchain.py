@@ -7,12 +7,14 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from pychain.api.blockstats import BlockStats, block_stats
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, granted, out_of_range
 from pychain.api.method import Group
 from pychain.api.methods.lookups import body, known_block
 from pychain.api.render import rendered
+from pychain.api.services.blockstats import BlockStats, block_stats
+from pychain.api.services.verify import MAX_LEVEL, check_chain
+from pychain.api.services.waiting import wait_for_tip
 from pychain.api.types import (
     Bits,
     Count,
@@ -25,10 +27,8 @@ from pychain.api.types import (
     Warnings,
     Work,
 )
-from pychain.api.verify import MAX_LEVEL, check_chain
 from pychain.api.views.blocks import BlockView, HeaderView, block_view, header_view
 from pychain.api.views.targets import bits_hex, difficulty, target_hex, work_hex
-from pychain.api.waiting import wait_for_tip
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.upgrades import Upgrades

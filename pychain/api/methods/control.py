@@ -11,8 +11,8 @@ from pychain.api.errors import Code, RpcError, granted
 from pychain.api.method import Group, table
 from pychain.api.methods import accounts, blockchain, dev, fees, mempool, mining, network
 from pychain.api.render import rendered
-from pychain.api.substitutes import substitute
 from pychain.api.types import Height
+from pychain.api.unknown_methods import substitute
 from pychain.base.text import MAX_NAME
 from pychain.base.time import NS
 from pychain.node.requests import AwaitRest
@@ -46,7 +46,7 @@ class IndexInfo(Struct, kw_only=True):
 @group.method(errors={Code.METHOD_NOT_FOUND: "there is no such method"}, example=("getblock",))
 def help(context: Context, command: str | None = None) -> str:
     """All methods, or one with its parameters, result and errors."""
-    from pychain.api.describe import method_text, overview_text  # most nodes are never asked
+    from pychain.api.reference.describe import method_text, overview_text  # most nodes are never asked
 
     methods = table(GROUPS, dev=context.spec.dev)
     if not command:
@@ -65,7 +65,7 @@ async def discover(context: Context) -> dict[str, Any]:
 
 def openrpc(dev: bool) -> dict[str, Any]:
     """The OpenRPC document of a node, with or without the methods of dev networks. Takes some 20 ms: use a thread."""
-    from pychain.api.openrpc import document  # most nodes are never asked
+    from pychain.api.reference.openrpc import document  # most nodes are never asked
 
     return document(table(GROUPS, dev=dev))
 

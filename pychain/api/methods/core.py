@@ -13,13 +13,13 @@ from msgspec import UNSET, Meta, UnsetType, field, structs
 
 from pychain.api.context import Context
 from pychain.api.errors import RpcError
-from pychain.api.feelimit import DEFAULT_MAX_FEE_RATE, MaxFeeRate
 from pychain.api.method import Group, Method, table
 from pychain.api.methods import blockchain, control, mempool, network
 from pychain.api.methods.blockchain import ChainInfo
 from pychain.api.methods.lookups import known_block
 from pychain.api.methods.mempool import Acceptance, TestedTransfers
 from pychain.api.methods.network import NetworkInfo
+from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, MaxFeeRate
 from pychain.api.types import Bytes, Count, HashHex, Hex, UnixTime
 from pychain.api.views.blocks import HeaderView, header_view
 from pychain.api.views.peers import PeerView

@@ -11,10 +11,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 from pychain import native
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, not_found
-from pychain.api.feelimit import DEFAULT_MAX_FEE_RATE, EXCEEDED, MaxFeeRate, check_fee_rate
 from pychain.api.method import Group
 from pychain.api.methods.lookups import body, from_hex, known_block
 from pychain.api.render import rendered_items
+from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, EXCEEDED, MaxFeeRate, check_fee_rate
 from pychain.api.types import Amount, Bytes, FeeRate, HashHex, Hex, Ignored
 from pychain.api.views.transactions import (
     CoinbaseView,

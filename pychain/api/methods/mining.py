@@ -11,14 +11,14 @@ from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, granted
 from pychain.api.method import Group
 from pychain.api.methods.lookups import from_hex, parsed_transfer, payable_key
-from pychain.api.proposal import judge_proposal
 from pychain.api.render import rendered
-from pychain.api.search import search_block
+from pychain.api.services.generate import search_block
+from pychain.api.services.proposal import judge_proposal
+from pychain.api.services.waiting import long_poll_id, wait_for_template
 from pychain.api.types import Address, Bits, Count, Difficulty, HashHex, Height, Hex, Ignored, Target
 from pychain.api.views.stratum import StratumInfo
 from pychain.api.views.targets import bits_hex, difficulty, target_hex
 from pychain.api.views.templates import TemplateView, template_view
-from pychain.api.waiting import long_poll_id, wait_for_template
 from pychain.base.errors import DecodeError
 from pychain.chain.address import encode_address
 from pychain.chain.block import Block, decode_block

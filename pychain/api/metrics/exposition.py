@@ -16,8 +16,8 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from pychain.api.context import Context
+from pychain.api.http.message import SNIFF_NOT, Counters, Request, Response
 from pychain.api.metrics.families import families
-from pychain.http.message import SNIFF_NOT, Counters, Request, Response
 
 
 class Exposition:

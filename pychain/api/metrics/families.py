@@ -16,12 +16,12 @@ from prometheus_client.core import (
 from pychain import __version__, native
 from pychain.api.backend import Stratum
 from pychain.api.context import Context
+from pychain.api.http.message import Counters
 from pychain.api.meters import Distribution
 from pychain.api.methods.mining import network_hash_rate
 from pychain.api.views.targets import difficulty
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
-from pychain.http.message import Counters
 from pychain.p2p.messages import type_name
 from pychain.p2p.peer import Traffic
 

@@ -9,7 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pychain.api.context import Context
 from pychain.api.endpoint import Resources
-from pychain.api.finder import MAX_MATCHES, MIN_HEX_DIGITS, Part
+from pychain.api.services.search import MAX_MATCHES, MIN_HEX_DIGITS, Part
 from pychain.api.types import Address, HashHex, Height
 from pychain.base.errors import DecodeError
 from pychain.base.input import pasted

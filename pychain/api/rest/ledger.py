@@ -15,9 +15,9 @@ from pychain.api.methods import accounts, mempool
 from pychain.api.methods.accounts import MAX_HISTORY, NO_ADDRESS, AccountView
 from pychain.api.methods.lookups import key_of
 from pychain.api.methods.mempool import NOT_PENDING, MempoolInfo
-from pychain.api.projection import Projected
-from pychain.api.records import Dropped
-from pychain.api.richest import MAX_RICHEST
+from pychain.api.services.projection import Projected
+from pychain.api.services.records import Dropped
+from pychain.api.services.richest import MAX_RICHEST
 from pychain.api.types import Address, Amount, Bytes, Count, FeeRate, HashHex, Height, UnixTime
 from pychain.api.views.codes import qr_code
 from pychain.api.views.history import HistoryView

@@ -12,11 +12,11 @@ from msgspec import Struct
 from pychain.api.backend import Stratum
 from pychain.api.types import Address, Count, UnixTime
 from pychain.base.time import Now
-from pychain.stratum.messages import ErrorCode
-from pychain.stratum.server.registry import ShareMeter, Tally, Worker
+from pychain.mining.stratum.messages import ErrorCode
+from pychain.mining.stratum.server.registry import ShareMeter, Tally, Worker
 
 if TYPE_CHECKING:
-    from pychain.stratum.server.session import Session
+    from pychain.mining.stratum.server.session import Session
 
 
 class RejectedShares(Struct, kw_only=True):

@@ -13,7 +13,6 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.netview import recorded_by, shown_after, view_option, write_page
 from pychain.cli.output import print_json, print_table
 from pychain.cli.schedules import SUFFIX, report_option, run_file
-from pychain.cli.sim.choice import Choice, choose, recorded, warn_of_unreached_traces
 from pychain.cli.sim.compare import compare
 from pychain.cli.sim.options import (
     checked_panels,
@@ -24,16 +23,12 @@ from pychain.cli.sim.options import (
 )
 from pychain.cli.sim.panels import SERIES_PANELS
 from pychain.cli.sim.progress import run_progress
-from pychain.cli.sim.runs import RunFailedError, as_json, assignments, number, print_report, repeated, timed
+from pychain.cli.sim.runs import print_report, timed, warn_of_unreached_traces
 from pychain.cli.sim.serve import serve
 from pychain.cli.sim.shrink import shrink
-from pychain.cli.sim.sources import Code, own_code
-from pychain.cli.sim.summary import summed
 from pychain.cli.sim.swarm import swarm
 from pychain.cli.sim.sweep import sweep
 from pychain.cli.sim.tables import check_table, write_blocks
-from pychain.netview.recording import Recording
-from pychain.plugins import load_plugins
 from pychain.sim.conditions import Conditions
 from pychain.sim.play import Report, Run, play
 from pychain.sim.record import MAX_RECORD_BYTES, Record, decode_record, difference, encode_record, record_of
@@ -41,9 +36,15 @@ from pychain.sim.registries import REGISTRIES
 from pychain.sim.scenario import Parameter, Scenario, described
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.series import Series, SeriesRecorder
+from pychain.sim.sweep.choice import Choice, choose, recorded
+from pychain.sim.sweep.results import RunFailedError, as_json, assignments, number, repeated
+from pychain.sim.sweep.sources import Code, own_code
+from pychain.sim.sweep.summary import summed
 from pychain.sim.world import World
 from pychain.system.files import write_whole
+from pychain.system.plugins import load_plugins
 from pychain.system.reading import naming
+from pychain.testing.netview.recording import Recording
 
 
 @click.group("sim")

@@ -11,7 +11,7 @@ from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json, print_table, progress
 from pychain.cli.schedules import ScheduleFailedError
-from pychain.cli.sim.sweeps import seeds_of
+from pychain.sim.sweep.sweeps import seeds_of
 
 if TYPE_CHECKING:
     from pychain.testing.report import Report

@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
-from pychain.cli.sim.summary import margin
 from pychain.sim.series import Found, Series
+from pychain.sim.sweep.summary import margin
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

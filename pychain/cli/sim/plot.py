@@ -16,10 +16,10 @@ from msgspec import Struct
 
 from pychain.cli.picture import save
 from pychain.cli.sim.panels import SERIES_PANELS, Line
-from pychain.cli.sim.runs import number
-from pychain.cli.sim.summary import Measure, Row, Sweep
 from pychain.sim.play import Report, Value
 from pychain.sim.series import Series
+from pychain.sim.sweep.results import number
+from pychain.sim.sweep.summary import Measure, Row, Sweep
 
 PANEL_IN = (6.4, 2.6)
 FAINT = "#6b7280"

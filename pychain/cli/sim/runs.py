@@ -2,40 +2,20 @@
 
 from __future__ import annotations
 
-import shlex
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from typing import Any
 
 import click
 from msgspec.structs import asdict
 
-from pychain.base.errors import PychainError
-from pychain.cli.output import print_facts
+from pychain.cli.output import print_facts, warn
 from pychain.cli.sim.progress import duration
-from pychain.cli.sim.sources import own_code
 from pychain.sim.conditions import Conditions
-from pychain.sim.play import Report, Value, values
-from pychain.sim.scenario import Scenario
-
-
-class RunFailedError(PychainError):
-    """A check failed, in one run or several."""
-
-
-def repeated(report: Report, scenario: Scenario[Any]) -> str:
-    """The command that repeats a run: all parameters that are not at their defaults, and users' files."""
-    defaults = values(scenario.parameters())
-    changed = [f"{name}={value}" for name, value in report.parameters.items() if value != defaults[name]]
-    words = ["pychain", "sim", "run", report.scenario, "--seed", str(report.seed)]
-    files = [word for origin in report.plugins for word in ("--plugin", str(origin))]
-    return shlex.join([*words, *files, *[word for setting in changed for word in ("--set", setting)]])
-
-
-def as_json(report: Report, scenario: Scenario[Any]) -> dict[str, object]:
-    """The report for programs, with the command that repeats the run."""
-    return {**asdict(report), "sources": own_code().digest, "command": repeated(report, scenario)}
+from pychain.sim.hashrate_profiles import HASH_TRACES
+from pychain.sim.play import Report, values
+from pychain.sim.sweep.choice import Choice
+from pychain.sim.sweep.results import number
 
 
 def print_report(report: Report) -> None:
@@ -73,19 +53,15 @@ def timed() -> Iterator[Callable[[int, float], None]]:
     yield progress
 
 
-def number(value: Value) -> str:
-    """A formatted figure: integers as they are, others to four digits."""
-    if isinstance(value, float) and not value.is_integer():
-        return f"{value:,.1f}" if abs(value) >= 1000 else f"{value:.4g}"
-    return value if isinstance(value, str) else f"{value:,.0f}"
-
-
-def assignments(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, str]:
-    """Parameters from `key=value` words and from shorthand options. UsageError for other words."""
-    given = {name: str(value) for name, value in shorthands.items() if value is not None}
-    for word in settings:
-        name, equals, value = word.partition("=")
-        if not equals or not name:
-            raise click.UsageError(f"--set needs KEY=VALUE, not '{word}'")
-        given[name] = value
-    return given
+def warn_of_unreached_traces(choice: Choice, reports: Iterable[Report]) -> None:
+    """Warn if runs ended before their hash-rate trace changed anything, because they look like runs with the trace."""
+    parameters = [name for name, registry in choice.scenario.registries().items() if registry is HASH_TRACES]
+    shortest_s: dict[str, float] = {}
+    for report in reports:
+        for name in [str(report.parameters[parameter]) for parameter in parameters]:
+            shortest_s[name] = min(report.virtual_s, shortest_s.get(name, report.virtual_s))
+    for name, ended_s in shortest_s.items():
+        first_s = HASH_TRACES.named(name, choice.plugins).first_change_s
+        if first_s is not None and first_s > ended_s:
+            times = f"it begins at {first_s:g} s, and a run ended at {ended_s:g} s"
+            warn(f"no step of hash-rate trace '{name}' was reached: {times}")

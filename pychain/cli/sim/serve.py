@@ -12,9 +12,9 @@ import click
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json
 from pychain.cli.schedules import SUFFIX
-from pychain.cli.sim.choice import choose
 from pychain.cli.sim.completion import complete_scenarios, complete_settings
-from pychain.cli.sim.runs import assignments
+from pychain.sim.sweep.choice import choose
+from pychain.sim.sweep.results import assignments
 from pychain.system.signals import on_first
 
 if TYPE_CHECKING:
@@ -115,8 +115,8 @@ def _plain(nodes: int, topology: str, seed: int, interval_s: float | None) -> Wo
 def _schedule(context: Context, file: Path, seed: int | None) -> World:
     """The network of a fault schedule. What the file plans happens as time passes."""
     from pychain.daemon.settings import load_spec
-    from pychain.plugins import load_plugins
     from pychain.sim.participants import PARTICIPANTS
+    from pychain.system.plugins import load_plugins
     from pychain.testing.networks import Network
     from pychain.testing.running import Run
     from pychain.testing.schedule import participants_of, planned_links, read_schedule
@@ -136,9 +136,9 @@ def _schedule(context: Context, file: Path, seed: int | None) -> World:
 
 def _scenario(context: Context, scenario: str, seed: int, given: Mapping[str, str]) -> World:
     """The nodes of a scenario, which goes on as time passes; at its end they stay."""
-    from pychain.served.gate import Gate
     from pychain.sim.play import play
     from pychain.testing.networks import Network
+    from pychain.testing.sim_server.gate import Gate
     from pychain.testing.virtual import VirtualNetwork
 
     choice = choose(scenario, {name: [value] for name, value in given.items()}, context.plugins)

@@ -10,8 +10,8 @@ import msgspec
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import say
-from pychain.plugins import load_plugins
 from pychain.system.files import write_whole
+from pychain.system.plugins import load_plugins
 
 
 @click.command()

@@ -8,11 +8,11 @@ import click
 
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json
-from pychain.cli.sim.runs import RunFailedError, repeated
 from pychain.sim.play import play
 from pychain.sim.scenarios.swarm import SWARM
 from pychain.sim.swarm.coverage import Coverage
 from pychain.sim.swarm.guide import Guide
+from pychain.sim.sweep.results import RunFailedError, repeated
 from pychain.sim.world import World
 
 REPORT_RUNS = 100

@@ -9,17 +9,18 @@ import click
 
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json, print_table
-from pychain.cli.sim.choice import Choice, warn_of_unreached_traces
 from pychain.cli.sim.completion import complete_settings
 from pychain.cli.sim.options import checked_panels, file_path, panels_option, scenario_argument, shorthand_options
 from pychain.cli.sim.panels import SERIES_PANELS
-from pychain.cli.sim.precision import FIRST_SEEDS, choose_against, needed, widest
 from pychain.cli.sim.progress import sweep_progress
-from pychain.cli.sim.repeatable import check_repeatable
-from pychain.cli.sim.runs import RunFailedError, number, timed
-from pychain.cli.sim.summary import Measure, Sweep, groups, summed
-from pychain.cli.sim.sweeps import Cell, Outcome, cells_of, grid_of, run_all, seeds_of
+from pychain.cli.sim.runs import timed, warn_of_unreached_traces
 from pychain.cli.sim.tables import check_table, write_runs
+from pychain.sim.sweep.choice import Choice
+from pychain.sim.sweep.precision import FIRST_SEEDS, choose_against, needed, widest
+from pychain.sim.sweep.repeatable import check_repeatable
+from pychain.sim.sweep.results import RunFailedError, number
+from pychain.sim.sweep.summary import Measure, Sweep, groups, summed
+from pychain.sim.sweep.sweeps import Cell, Outcome, cells_of, grid_of, run_all, seeds_of
 from pychain.system.cpus import usable_cpus
 
 
@@ -162,7 +163,7 @@ def _run(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: str | No
     else:
         if jobs is not None:
             raise click.UsageError("--jobs is for this machine; a cluster has the workers that it has")
-        from pychain.cli.sim.cluster import check_scheduler, run_on_cluster
+        from pychain.sim.sweep.cluster import check_scheduler, run_on_cluster
 
         check_scheduler(scheduler)
         with sweep_progress(name, len(cells)) as done, timed() as ended:

@@ -15,9 +15,9 @@ import click
 from msgspec.structs import asdict
 
 from pychain.cli.arguments import check_directory
-from pychain.cli.sim.sources import own_code
 from pychain.sim.play import Report
 from pychain.sim.series import Series
+from pychain.sim.sweep.sources import own_code
 from pychain.system.files import write_whole
 
 Line = Mapping[str, object]

@@ -1,7 +1,7 @@
 """`pychain wallet`: wallets of the data directory, and payments from them through its node.
 
-`making` creates wallets and accounts, `restoring` brings them back, `accounts` shows them, `paying` and `bumping` move
-coins, `transfers` does it through files, `shared` has multisig accounts, and `keeping` protects the secrets.
+`create` creates wallets and accounts, `restoring` brings them back, `accounts` shows them, `paying` and `bumping` move
+coins, `transfers` does it through files, `shared` has multisig accounts, and `backup` protects the secrets.
 """
 
 from __future__ import annotations
@@ -11,15 +11,7 @@ from typing import Any
 import click
 
 from pychain.cli.context import common_options
-from pychain.cli.wallet.accounts import address, balance, history, list_
-from pychain.cli.wallet.bumping import bump
-from pychain.cli.wallet.contacts import contacts
-from pychain.cli.wallet.keeping import backup, export, lock, password, unlock
-from pychain.cli.wallet.making import create, import_, watch
-from pychain.cli.wallet.paying import send
-from pychain.cli.wallet.restoring import restore
-from pychain.cli.wallet.shared import shared
-from pychain.cli.wallet.transfers import broadcast, sign
+from pychain.cli.wallet import accounts, backup, bumping, contacts, create, paying, restoring, shared, transfers
 from pychain.system.changes import told
 
 
@@ -53,24 +45,24 @@ def command() -> None:
 
 
 for _command in (
-    create,
-    restore,
-    list_,
-    address,
-    balance,
-    history,
-    send,
-    bump,
-    sign,
-    broadcast,
-    shared,
-    contacts,
-    import_,
-    watch,
-    backup,
-    export,
-    password,
-    unlock,
-    lock,
+    create.create,
+    restoring.restore,
+    accounts.list_,
+    accounts.address,
+    accounts.balance,
+    accounts.history,
+    paying.send,
+    bumping.bump,
+    transfers.sign,
+    transfers.broadcast,
+    shared.shared,
+    contacts.contacts,
+    create.import_,
+    create.watch,
+    backup.backup,
+    backup.export,
+    backup.password,
+    backup.unlock,
+    backup.lock,
 ):
     command.add_command(_command)

@@ -15,8 +15,8 @@ from pychain.cli.wallet.common import account_option, add_account, address_of, d
 from pychain.cli.wallet.spendable import Chain
 from pychain.client import Client
 from pychain.client.results import Account, HistoryEntry
-from pychain.keystore import KeystoreError
-from pychain.keystore.unlocked import unlocked_until
+from pychain.wallet.keystore import KeystoreError
+from pychain.wallet.keystore.unlocked import unlocked_until
 
 INCOMING_LISTED = 1_000
 """The most pending payments to one account that a node lists in a history."""

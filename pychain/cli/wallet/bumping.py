@@ -32,10 +32,10 @@ from pychain.cli.wallet.common import wallet_option
 from pychain.cli.wallet.spending import members_to_sign, payment_digest, signed_by, signers_of, spend_facts
 from pychain.cli.wallet.transfer_files import TransferOutput
 from pychain.client import Client
-from pychain.keystore import AccountName
-from pychain.keystore.sweeps import Sweeps
 from pychain.wallet.document import Draft, Spend
 from pychain.wallet.errors import WalletError
+from pychain.wallet.keystore import AccountName
+from pychain.wallet.keystore.sweeps import Sweeps
 from pychain.wallet.payment import Payment, replacement_fee
 
 

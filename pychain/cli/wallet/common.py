@@ -11,7 +11,7 @@ import click
 from pychain.chain.address import encode_address
 from pychain.cli.context import Context
 from pychain.cli.output import print_facts, print_json
-from pychain.keystore import COSTS, DEFAULT_WALLET, AccountName, KeystoreError, OpenWallet, SealedWallet
+from pychain.wallet.keystore import COSTS, DEFAULT_WALLET, AccountName, KeystoreError, OpenWallet, SealedWallet
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -77,7 +77,7 @@ def change_accounts(
     context: Context, name: str, password: str, change: Callable[[OpenWallet], OpenWallet]
 ) -> SealedWallet:
     """Changes a wallet's accounts. If the wallet is unlocked, payments from the new ones need no password either."""
-    from pychain.keystore.unlocked import renew
+    from pychain.wallet.keystore.unlocked import renew
 
     changed = context.keystore.change(name, password, change)
     with suppress(KeystoreError, OSError):  # the account is there; at worst a payment asks for the password

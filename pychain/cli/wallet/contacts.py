@@ -9,8 +9,8 @@ from pychain.chain.address import encode_address
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json, print_table
 from pychain.cli.recipients import looks_like_address, named_accounts, parse_address
-from pychain.keystore import KeystoreError
-from pychain.keystore.contacts import Contacts
+from pychain.wallet.keystore import KeystoreError
+from pychain.wallet.keystore.contacts import Contacts
 from pychain.wallet.payment import check_recipient
 
 

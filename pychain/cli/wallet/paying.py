@@ -42,9 +42,9 @@ from pychain.cli.wallet.spending import (
 from pychain.cli.wallet.transfer_files import TransferOutput
 from pychain.cli.wallet.transfers import confirm_draft, output_option, signing_doubts
 from pychain.client import Client
-from pychain.keystore import AccountName
-from pychain.keystore.sweeps import Sweeps
 from pychain.wallet.document import Draft
+from pychain.wallet.keystore import AccountName
+from pychain.wallet.keystore.sweeps import Sweeps
 from pychain.wallet.payment import Payment, sign_transfer
 
 ALL = "all"

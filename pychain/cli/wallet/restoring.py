@@ -18,16 +18,16 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json, warn
 from pychain.cli.secret import get_password, opened, passphrase_option, password_option
 from pychain.cli.unused import refuse_unused, warn_unused
+from pychain.cli.wallet.account_discovery import Found, search_accounts
 from pychain.cli.wallet.common import change_accounts, cost_option, described, show_accounts
-from pychain.cli.wallet.further import Found, search_accounts
+from pychain.cli.wallet.create import first_account_option, refuse_existing
 from pychain.cli.wallet.keys import Phrase, get_secret, mnemonic_kind, passphrase_in, stated_key
-from pychain.cli.wallet.making import first_account_option, refuse_existing
-from pychain.keystore import COSTS, DEFAULT_WALLET, KeystoreError, OpenWallet, SealedWallet, wallet_of
-from pychain.keystore.accounts import MAX_ACCOUNTS, free_label
-from pychain.keystore.errors import WrongPasswordError
-from pychain.keystore.format import MAX_FILE_BYTES, decode
 from pychain.wallet.derivation import account_key
 from pychain.wallet.errors import WalletError
+from pychain.wallet.keystore import COSTS, DEFAULT_WALLET, KeystoreError, OpenWallet, SealedWallet, wallet_of
+from pychain.wallet.keystore.accounts import MAX_ACCOUNTS, free_label
+from pychain.wallet.keystore.errors import WrongPasswordError
+from pychain.wallet.keystore.format import MAX_FILE_BYTES, decode
 from pychain.wallet.mnemonic import parse_mnemonic, seed_of
 
 MAX_SHARED_ADDED = 100

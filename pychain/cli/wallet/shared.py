@@ -23,17 +23,17 @@ from pychain.cli.recipients import complete_recipients, named_accounts, parse_re
 from pychain.cli.secret import password_of, password_option
 from pychain.cli.unused import refuse_unused
 from pychain.cli.wallet.common import wallet_option
-from pychain.cli.wallet.conditions import condition_text, read_condition
 from pychain.cli.wallet.outputs import default_path, directory_locked
 from pychain.cli.wallet.spendable import Chain, known_shared_accounts
 from pychain.cli.wallet.spending import condition_of, name_of
 from pychain.client import Client
-from pychain.keystore import AccountName, KeystoreError, OpenWallet
-from pychain.keystore.confirmations import Confirmations
 from pychain.system.files import is_standard_output, open_input, write_whole
 from pychain.system.reading import naming
+from pychain.wallet.conditions import condition_text, read_condition
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import PrivateKey
+from pychain.wallet.keystore import AccountName, KeystoreError, OpenWallet
+from pychain.wallet.keystore.confirmations import Confirmations
 from pychain.wallet.payment import Payment, check_recipient
 from pychain.wallet.shared import (
     MAX_DOCUMENT_BYTES,

@@ -11,10 +11,10 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.cli.context import Context
 from pychain.cli.payments import ask_if_running
-from pychain.cli.wallet.conditions import lock_text
 from pychain.client import Client
-from pychain.keystore import AccountName, KeystoreError
+from pychain.wallet.conditions import lock_text
 from pychain.wallet.errors import WalletError
+from pychain.wallet.keystore import AccountName, KeystoreError
 
 PLAUSIBLE_YEARS = 10
 """A later timelock is more likely a mistyped year, or a Unix time given as a height."""

@@ -21,15 +21,15 @@ from pychain.cli.payments import (
 )
 from pychain.cli.recipients import names_by_address
 from pychain.cli.secret import opened
-from pychain.cli.wallet.conditions import condition_text, lock_text, time_text, way_text
 from pychain.client import Client
 from pychain.client.results import PendingPayment
-from pychain.keystore import AccountName, SealedWallet
-from pychain.keystore.signed import SignedPayments
-from pychain.keystore.unlocked import AgentKey, unlocked_until
+from pychain.wallet.conditions import condition_text, lock_text, time_text, way_text
 from pychain.wallet.document import Draft, Spend
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import Signer
+from pychain.wallet.keystore import AccountName, SealedWallet
+from pychain.wallet.keystore.signed import SignedPayments
+from pychain.wallet.keystore.unlocked import AgentKey, unlocked_until
 from pychain.wallet.payment import Payment
 
 

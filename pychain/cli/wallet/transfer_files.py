@@ -19,12 +19,12 @@ from pychain.cli.payments import ask_if_running, is_same_payment, pending_paymen
 from pychain.cli.wallet.outputs import default_path, directory_locked
 from pychain.cli.wallet.spending import own_keys, spend_facts
 from pychain.client import Client
-from pychain.keystore import SealedWallet
 from pychain.system.files import is_standard_output, open_input, write_whole
 from pychain.system.irreplaceable import refuse_irreplaceable
 from pychain.system.reading import naming
 from pychain.wallet.document import MAX_DOCUMENT_BYTES, Draft, decode_draft, encode_draft
 from pychain.wallet.errors import WalletError
+from pychain.wallet.keystore import SealedWallet
 
 
 def read_copies(context: Context, file: str, copies: Sequence[str]) -> Draft:

@@ -41,9 +41,9 @@ from pychain.cli.wallet.spending import (
 from pychain.cli.wallet.transfer_files import TransferOutput, read_copies
 from pychain.client import Client, RefusedError
 from pychain.client.results import PendingPayment
-from pychain.keystore import AccountName, SealedWallet
 from pychain.wallet.document import Draft
 from pychain.wallet.errors import WalletError
+from pychain.wallet.keystore import AccountName, SealedWallet
 
 output_option = click.option(
     "--output", type=FilePath(), metavar="FILE", help="File for the transfer ('-': standard output)."

@@ -10,9 +10,9 @@ from typing import Protocol, cast
 from pychain.base.errors import DecodeError
 from pychain.base.hosts import subscriber
 from pychain.base.time import Now
-from pychain.stratum.lines import LineFramer
-from pychain.stratum.server.limits import KEEPALIVE_S, MAX_LINE_BYTES, MAX_UNSENT_BYTES
-from pychain.stratum.server.session import Effect, End, Say, Session, Solved
+from pychain.mining.stratum.lines import LineFramer
+from pychain.mining.stratum.server.limits import KEEPALIVE_S, MAX_LINE_BYTES, MAX_UNSENT_BYTES
+from pychain.mining.stratum.server.session import Effect, End, Say, Session, Solved
 from pychain.system.sockets import disable_delay, set_option
 
 GRACE_S = 2.0

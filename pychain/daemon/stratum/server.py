@@ -18,13 +18,9 @@ from pychain.chain.hashes import hash_hex
 from pychain.daemon.clock import Clock
 from pychain.daemon.stratum.connection import MinerConnection
 from pychain.ledger.template import BlockTemplate
-from pychain.node.events import Event, NewTip
-from pychain.node.queries import Queries
-from pychain.node.requests import INCONCLUSIVE, Answer, GetTemplate, Request, SubmitBlock
-from pychain.p2p.netaddress import NetAddress
-from pychain.stratum.server.fairness import Places, Standing, Turns
-from pychain.stratum.server.jobs import Workbook
-from pychain.stratum.server.limits import (
+from pychain.mining.stratum.server.fairness import Places, Standing, Turns
+from pychain.mining.stratum.server.jobs import Workbook
+from pychain.mining.stratum.server.limits import (
     EXTRANONCE1_BYTES,
     LOOP_TIME,
     MANY_TRANSFERS,
@@ -37,8 +33,12 @@ from pychain.stratum.server.limits import (
     SWEEP_S,
     TURN_NS,
 )
-from pychain.stratum.server.registry import Registry
-from pychain.stratum.server.session import Effect, Session, Solved
+from pychain.mining.stratum.server.registry import Registry
+from pychain.mining.stratum.server.session import Effect, Session, Solved
+from pychain.node.events import Event, NewTip
+from pychain.node.queries import Queries
+from pychain.node.requests import INCONCLUSIVE, Answer, GetTemplate, Request, SubmitBlock
+from pychain.p2p.netaddress import NetAddress
 from pychain.system.entropy import SystemEntropy
 
 _log = logging.getLogger(__name__)

@@ -26,9 +26,9 @@ from pychain.node.libp2p.announcer import Announcer
 from pychain.node.libp2p.gossip_bridge import topics
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.guests import Guests, concerning, dialable, network_of
 from pychain.p2p.handshake import LIBP2P_SERVICE
 from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.libp2p_peers import Guests, concerning, dialable, network_of
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress

@@ -27,8 +27,8 @@ from pychain.libp2p.gossip_link import GossipLink
 from pychain.libp2p.gossipsub import Arrived, Gossipsub, Verdict
 from pychain.libp2p.pubsub import Message
 from pychain.p2p.compact import CompactBlocks, PartialBlock, compact_block
-from pychain.p2p.guests import Guests
 from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.libp2p_peers import Guests
 from pychain.p2p.limits import MAX_TX_BYTES
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import STANDARD, CompactBlock, GoodbyeCode

@@ -22,9 +22,9 @@ from pychain.libp2p.multiaddr import Multiaddr
 from pychain.node.config import Libp2pConfig
 from pychain.node.events import Notice
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.guests import Guests, dialable
 from pychain.p2p.handshake import OurSide
 from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.libp2p_peers import Guests, dialable
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pychain.base.time import Now
 from pychain.libp2p.connection import Event
 from pychain.libp2p.relay_server import RelayServer
-from pychain.p2p.guests import Guests, network_of
 from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.libp2p_peers import Guests, network_of
 from pychain.p2p.manager import Manager
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers

@@ -28,8 +28,8 @@ from pychain.node.config import Libp2pConfig
 from pychain.node.events import Notice
 from pychain.node.libp2p.announcer import Announcer
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
-from pychain.p2p.guests import Guests, concerning, dialable
 from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.libp2p_peers import Guests, concerning, dialable
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import printable
 from pychain.p2p.netaddress import NetAddress

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
+from pychain.consensus.specification.transactions import Payment
 from pychain.sim.checkers.oracle import Judged, Oracle
-from pychain.testing.specification.transactions import Payment
 
 Slot = tuple[bytes, int]
 """An account and a sequence. A chain has at most one transfer in each slot."""

@@ -14,14 +14,14 @@ from functools import partial
 from msgspec import Struct
 
 from pychain.base.time import NS
+from pychain.consensus.specification.rules import BrokenRuleError
+from pychain.consensus.specification.transactions import Payment
 from pychain.node.events import Event, NewTip, TransferAccepted, TransferDropped
 from pychain.node.requests import Answer, DropTransfer, Refused, SubmitTransfer
 from pychain.sim.checkers.history import ChainView, History, Slot, slot_of
 from pychain.sim.checkers.oracle import shown
 from pychain.sim.checkers.violation import Case, is_honest
 from pychain.sim.host import Host
-from pychain.testing.specification.rules import BrokenRuleError
-from pychain.testing.specification.transactions import Payment
 
 KEPT_DEPTH = 100
 """A node keeps its own transfers until they are this many blocks deep."""

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from pychain.base.time import NS
 from pychain.consensus.rulebook import Rulebook
-from pychain.sim.bulk import Bulk
+from pychain.sim.block_padding import Bulk
 from pychain.sim.checkers.oracle import Judged, Oracle, shown
 from pychain.sim.events import EventHeap
 from pychain.sim.host import Host

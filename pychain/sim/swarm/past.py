@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pychain.consensus.specification.headers import work_of
 from pychain.ledger.memory_store import MemoryStore
 from pychain.node.requests import LoadBlocks
 from pychain.sim.checkers import Inspector
@@ -9,7 +10,6 @@ from pychain.sim.checkers.oracle import Judged
 from pychain.sim.stage import GENESIS_WORK
 from pychain.sim.swarm.forge import Draft
 from pychain.sim.world import World
-from pychain.testing.specification.headers import work_of
 
 LOAD_S = 600
 

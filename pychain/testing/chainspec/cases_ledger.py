@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
+from pychain.consensus.specification.state import MAX_HALVINGS
 from pychain.testing.chainspec.limits import (
     ALICE,
     ALICE_FUNDS,
@@ -18,7 +19,6 @@ from pychain.testing.chainspec.limits import (
     SUBSIDY,
 )
 from pychain.testing.chainspec.story import Case, Story, case
-from pychain.testing.specification.state import MAX_HALVINGS
 
 CASES: list[Case] = []
 ledger_case = partial(case, into=CASES)

@@ -7,11 +7,11 @@ from hashlib import sha512
 
 from nacl import bindings
 
+from pychain.consensus.specification.signatures import L as ED25519_ORDER
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.keys import Signer, signer
 from pychain.testing.chainspec.limits import ALICE, BOB
 from pychain.testing.chainspec.story import Case, Story, case
-from pychain.testing.specification.signatures import L as ED25519_ORDER
 
 CASES: list[Case] = []
 signature_case = partial(case, into=CASES)

@@ -5,17 +5,17 @@ from __future__ import annotations
 from functools import partial
 from itertools import count
 
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import MINER, Forged
-from pychain.testing.chainspec.limits import ALICE, BOB, COINBASE_BYTES, MAX_BLOCK_BYTES, SUBSIDY, TRANSFER_BYTES
-from pychain.testing.chainspec.story import Case, Story, case
-from pychain.testing.specification.transactions import (
+from pychain.consensus.specification.transactions import (
     MAX_EXTRA_BYTES,
     MAX_MARK_BYTES,
     MAX_MEMO_BYTES,
     MIN_EXTRA_BYTES,
     MIN_LATER_BYTES,
 )
+from pychain.testing.chainspec import wire
+from pychain.testing.chainspec.forge import MINER, Forged
+from pychain.testing.chainspec.limits import ALICE, BOB, COINBASE_BYTES, MAX_BLOCK_BYTES, SUBSIDY, TRANSFER_BYTES
+from pychain.testing.chainspec.story import Case, Story, case
 
 CASES: list[Case] = []
 structure_case = partial(case, into=CASES)

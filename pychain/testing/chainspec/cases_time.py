@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
+from pychain.consensus.specification.branch import MEDIAN_SPAN
 from pychain.testing.chainspec.limits import ALICE, BOB, CLOCK, MAX_FUTURE_S, NETWORK, SPACING_S, START_TIME
 from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME
 from pychain.testing.chainspec.story import Case, Story, case
-from pychain.testing.specification.branch import MEDIAN_SPAN
 
 CASES: list[Case] = []
 time_case = partial(case, into=CASES)

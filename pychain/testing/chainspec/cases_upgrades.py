@@ -6,10 +6,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from pychain.consensus.specification.transactions import MAX_EXTRA_BYTES, MAX_MARK_BYTES, MAX_MEMO_BYTES
 from pychain.testing.chainspec.limits import ALICE, BOB, MAX_BLOCK_BYTES, NETWORK, TRANSFER_BYTES
 from pychain.testing.chainspec.network import Network
 from pychain.testing.chainspec.story import Case, Story, case
-from pychain.testing.specification.transactions import MAX_EXTRA_BYTES, MAX_MARK_BYTES, MAX_MEMO_BYTES
 
 CASES: list[Case] = []
 upgrade_case = partial(case, into=CASES)

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from functools import cached_property
 from hashlib import sha256
 
+from pychain.consensus.specification.transactions import MAX_EXTRA_BYTES
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.network import Network
-from pychain.testing.specification.transactions import MAX_EXTRA_BYTES
 
 FEES = {1: slice(1 + 32 + 8 + 32 + 8, 1 + 32 + 8 + 32 + 8 + 8), 2: slice(3 + 8 + 32 + 8, 3 + 8 + 32 + 8 + 8)}
 """Where in a transfer its fee is, by its type."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from pychain.consensus.specification.encoding import COINBASE, TRANSFER, U64_MAX
+from pychain.consensus.specification.transactions import SIGNATURE_BYTES
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
-from pychain.testing.specification.encoding import COINBASE, TRANSFER, U64_MAX
-from pychain.testing.specification.transactions import SIGNATURE_BYTES
 
 TRANSFER_BYTES = 1 + TRANSFER.size + SIGNATURE_BYTES
 """A transfer without memo."""

@@ -6,8 +6,8 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
-from pychain.testing.specification import network as specification
-from pychain.testing.specification.state import subsidy
+from pychain.consensus.specification import network as specification
+from pychain.consensus.specification.state import subsidy
 
 GENESIS_TIME = 1_700_000_000
 EASY_BITS = 0x207FFFFF

@@ -1,11 +1,12 @@
-"""The specification (`pychain.testing.specification`) as a `ChainDriver`, with which every other chain is compared."""
+"""The specification (`pychain.consensus.specification`) as a `ChainDriver`, with which every other chain is
+compared."""
 
 from __future__ import annotations
 
+from pychain.consensus.specification.chain import Chain
+from pychain.consensus.specification.rules import RULES
+from pychain.consensus.specification.state import State
 from pychain.testing.chainspec.driver import ACCEPTED, Verdict, pending, rejected
-from pychain.testing.specification.chain import Chain
-from pychain.testing.specification.rules import RULES
-from pychain.testing.specification.state import State
 
 TOO_EARLY = {code for code, rule in RULES.items() if rule.blame == "nobody"}
 

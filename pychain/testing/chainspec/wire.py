@@ -1,4 +1,4 @@
-"""Bytes of headers, transactions and blocks, written by the layouts of `pychain.testing.specification`.
+"""Bytes of headers, transactions and blocks, written by the layouts of `pychain.consensus.specification`.
 
 The executable chain specification makes all its blocks with it, so a case holds if the specification and the chain
 under test read the same in them. Nothing of the node is imported.
@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import count
 
-from pychain.testing.specification.encoding import COINBASE, HEADER, LATER, LOCK, SHARED, TRANSFER
-from pychain.testing.specification.encoding import compact_size as compact_size
-from pychain.testing.specification.hashing import merkle_root as merkle_root
-from pychain.testing.specification.hashing import sha256d as sha256d
-from pychain.testing.specification.headers import target_of as target_of
-from pychain.testing.specification.transactions import Way as Way
-from pychain.testing.specification.transactions import shared_signing_message as shared_signing_message
-from pychain.testing.specification.transactions import signing_message as signing_message
+from pychain.consensus.specification.encoding import COINBASE, HEADER, LATER, LOCK, SHARED, TRANSFER
+from pychain.consensus.specification.encoding import compact_size as compact_size
+from pychain.consensus.specification.hashing import merkle_root as merkle_root
+from pychain.consensus.specification.hashing import sha256d as sha256d
+from pychain.consensus.specification.headers import target_of as target_of
+from pychain.consensus.specification.transactions import Way as Way
+from pychain.consensus.specification.transactions import shared_signing_message as shared_signing_message
+from pychain.consensus.specification.transactions import signing_message as signing_message
 
 
 def shown(digest: bytes) -> str:

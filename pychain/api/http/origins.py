@@ -1,0 +1,84 @@
+"""Web pages of other origins that may use a site: the CORS protocol of the Fetch standard, for origins that are named.
+
+A page gets no more than any other program: no cookie and no password of the browser is ever accepted, so calls need one
+that the page itself has.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Iterable
+from http import HTTPStatus
+from urllib.parse import urlsplit
+
+from msgspec import structs
+
+from pychain.api.http.message import App, Handler, Header, Outcome, Request, Response, Route, Sink, Stream
+from pychain.base.errors import ConfigError
+
+_ORIGIN = re.compile(r"https?://(\[[0-9a-f:.]+\]|[a-z0-9._-]+)(:[0-9]{1,5})?")
+_OWN_PORTS = {"http": 80, "https": 443}
+_PERMISSION: tuple[Header, ...] = (
+    (b"access-control-allow-methods", b"GET, POST"),
+    (b"access-control-allow-headers", b"authorization, content-type, last-event-id"),
+    (b"access-control-max-age", b"600"),
+)
+_SHOWN: Header = (b"access-control-expose-headers", b"last-event-id")
+"""Where a stream begins, for pages that read it by themselves."""
+
+
+def parse_origin(text: str) -> str:
+    """An origin as browsers send it, such as `http://localhost:5173`. ConfigError for anything else."""
+    plain = text.strip().lower().removesuffix("/")
+    if not _ORIGIN.fullmatch(plain):
+        raise ConfigError(f"'{text}' is no origin such as http://localhost:5173")
+    parts = urlsplit(plain)
+    return plain.removesuffix(f":{_OWN_PORTS[parts.scheme]}")
+
+
+class Origins:
+    """An app that pages of some origins may use, too."""
+
+    def __init__(self, app: App, origins: Iterable[str]) -> None:
+        self._app = app
+        self._origins = {parse_origin(each).encode() for each in origins}
+
+    def route(self, request: Request) -> Route:
+        """The app's route, whose answer such a page can read; or the permission that a browser asks for before."""
+        origin = request.headers.get(b"origin", b"")
+        if origin not in self._origins:
+            return self._app.route(request)
+        headers = ((b"access-control-allow-origin", origin), (b"vary", b"origin"))
+        if request.method == b"OPTIONS" and b"access-control-request-method" in request.headers:
+            permission = Response(HTTPStatus.NO_CONTENT.value, b"", (*headers, *_PERMISSION))
+            return Route(lambda _: permission)
+        route = self._app.route(request)
+        return Route(_readable(route.serve, headers), route.body_limit)
+
+
+def _readable(serve: Handler, headers: tuple[Header, ...]) -> Handler:
+    def mark(outcome: Outcome) -> Outcome:
+        if isinstance(outcome, Response):
+            return structs.replace(outcome, headers=(*outcome.headers, *headers))
+        return _ReadableStream(outcome, headers)
+
+    async def later(outcome: Awaitable[Outcome]) -> Outcome:
+        return mark(await outcome)
+
+    def answer(request: Request) -> Outcome | Awaitable[Outcome]:
+        outcome = serve(request)
+        return later(outcome) if isinstance(outcome, Awaitable) else mark(outcome)
+
+    return answer
+
+
+class _ReadableStream:
+    """A stream with more headers."""
+
+    def __init__(self, stream: Stream, headers: tuple[Header, ...]) -> None:
+        self.headers = (*stream.headers, *headers, _SHOWN)
+        self.paused, self.gone = stream.paused, stream.gone
+        self._stream = stream
+
+    def opened(self, sink: Sink) -> None:
+        self._stream.opened(sink)

@@ -1,0 +1,228 @@
+"""`pychain wallet backup`, `export`, `password`, `unlock` and `lock`: protecting the secrets."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+import click
+import msgspec
+
+from pychain.base.text import readable
+from pychain.cli.arguments import FilePath
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.output import moment, print_facts, print_json, warn
+from pychain.cli.secret import get_new_password, new_password_option, opened, password_option
+from pychain.cli.wallet.common import address_of, complete_wallets, wallet_option
+from pychain.system.files import is_standard_output, write_whole
+from pychain.wallet.errors import WalletError
+from pychain.wallet.keystore import COSTS, DEFAULT_WALLET, Keystore, KeystoreError, SealedWallet
+
+DEFAULT_UNLOCK_S = 300
+
+
+@click.command()
+@click.argument("file", metavar="[FILE]", type=FilePath(), required=False)
+@wallet_option
+@common_options
+@pass_context
+def backup(context: Context, file: str | None, name: str) -> None:
+    """Copy a wallet's encrypted file, by default to pychain-NETWORK-WALLET.json.
+
+    \b
+        pychain wallet backup
+        pychain wallet backup /media/stick/savings.json --wallet savings
+        pychain wallet restore /media/stick/savings.json savings
+    The copy opens with the password that the wallet has now. It has all accounts, imported and watched ones too; those
+    that you add later need a new copy, unless the mnemonic covers them.
+    """
+    data = context.keystore.copy(name)
+    standard_name = f"pychain-{context.spec.name}-{name}.json"
+    path = Path(file or standard_name)
+    if path.is_dir():
+        path /= standard_name
+    _write_new(path, data)
+    if is_standard_output(path):
+        return
+    if context.json:
+        print_json({"wallet": name, "file": str(path)})
+    else:
+        click.echo(readable(f"Wallet '{name}' is copied to {path}."))
+
+
+@click.command()
+@wallet_option
+@click.option("--account", "label", metavar="LABEL", help="Export this account's private key instead.")
+@click.option(
+    "--output",
+    type=FilePath(),
+    metavar="FILE",
+    help="Write it to a new FILE that only you can read, instead of printing it.",
+)
+@password_option
+@common_options
+@pass_context
+def export(context: Context, name: str, label: str | None, output: str | None, password_file: str | None) -> None:
+    """Show a wallet's mnemonic, or one account's private key.
+
+    \b
+        pychain wallet export
+        pychain wallet export --account rent --output rent.key
+    Anyone who sees it can take the coins. A BIP 39 passphrase is exported with the mnemonic, also by --output.
+    """
+    wallet = context.keystore.load(name)
+    account = None if label is None else wallet.account(label)
+    secrets = wallet.unlock("") if wallet.box is None else opened(wallet, password_file)[0]
+    facts: dict[str, str] = {"wallet": name}
+    if account is not None:
+        key = secrets.keys().get(account.label)
+        if key is None:
+            raise WalletError(f"account '{account.label}' is watch-only: its key is not here")
+        secret = key.seed.hex()
+        facts |= {"account": account.label, "address": address_of(context, account), "private_key": secret}
+    else:
+        if secrets.mnemonic is None:
+            raise WalletError(f"wallet '{name}' has no mnemonic; --account exports one account's key")
+        secret = secrets.mnemonic
+        facts |= {"mnemonic": secret}
+        if secrets.passphrase:
+            facts |= {"passphrase": secrets.passphrase}
+    if output is not None:
+        _write_new(Path(output), _exported(context, wallet, facts, secret))
+        if account is None:
+            _warn_of_other_accounts(context, name, wallet)
+        if context.json and not is_standard_output(Path(output)):
+            print_json({"wallet": name, "file": output})
+    elif context.json:
+        print_json(facts)
+    else:
+        print_facts(facts.items())
+        if account is None and readable(secrets.passphrase.strip()) != secrets.passphrase:
+            warn("the passphrase has characters that this output does not show exactly: use --output or --json")
+
+
+def _exported(context: Context, wallet: SealedWallet, facts: Mapping[str, str], secret: str) -> bytes:
+    """Returns the file of an export: the bare secret, or JSON if it has a passphrase.
+
+    JSON keeps every character of the passphrase, and the address lets `restore` check the result.
+    """
+    if "passphrase" not in facts:
+        return f"{secret}\n".encode()
+    first = next(account for account in wallet.accounts if account.path is not None)
+    return msgspec.json.format(msgspec.json.encode({**facts, "address": address_of(context, first)})) + b"\n"
+
+
+def _warn_of_other_accounts(context: Context, name: str, wallet: SealedWallet) -> None:
+    others = [f"'{account.label}' ({account.kind})" for account in wallet.accounts if account.path is None]
+    if others:
+        advice = context.hint(f"`pychain wallet backup --wallet {name}` copies all accounts")
+        warn(f"the recovery phrase does not cover {', '.join(others)}. {advice}")
+
+
+@click.command()
+@click.argument("name", default=DEFAULT_WALLET, shell_complete=complete_wallets)
+@click.option("--kdf", "cost", type=click.Choice(list(COSTS)), help="Also change the cost of guessing the password.")
+@password_option
+@new_password_option
+@common_options
+@pass_context
+def password(
+    context: Context, name: str, cost: str | None, password_file: str | None, new_password_file: str | None
+) -> None:
+    """Change a wallet's password.
+
+    \b
+        pychain wallet password
+        pychain wallet password savings --password-file old.txt --new-password-file new.txt
+    Old copies of the file still open with the old password.
+    """
+    from pychain.wallet.keystore.unlocked import lock as end_agent
+
+    keystore = context.keystore
+    _, old = opened(_named(keystore, name), password_file)  # report a wrong one before asking for a new one
+    keystore.change_password(name, old, get_new_password(new_password_file), COSTS[cost] if cost else None)
+    end_agent(keystore.directory, name)
+    if context.json:
+        print_json({"wallet": name})
+    else:
+        click.echo(f"The password of wallet '{name}' is changed.")
+
+
+@click.command()
+@click.argument("name", default=DEFAULT_WALLET, shell_complete=complete_wallets)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.IntRange(1, 24 * 3600),
+    default=DEFAULT_UNLOCK_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time until the wallet is locked again.",
+)
+@password_option
+@common_options
+@pass_context
+def unlock(context: Context, name: str, timeout_s: int, password_file: str | None) -> None:
+    """Pay from a wallet without its password for a while.
+
+    \b
+        pychain wallet unlock
+        pychain wallet unlock savings --timeout 3600
+    A separate process keeps the keys in memory and signs transfers for you; it ends when the time is up, or at
+    `pychain wallet lock`. Everything else that needs the password still asks for it.
+    """
+    from pychain.wallet.keystore.unlocked import unlock as start_agent
+
+    keystore = context.keystore
+    wallet = _named(keystore, name)
+    if wallet.box is None:
+        raise WalletError(f"wallet '{name}' is watch-only: it has no keys to unlock")
+    keys = opened(wallet, password_file)[0].keys()
+    with keystore.locked(name):
+        until = start_agent(keystore.directory, name, keys.values(), timeout_s)
+    if context.json:
+        print_json({"wallet": name, "unlocked_until": until})
+    else:
+        click.echo(f"Wallet '{name}' is unlocked until {moment(until)}.")
+
+
+@click.command()
+@click.argument("name", default=DEFAULT_WALLET, shell_complete=complete_wallets)
+@common_options
+@pass_context
+def lock(context: Context, name: str) -> None:
+    """Forget the keys of an unlocked wallet.
+
+    \b
+        pychain wallet lock
+    """
+    from pychain.wallet.keystore.unlocked import lock as end_agent
+
+    keystore = context.keystore
+    _named(keystore, name)
+    was_unlocked = end_agent(keystore.directory, name)
+    if context.json:
+        print_json({"wallet": name, "was_unlocked": was_unlocked})
+    else:
+        click.echo(f"Wallet '{name}' is locked." if was_unlocked else f"Wallet '{name}' was not unlocked.")
+
+
+def _named(keystore: Keystore, name: str) -> SealedWallet:
+    """The wallet that a command's only word names. Some type their password there, so no refusal repeats it."""
+    try:
+        return keystore.load(name)
+    except KeystoreError:
+        if name == DEFAULT_WALLET or name in keystore.names():
+            raise
+        raise WalletError("there is no wallet of this name: `pychain wallet list` shows yours") from None
+
+
+def _write_new(path: Path, data: bytes) -> None:
+    """Write a file that only its owner can read, never over another one, and read it back."""
+    if path.is_file() and not is_standard_output(path):
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
+    write_whole(path, data)
+    if path.is_file() and not is_standard_output(path) and path.read_bytes() != data:
+        raise OSError(errno.EIO, "the file was not written correctly", str(path))

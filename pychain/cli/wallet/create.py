@@ -1,0 +1,207 @@
+"""`pychain wallet create`, `import` and `watch`: creating wallets and accounts."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import click
+
+from pychain.base.errors import PychainError, fault_line
+from pychain.cli.arguments import FilePath
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.output import print_facts
+from pychain.cli.recipients import parse_address
+from pychain.cli.secret import get_password, passphrase_option, password_of, password_option
+from pychain.cli.unused import warn_unused
+from pychain.cli.wallet.common import add_account, cost_option, show_account, wallet_option
+from pychain.cli.wallet.keys import KEY, get_secret, passphrase_in
+from pychain.system.entropy import SystemEntropy
+from pychain.wallet.errors import WalletError
+from pychain.wallet.keys import DEV_KEYS, dev_key
+from pychain.wallet.keystore import (
+    COSTS,
+    DEFAULT_LABEL,
+    DEFAULT_WALLET,
+    Keystore,
+    OpenWallet,
+    wallet_of,
+)
+from pychain.wallet.mnemonic import DEFAULT_WORDS, WORD_COUNTS, new_mnemonic
+from pychain.wallet.payment import check_recipient
+
+CONFIRMED_WORDS = 2
+"""Words of a new mnemonic that have to be typed back."""
+
+first_account_option = click.option(
+    "--account", "label", default=DEFAULT_LABEL, show_default=True, metavar="LABEL", help="Name of the first account."
+)
+
+
+@click.command()
+@click.argument("name", default=DEFAULT_WALLET)
+@first_account_option
+@click.option(
+    "--words",
+    type=click.Choice([str(count) for count in WORD_COUNTS]),
+    default=str(DEFAULT_WORDS),
+    show_default=True,
+    help="Number of words of the mnemonic.",
+)
+@passphrase_option
+@cost_option
+@password_option
+@common_options
+@pass_context
+def create(
+    context: Context,
+    name: str,
+    label: str,
+    words: str,
+    passphrase_file: str | None,
+    cost: str,
+    password_file: str | None,
+) -> None:
+    """Make a new wallet with one account, and show its mnemonic.
+
+    \b
+        pychain wallet create
+        pychain wallet create savings --network test
+        pychain wallet create --json --password-file secret.txt
+    Write the mnemonic down: it is enough to restore the wallet, and enough to empty it. The password protects only the
+    file; if the password is lost, only the mnemonic brings the wallet back.
+    """
+    refuse_existing(context.keystore, name)
+    if sys.stdout is None:
+        raise WalletError("standard output is closed, so nobody would see the mnemonic")
+    mnemonic = new_mnemonic(SystemEntropy(), int(words))
+    wallet = wallet_of(mnemonic, passphrase_in(passphrase_file), [label])
+    password = get_password(password_file)
+    if sys.stdin.isatty() and not context.json and not context.spec.dev:  # nobody writes down words for play money
+        with _words_shown():
+            _have_it_written_down(mnemonic)
+            made = context.keystore.create(name, password, wallet, COSTS[cost])
+        show_account(context, name, made.accounts[0])
+        return
+    made = context.keystore.create(name, password, wallet, COSTS[cost])
+    try:  # words that were shown before might belong to no wallet, and these can be shown again
+        show_account(context, name, made.accounts[0], mnemonic=mnemonic)
+    except OSError as error:
+        line = f"wallet '{name}' is made, but its mnemonic could not be shown ({error.strerror})"
+        raise WalletError(f"{line}: `pychain wallet export --wallet {name}` shows it") from error
+
+
+@click.command("import")
+@click.argument("label", metavar="LABEL")
+@wallet_option
+@click.option(
+    "--key-file",
+    type=FilePath(),
+    metavar="FILE",
+    help="Read the private key, 64 hex digits, from FILE ('-': standard input).",
+)
+@click.option(
+    "--dev-key",
+    "dev_number",
+    type=click.IntRange(0, DEV_KEYS - 1),
+    help="Use a funded key of the dev network instead.",
+)
+@password_option
+@common_options
+@pass_context
+def import_(
+    context: Context, label: str, name: str, key_file: str | None, dev_number: int | None, password_file: str | None
+) -> None:
+    """Import a private key into a wallet, as a new account.
+
+    \b
+        pychain wallet import old --key-file key.hex
+        pychain wallet import faucet --dev-key 0 --network dev
+    The mnemonic does not restore such an account: keep the key. The first wallet is created for it if there is none.
+    """
+    if key_file is not None and dev_number is not None:
+        raise click.UsageError("give --key-file or --dev-key, not both")
+    with suppress(WalletError):
+        KEY.parse(label)
+        raise click.UsageError("a private key was given as LABEL; the key is asked for, or read by --key-file")
+    if dev_number is not None and context.spec.name == "main":
+        raise click.UsageError("everybody knows the keys of the dev network: on 'main', what they get is soon gone")
+    keystore = context.keystore
+    is_first = name == DEFAULT_WALLET and name not in keystore.names()
+    wallet = None if is_first else keystore.load(name)  # report a mistyped name before asking for a secret
+    key = dev_key(dev_number) if dev_number is not None else get_secret(KEY, key_file, password_file)
+    if wallet is None:
+        made = keystore.create(name, get_password(password_file), OpenWallet().with_imported(label, key))
+        show_account(context, name, made.accounts[0])
+        return
+    password = get_password(password_file) if wallet.box is None else password_of(wallet, password_file)
+    added = add_account(context, name, password, lambda opened: opened.with_imported(label, key))
+    show_account(context, name, added)
+
+
+@click.command()
+@click.argument("label", metavar="LABEL")
+@click.argument("address", metavar="ADDRESS")
+@wallet_option
+@password_option
+@common_options
+@pass_context
+def watch(context: Context, label: str, address: str, name: str, password_file: str | None) -> None:
+    """Add a watch-only account, whose key is elsewhere.
+
+    \b
+        pychain wallet watch cold tpyc1... --wallet watched
+        pychain wallet balance --wallet watched
+        pychain wallet send tpyc1... 2 --wallet watched --account cold --offline
+    If there is no wallet of that name, it is created; a watch-only wallet has no password. Payments are written to a
+    file, to be signed where the key is (`pychain wallet sign`).
+    """
+    public_key = parse_address(context, address)
+    check_recipient(public_key)
+    keystore = context.keystore
+    if name not in keystore.names():
+        warn_unused("on a watch-only wallet, which has no password", "password_file")
+        made = keystore.create(name, "", OpenWallet().with_watched(label, public_key))
+        show_account(context, name, made.accounts[0])
+        return
+    password = password_of(keystore.load(name), password_file)
+    added = add_account(context, name, password, lambda wallet: wallet.with_watched(label, public_key))
+    show_account(context, name, added)
+
+
+def refuse_existing(keystore: Keystore, name: str) -> None:
+    """Checked before a secret is asked for or shown."""
+    keystore.path(name)
+    if name in keystore.names():
+        raise WalletError(f"wallet '{name}' already exists")
+
+
+@contextmanager
+def _words_shown() -> Iterator[None]:
+    """A block that shows a mnemonic before its wallet is made: if that fails, the words belong to none."""
+    try:
+        yield
+    except (click.Abort, KeyboardInterrupt, OSError, PychainError) as error:
+        why = fault_line(error) if isinstance(error, OSError) else str(error) or "interrupted"
+        raise WalletError(f"no wallet was made, and these words belong to none: {why}") from None
+
+
+def _have_it_written_down(mnemonic: str) -> None:
+    """Show a mnemonic on the terminal, and continue when some of its words are typed back."""
+    words = mnemonic.split()
+    click.echo("The wallet's mnemonic. Write it down and show it to nobody:\n")
+    print_facts((f"{place:2}", word) for place, word in enumerate(words, 1))
+    click.echo()
+    for place in _some_places(len(words)):
+        while click.prompt(f"To confirm, word {place}", err=True).strip().lower() != words[place - 1]:
+            click.echo(f"That is not word {place}. Compare what you wrote down with the list above.", err=True)
+
+
+def _some_places(count: int) -> list[int]:
+    """A few different places among so many words, ascending."""
+    draws = iter(lambda: SystemEntropy().bytes(1)[0] % count + 1, 0)
+    chosen: dict[int, None] = {}
+    while len(chosen) < CONFIRMED_WORDS:
+        chosen[next(draws)] = None
+    return sorted(chosen)

@@ -1,0 +1,117 @@
+"""Retarget rules: the bits that the next header on a branch must have. A branch is its headers, genesis first."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from itertools import pairwise
+
+from pychain.consensus.specification.headers import Header, bits_of, target_of
+from pychain.consensus.specification.network import Network
+
+Branch = Sequence[Header]
+
+
+def next_bits(network: Network, branch: Branch) -> int:
+    """Block 1 has the bits of genesis under every rule."""
+    network, branch = seen_by_rule(network, branch)
+    if len(branch) == 1:
+        return network.genesis_bits
+    return RETARGET_RULES[network.retarget](network, branch)
+
+
+def seen_by_rule(network: Network, branch: Branch) -> tuple[Network, Branch]:
+    """The network and the branch as the rule for the next header sees them. To one that took over, the block before is
+    genesis, with its bits or others."""
+    changes = [each for each in network.upgrades if "retarget" in each and each["height"] <= len(branch)]
+    if not changes:
+        return network, branch
+    new, branch = changes[-1]["retarget"], branch[changes[-1]["height"] - 1 :]
+    seen = replace(
+        network,
+        retarget=new["rule"],
+        retarget_params=new["params"],
+        half_life_s=new["half_life_s"],
+        genesis_bits=new["bits"] or branch[0].bits,
+        upgrades=(),
+    )
+    return seen, branch
+
+
+def encode_within_limit(network: Network, target: int) -> int:
+    """The bits of a computed target, clamped to 1 to pow_limit."""
+    return bits_of(clamp(target, 1, network.pow_limit))
+
+
+def clamp(value: int, least: int, greatest: int) -> int:
+    return max(least, min(value, greatest))
+
+
+def fixed(network: Network, branch: Branch) -> int:
+    return network.genesis_bits
+
+
+def asert(network: Network, branch: Branch) -> int:
+    """aserti3-2d: the target doubles with each half-life that the chain lags behind its schedule, seen from block 1."""
+    parent, anchor = branch[-1], branch[1]
+    time_delta = parent.time - (anchor.time - network.spacing_s)
+    height_delta = len(branch) - 2
+    exponent = cut_division((time_delta - network.spacing_s * (height_delta + 1)) * 65536, network.half_life_s)
+    shifts, frac = exponent // 65536, exponent % 65536
+    factor = ((195766423245049 * frac + 971821376 * frac**2 + 5127 * frac**3 + 2**47) >> 48) + 65536
+    if shifts > 256:  # at least 2^256, without writing the number down
+        return encode_within_limit(network, network.pow_limit)
+    if shifts < -256:  # any target becomes 0
+        return encode_within_limit(network, 1)
+    target = target_of(network.genesis_bits) * factor * 2 ** (256 + shifts) // 2 ** (256 + 16)
+    return encode_within_limit(network, target)
+
+
+def cut_division(dividend: int, divisor: int) -> int:
+    """The quotient rounded towards zero."""
+    return dividend // divisor if dividend >= 0 else -(-dividend // divisor)
+
+
+def bitcoin(network: Network, branch: Branch) -> int:
+    """The time of each window, which lacks one interval, scales the target by a factor of at most four."""
+    window = network.retarget_params.get("window", 2016)
+    parent = branch[-1]
+    if len(branch) % window != 0:
+        return parent.bits
+    due = window * network.spacing_s
+    actual = clamp(parent.time - branch[-window].time, due // 4, due * 4)
+    return encode_within_limit(network, target_of(parent.bits) * actual // due)
+
+
+def lwma(network: Network, branch: Branch) -> int:
+    """The mean target of the last N blocks, scaled by their solve times; later ones have more weight."""
+    window = network.retarget_params.get("window", 60)
+    if len(branch) <= window + 1:
+        return network.genesis_bits
+    weighted = targets = 0
+    for i, (before, header) in enumerate(pairwise(branch[-window - 1 :]), 1):
+        weighted += i * clamp(header.time - before.time, -6 * network.spacing_s, 6 * network.spacing_s)
+        targets += target_of(header.bits)
+    due = network.spacing_s * window * (window + 1) // 2
+    weighted = max(weighted, due // 20)
+    return encode_within_limit(network, targets * weighted // (window * due))
+
+
+def least_time(network: Network, branch: Branch) -> int:
+    """The earliest time that the retarget rule allows for the next header, besides the median."""
+    network, branch = seen_by_rule(network, branch)
+    if network.retarget != "bip54":
+        return 0
+    window, place = network.retarget_params.get("window", 2016), len(branch)
+    if place % window == 0:
+        return branch[-1].time - network.retarget_params.get("grace", 12) * network.spacing_s
+    return branch[1 - window].time if (place + 1) % window == 0 else 0
+
+
+RETARGET_RULES: dict[str, Callable[[Network, Branch], int]] = {
+    "fixed": fixed,
+    "asert": asert,
+    "bitcoin": bitcoin,
+    "lwma": lwma,
+    "bip54": bitcoin,
+}

@@ -1,0 +1,224 @@
+"""Transactions: a transfer signed by its sender, the coinbase at the head of a block, or one of a later version."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hashlib import sha256
+from typing import NamedTuple
+
+from pychain.consensus.specification.encoding import (
+    COINBASE,
+    LATER,
+    LOCK,
+    SHARED,
+    TRANSFER,
+    U64_MAX,
+    EncodingError,
+    Reader,
+)
+from pychain.consensus.specification.hashing import sha256d
+from pychain.consensus.specification.network import Network
+from pychain.consensus.specification.rules import BrokenRuleError, require
+from pychain.consensus.specification.signatures import is_valid
+
+MIN_TRANSACTION_BYTES = 78
+MAX_MEMO_BYTES = 512
+MIN_EXTRA_BYTES, MAX_EXTRA_BYTES = 32, 100
+MAX_MARK_BYTES = 132
+MIN_LATER_BYTES = 155
+SIGNATURE_BYTES = 64
+MAX_WAYS, MAX_KEYS = 8, 16
+
+
+class Transfer(NamedTuple):
+    raw: bytes
+    txid: bytes
+    sender: bytes
+    sequence: int
+    recipient: bytes
+    amount: int
+    fee: int
+    memo: bytes
+
+    @property
+    def body(self) -> bytes:
+        """Every byte before the signature."""
+        return self.raw[:-SIGNATURE_BYTES]
+
+    @property
+    def signature(self) -> bytes:
+        return self.raw[-SIGNATURE_BYTES:]
+
+
+class Way(NamedTuple):
+    """One way to spend from a shared account. lock: 0 none, 1 until a height, 2 until a time."""
+
+    needed: int
+    keys: tuple[bytes, ...]
+    lock: int
+    until: int
+    digest: bytes
+
+
+class SharedTransfer(NamedTuple):
+    """A payment from a shared account. body: what is signed; signed: the keys that have, with their signatures."""
+
+    raw: bytes
+    txid: bytes
+    sender: bytes
+    sequence: int
+    recipient: bytes
+    amount: int
+    fee: int
+    memo: bytes
+    way: Way
+    body: bytes
+    signed: tuple[tuple[bytes, bytes], ...]
+
+
+class Coinbase(NamedTuple):
+    raw: bytes
+    txid: bytes
+    height: int
+    recipient: bytes
+    amount: int
+    extra: bytes
+
+    @property
+    def marks_new_rules(self) -> bool:
+        return MAX_EXTRA_BYTES < len(self.extra) <= MAX_MARK_BYTES
+
+
+class Later(NamedTuple):
+    """A transaction of a type above 1, whose contents are not read yet."""
+
+    raw: bytes
+    txid: bytes
+
+
+Payment = Transfer | SharedTransfer
+Transaction = Payment | Coinbase | Later
+
+
+def read_transaction(reader: Reader) -> Transaction:
+    start = reader.position
+    kind = reader.unsigned(1)
+    if kind == 0:
+        height, recipient, amount, size = reader.fields(COINBASE)
+        extra = reader.take(size)
+        raw = reader.data[start : reader.position]
+        return Coinbase(raw, sha256d(raw), height, recipient, amount, extra)
+    if kind == 1:
+        sender, sequence, recipient, amount, fee, size = reader.fields(TRANSFER)
+        memo, _ = reader.take(size), reader.take(SIGNATURE_BYTES)
+        raw = reader.data[start : reader.position]
+        return Transfer(raw, sha256d(raw), sender, sequence, recipient, amount, fee, memo)
+    reader.take(*reader.fields(LATER))
+    raw = reader.data[start : reader.position]
+    if len(raw) < MIN_LATER_BYTES:
+        raise EncodingError(f"a transaction of type {kind} is too short")
+    return Later(raw, sha256d(raw))
+
+
+def read_shared(later: Later) -> SharedTransfer:
+    """The payment in a transaction of type 2. Its length is known, so whatever is wrong in it is wrong for good."""
+    reader = Reader(later.raw[3:])
+    sequence, recipient, amount, fee, size = reader.fields(SHARED)
+    require(size <= MAX_MEMO_BYTES, "bad-tx-memo-length")
+    try:
+        memo = reader.take(size)
+        start = reader.position
+        ways = read_condition(reader)
+        condition = reader.data[start : reader.position]
+    except EncodingError:
+        raise BrokenRuleError("bad-tx-condition") from None
+    try:
+        way = ways[reader.unsigned(1)]
+        body = later.raw[: 3 + reader.position]
+        signers = reader.unsigned(2)
+        keys = [key for number, key in enumerate(way.keys) if signers >> number & 1]
+        signed = tuple([(key, reader.take(SIGNATURE_BYTES)) for key in keys])
+        preimage = reader.take(32) if way.digest else b""
+        reader.finish()
+    except (EncodingError, IndexError):
+        raise BrokenRuleError("bad-tx-witness") from None
+    require(len(signed) == way.needed and signers < 1 << len(way.keys), "bad-tx-witness")
+    require(not way.digest or sha256(preimage).digest() == way.digest, "bad-tx-preimage")
+    sender = sha256d(b"pychain/condition/v1" + condition)
+    return SharedTransfer(later.raw, later.txid, sender, sequence, recipient, amount, fee, memo, way, body, signed)
+
+
+def read_condition(reader: Reader) -> list[Way]:
+    _salt, count = reader.unsigned(1), reader.unsigned(1)
+    ways = [read_way(reader) for _ in range(count)]
+    if not 1 <= count <= MAX_WAYS or sum(len(way.keys) for way in ways) > MAX_KEYS:
+        raise EncodingError("too many ways or keys, or none")
+    return ways
+
+
+def read_way(reader: Reader) -> Way:
+    needed, count = reader.unsigned(1), reader.unsigned(1)
+    keys = tuple([reader.take(32) for _ in range(count)])
+    lock, until, has_digest = reader.fields(LOCK)
+    if not 1 <= needed <= len(set(keys)) == count or lock > 2 or has_digest > 1:
+        raise EncodingError("keys that are too few or stand there twice, or an unknown lock")
+    return Way(needed, keys, lock, until, reader.take(32) if has_digest else b"")
+
+
+def check_sizes(transaction: Transfer | Coinbase) -> None:
+    if isinstance(transaction, Coinbase):
+        require(MIN_EXTRA_BYTES <= len(transaction.extra) <= MAX_MARK_BYTES, "bad-cb-length")
+    else:
+        require(len(transaction.memo) <= MAX_MEMO_BYTES, "bad-tx-memo-length")
+
+
+def check_bounds(transfer: Payment) -> None:
+    require(transfer.sequence != U64_MAX, "bad-tx-sequence-limit")
+    require(transfer.amount + transfer.fee <= U64_MAX, "bad-tx-amount-overflow")
+
+
+def signing_message(genesis_hash: bytes, body: bytes) -> bytes:
+    """The bytes that the sender of a transfer signs: its body, for one chain."""
+    return b"pychain/transfer/v1" + genesis_hash + body
+
+
+def shared_signing_message(genesis_hash: bytes, body: bytes) -> bytes:
+    """The bytes that the signers of a shared account sign."""
+    return b"pychain/conditional/v1" + genesis_hash + body
+
+
+def signatures_of(network: Network, transfer: Payment) -> list[tuple[bytes, bytes, bytes]]:
+    """Key, message and signature of everybody who has signed."""
+    if isinstance(transfer, Transfer):
+        return [(transfer.sender, signing_message(network.genesis_hash, transfer.body), transfer.signature)]
+    message = shared_signing_message(network.genesis_hash, transfer.body)
+    return [(key, message, signature) for key, signature in transfer.signed]
+
+
+def check_signature(network: Network, transfer: Payment) -> None:
+    require(all(is_valid(*each) for each in signatures_of(network, transfer)), "bad-tx-signature")
+
+
+SignatureCheck = Callable[[Network, Payment], None]
+
+
+def judge_transfer(
+    network: Network, raw: bytes, check_signature: SignatureCheck = check_signature, height: int = 1
+) -> Payment:
+    """The transfer in these bytes, valid outside a block as far as that needs no state. height: of the next block."""
+    reader = Reader(raw)
+    try:
+        transaction = read_transaction(reader)
+        reader.finish()
+    except EncodingError:
+        raise BrokenRuleError("bad-tx-encoding") from None
+    require(raw[0] in network.rules_at(height).transaction_types, "needs-newer-version")
+    if isinstance(transaction, Later):
+        transaction = read_shared(transaction)
+    if not isinstance(transaction, SharedTransfer):
+        check_sizes(transaction)
+    if isinstance(transaction, Coinbase):  # it is only valid as the first one of a block
+        raise BrokenRuleError("bad-cb-multiple")
+    check_bounds(transaction)
+    check_signature(network, transaction)
+    return transaction

@@ -1,0 +1,132 @@
+"""The router's side of this machine: who it is, and one port mapped there by PCP, or by NAT-PMP where it is older."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Callable
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import Final, TypeVar, cast
+
+from pychain.base.errors import DecodeError
+from pychain.daemon.discovery import natpmp, pcp
+from pychain.daemon.discovery.mapping import Mapping, MappingError, OtherVersionError
+
+PORT: Final = 5351
+FIRST_WAIT_S: Final = 0.25
+TRIES: Final = 5
+"""Each waits twice as long as the one before (RFC 6886, 3.1): 8 seconds in all, of its 64, as a router is close by."""
+MAX_WAITING: Final = 16
+"""Answers that are not read yet; more are dropped."""
+ROUTES: Final = Path("/proc/net/route")
+_IS_GATEWAY: Final = 0x2
+"""RTF_GATEWAY of <linux/route.h>."""
+
+T = TypeVar("T")
+
+
+def default_router(routes: Path = ROUTES) -> str:
+    """The IPv4 address of the default route's router. MappingError where Linux names none, and on other systems."""
+    try:
+        rows = [line.split() for line in routes.read_text("ascii").splitlines()[1:]]
+    except OSError:
+        rows = []
+    for row in rows:
+        destination, gateway, flags, mask = (int(row[column], 16) for column in (1, 2, 3, 7))
+        if destination == mask == 0 and flags & _IS_GATEWAY:
+            return str(IPv4Address(gateway.to_bytes(4, "little")))
+    raise MappingError("this machine has no default route that could be read")
+
+
+class Router:
+    """One TCP port at one router. Not for several tasks at once."""
+
+    def __init__(self, port: int, host: str | None = None, service_port: int = PORT) -> None:
+        """`port`: ours. `host`: the router, None for that of the default route, whichever it is at the time.
+        `service_port`: where it listens for requests."""
+        self._port = port
+        self._host = host
+        self._service_port = service_port
+        self._nonce = secrets.token_bytes(pcp.NONCE_BYTES)
+        self._is_old = False
+
+    async def map(self, external_port: int, lifetime_s: int) -> Mapping:
+        """Have the port forwarded, if possible from `external_port`; a lifetime of 0 ends that. MappingError if the
+        router refuses or does not answer."""
+        host = self._host or default_router()
+        loop = asyncio.get_running_loop()
+        try:
+            transport, exchange = await loop.create_datagram_endpoint(_Exchange, remote_addr=(host, self._service_port))
+        except OSError as error:
+            raise MappingError(f"the router {host} cannot be reached: {error.strerror}") from None
+        try:
+            if not self._is_old:
+                try:
+                    return await self._map_by_pcp(exchange, external_port, lifetime_s)
+                except OtherVersionError:
+                    self._is_old = True
+            return await self._map_by_natpmp(exchange, external_port, lifetime_s)
+        except TimeoutError:
+            protocol = "NAT-PMP" if self._is_old else "PCP"
+            self._is_old = False  # perhaps there is another router now
+            raise MappingError(f"the router {host} does not answer {protocol}") from None
+        except OSError:  # its port is closed
+            raise MappingError(f"the router {host} does not speak PCP or NAT-PMP") from None
+        finally:
+            transport.close()
+
+    async def _map_by_pcp(self, exchange: _Exchange, external_port: int, lifetime_s: int) -> Mapping:
+        request = pcp.map_request(self._nonce, exchange.own_host, self._port, external_port, lifetime_s)
+        return await exchange.ask(request, lambda data: pcp.map_answer(data, self._nonce, self._port))
+
+    async def _map_by_natpmp(self, exchange: _Exchange, external_port: int, lifetime_s: int) -> Mapping:
+        host = await exchange.ask(natpmp.ADDRESS_REQUEST, natpmp.address_answer)
+        request = natpmp.map_request(self._port, external_port, lifetime_s)
+        return Mapping(host, *await exchange.ask(request, lambda data: natpmp.map_answer(data, self._port)))
+
+
+class _Exchange(asyncio.DatagramProtocol):
+    """Requests to one router over one connected socket, and their answers."""
+
+    def __init__(self) -> None:
+        self._answers: asyncio.Queue[bytes | Exception] = asyncio.Queue(MAX_WAITING)
+        self.own_host = ""
+        """Our address as the router sees it."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.DatagramTransport, transport)
+        self.own_host = transport.get_extra_info("sockname")[0]
+
+    def datagram_received(self, data: bytes, addr: object) -> None:
+        self._put(data)
+
+    def error_received(self, exc: Exception) -> None:
+        self._put(exc)
+
+    def _put(self, answer: bytes | Exception) -> None:
+        if not self._answers.full():
+            self._answers.put_nowait(answer)
+
+    async def ask(self, request: bytes, read: Callable[[bytes], T]) -> T:
+        """Send a request until an answer comes that `read` accepts. TimeoutError if none does."""
+        for attempt in range(TRIES):
+            self._transport.sendto(request)
+            try:
+                async with asyncio.timeout(FIRST_WAIT_S * 2**attempt):
+                    return await self._answer(read)
+            except TimeoutError:
+                continue
+        raise TimeoutError
+
+    async def _answer(self, read: Callable[[bytes], T]) -> T:
+        while True:
+            answer = await self._answers.get()
+            if isinstance(answer, Exception):
+                raise answer
+            try:
+                return read(answer)
+            except OtherVersionError:
+                raise
+            except DecodeError:  # late, or not from the router's own service
+                continue

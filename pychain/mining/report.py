@@ -1,0 +1,160 @@
+"""A miner's output: log lines, JSON objects one per line, or a live view in a terminal."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from types import TracebackType
+from typing import Protocol
+
+import msgspec
+from rich.text import Text
+
+from pychain import native
+from pychain.base.text import format_hash_rate, format_span, printable
+from pychain.base.time import NS
+from pychain.mining.figures import rate_text, wait_text
+from pychain.mining.pool import Fields, PoolMiner
+from pychain.system.terminal.layout import Section, facts, title
+from pychain.system.terminal.screen import Screen
+
+_log = logging.getLogger(__name__)
+
+RATE_PERIOD_S = 30.0
+"""How often lines report the hash rate."""
+REDRAW_S = 0.5
+RECENT_LINES = 6
+
+
+class Reporter(Protocol):
+    """Receives a miner's events."""
+
+    def tell(self, event: str, text: str, fields: Fields) -> None: ...
+
+    async def watch(self, miner: PoolMiner) -> None:
+        """Show its state, until cancelled."""
+        ...
+
+
+def summary(miner: PoolMiner, hash_rate: float) -> Fields:
+    """A miner's state, in numbers."""
+    tally = miner.tally
+    return {
+        "connected": tally.connected,
+        "hashespersec": round(hash_rate),
+        "hashes": miner.hashes,
+        "difficulty": tally.difficulty,
+        "jobs": tally.jobs,
+        "accepted": tally.accepted,
+        "rejected": tally.rejected,
+        "refusals": dict(tally.refusals),
+        "stale": tally.stale,
+        "blocks": tally.blocks,
+    }
+
+
+def summary_line(miner: PoolMiner, hash_rate: float) -> str:
+    """The same, for a person."""
+    return f"{format_hash_rate(hash_rate)}, {_shares(miner)}, {miner.tally.blocks} blocks"
+
+
+def _shares(miner: PoolMiner) -> str:
+    tally = miner.tally
+    reasons = ", ".join(f"{count} {printable(reason)}" for reason, count in tally.refusals.most_common())
+    return f"{tally.accepted} accepted, {tally.rejected} rejected{reasons and f' ({reasons})'}, {tally.stale} stale"
+
+
+class LineReporter:
+    """One line per event, passed to `write` with its kind, text and fields; the rate from time to time."""
+
+    def __init__(self, write: Callable[[str, str, Fields], None]) -> None:
+        self._write = write
+
+    def tell(self, event: str, text: str, fields: Fields) -> None:
+        self._write(event, text, fields)
+
+    async def watch(self, miner: PoolMiner) -> None:
+        while True:
+            await asyncio.sleep(RATE_PERIOD_S)
+            rate = miner.hash_rate()
+            self._write("rate", summary_line(miner, rate), summary(miner, rate))
+
+
+def write_log(event: str, text: str, fields: Fields) -> None:
+    """A line of the log."""
+    _log.info("%s", text, extra={"fields": {"event": event, **fields}})
+
+
+def write_json(event: str, text: str, fields: Fields) -> None:
+    """A JSON object on standard output."""
+    print(msgspec.json.encode({"event": event, **fields}).decode(), flush=True)
+
+
+class LiveReporter:
+    """The live view, as a context manager."""
+
+    def __init__(self) -> None:
+        self._screen = Screen(self.sections)
+        self._recent: deque[str] = deque(maxlen=RECENT_LINES)
+        self._miner: PoolMiner | None = None
+        self._limit = native.search_bound()
+
+    def __enter__(self) -> LiveReporter:
+        self._screen.__enter__()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._screen.__exit__(kind, error, traceback)
+        with suppress(OSError):  # the terminal was closed
+            print("\n".join(self._recent), flush=True)
+
+    def tell(self, event: str, text: str, fields: Fields) -> None:
+        self._recent.append(f"{time.strftime('%H:%M:%S', time.localtime())} {printable(text)}")
+
+    async def watch(self, miner: PoolMiner) -> None:
+        self._miner = miner
+        while True:
+            self._screen.draw()
+            await asyncio.sleep(REDRAW_S)
+
+    def sections(self, columns: int, rows: int) -> list[Section]:
+        """The present picture."""
+        return [] if self._miner is None else _sections(self._miner, self._limit, self._recent, columns)
+
+
+def _sections(miner: PoolMiner, limit: native.SearchBound | None, recent: Iterable[str], columns: int) -> list[Section]:
+    tally = miner.tally
+    rate = miner.hash_rate()
+    wait = wait_text(tally.block_hashes, rate)
+    up = format_span((time.monotonic_ns() - tally.begun_ns) // NS)
+    return [
+        title(f"pychain miner · up {up}", "Ctrl-C stops", columns),
+        Section(
+            0,
+            facts(
+                [
+                    ("hash rate", rate_text(rate, miner.threads, limit)),
+                    ("shares", _shares(miner)),
+                    ("blocks", f"{tally.blocks}, {wait}" if wait else f"{tally.blocks}"),
+                ]
+            ),
+            wraps=True,
+        ),
+        Section(
+            1,
+            facts(
+                [
+                    ("server", miner.server.host_port + ("" if tally.connected else ", not connected")),
+                    ("user", printable(miner.server.user)),
+                    ("difficulty", f"{tally.difficulty:g}"),
+                ]
+            ),
+        ),
+        Section(2, Text("\n".join(recent), "dim")),
+    ]

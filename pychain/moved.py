@@ -1,0 +1,186 @@
+"""The old names of modules, which keep importing in every later release (docs/promises.md).
+
+Python asks the finder in `pychain/__init__.py` last, so this file is loaded only when no file has the requested name.
+To move, rename or merge a module, add a row to `MOVED`. A row for a package covers every module in it, and the target
+of a row may be an old name itself.
+"""
+
+from __future__ import annotations
+
+import sys
+from importlib import import_module
+from importlib.abc import Loader
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
+from types import MappingProxyType, ModuleType
+
+MOVED = MappingProxyType(
+    {
+        "api.blockstats": "api.services.blockstats",
+        "api.contents": "api.services.block_summaries",
+        "api.describe": "api.reference.describe",
+        "api.feelimit": "api.services.feelimit",
+        "api.fees": "api.services.fees",
+        "api.finder": "api.services.search",
+        "api.forecast": "api.services.forecast",
+        "api.openapi": "api.reference.openapi",
+        "api.openrpc": "api.reference.openrpc",
+        "api.projection": "api.services.projection",
+        "api.proposal": "api.services.proposal",
+        "api.records": "api.services.records",
+        "api.richest": "api.services.richest",
+        "api.schema": "api.reference.schema",
+        "api.schemas": "api.reference.schemas",
+        "api.search": "api.services.generate",
+        "api.statehash": "api.services.statehash",
+        "api.substitutes": "api.unknown_methods",
+        "api.txcounts": "api.services.txcounts",
+        "api.verify": "api.services.verify",
+        "api.waiting": "api.services.waiting",
+        "cli.proofs": "stamps.fetch",
+        "cli.sim.choice": "sim.sweep.choice",
+        "cli.sim.cluster": "sim.sweep.cluster",
+        "cli.sim.precision": "sim.sweep.precision",
+        "cli.sim.repeatable": "sim.sweep.repeatable",
+        "cli.sim.sources": "sim.sweep.sources",
+        "cli.sim.summary": "sim.sweep.summary",
+        "cli.sim.sweeps": "sim.sweep.sweeps",
+        "cli.wallet.conditions": "wallet.conditions",
+        "cli.wallet.further": "cli.wallet.account_discovery",
+        "cli.wallet.keeping": "cli.wallet.backup",
+        "cli.wallet.making": "cli.wallet.create",
+        "client.lines": "client.transport",
+        "daemon.api": "api",
+        "daemon.api.door": "api.http.router",
+        "daemon.api.rest.context": "api.context",
+        "daemon.api.rest.endpoint": "api.endpoint",
+        "daemon.api.rest.openapi": "api.reference.openapi",
+        "daemon.dev": "api.dev",
+        "daemon.entropy": "system.entropy",
+        "daemon.eta": "api.services.forecast",
+        "daemon.explorer": "api.explorer",
+        "daemon.fees": "api.services.fees",
+        "daemon.files": "system.files",
+        "daemon.http": "api.http",
+        "daemon.hub": "api.hub",
+        "daemon.keystore": "wallet.keystore",
+        "daemon.metrics": "api.metrics",
+        "daemon.metrics.meters": "api.meters",
+        "daemon.metrics.sources": "api.metrics.families",
+        "daemon.search": "api.services.generate",
+        "daemon.services": "daemon.backend",
+        "daemon.store.places": "daemon.store.memtable",
+        "daemon.stratum": "mining.stratum.server",
+        "daemon.stratum.views": "api.views.stratum",
+        "discovery": "daemon.discovery",
+        "http": "api.http",
+        "keystore": "wallet.keystore",
+        "ledger.adoption": "ledger.revalidation",
+        "ledger.ends": "ledger.eviction",
+        "ledger.feerates": "api.services.fees",
+        "ledger.hash_table": "ledger.packed",
+        "ledger.known": "ledger.signature_cache",
+        "ledger.parties": "ledger.memory_store",
+        "ledger.presync": "ledger.headers",
+        "ledger.recipients": "ledger.mempool_indexes",
+        "ledger.reorg": "ledger.activation",
+        "ledger.txids": "ledger.mempool_indexes",
+        "ledger.waiting": "ledger.orphans",
+        "miner": "mining",
+        "miner.priority": "system.threads",
+        "miner.puzzle": "mining.job",
+        "netview": "testing.netview",
+        "node.activation": "ledger.activation",
+        "node.arrivals": "ledger.arrivals",
+        "node.bodies": "ledger.bodies",
+        "node.commits": "ledger.commits",
+        "node.compact_blocks": "p2p.compact",
+        "node.desk": "node.request_handlers",
+        "node.dht": "node.libp2p.dht",
+        "node.dialogue": "p2p.gossip",
+        "node.finality": "ledger.activation",
+        "node.gossip": "p2p.gossip",
+        "node.gossip_bridge": "node.libp2p.gossip_bridge",
+        "node.guests": "p2p.libp2p_peers",
+        "node.headers": "ledger.headers",
+        "node.mining": "ledger.mining",
+        "node.outbox": "ledger.outbox",
+        "node.outcomes": "ledger.outcomes",
+        "node.own_transfers": "p2p.own_transfers",
+        "node.pace": "ledger.mining",
+        "node.peer_protocol": "p2p.protocol",
+        "node.peers": "p2p.peers",
+        "node.punching": "node.libp2p.relays",
+        "node.reachability": "node.libp2p.reachability",
+        "node.relay_service": "node.libp2p.relay_service",
+        "node.relays": "node.libp2p.relays",
+        "node.returning": "ledger.returning",
+        "node.seeds": "p2p.slots",
+        "node.serving": "p2p.serving",
+        "node.transfers": "ledger.transfers",
+        "node.view": "ledger.ledger",
+        "node.withheld": "p2p.network_warnings",
+        "p2p.address_relay": "p2p.addresses",
+        "p2p.adoption": "p2p.upgrade_signalling",
+        "p2p.anchors": "p2p.slots",
+        "p2p.dialects": "p2p.protocol",
+        "p2p.draws": "base.entropy",
+        "p2p.eviction": "p2p.slots",
+        "p2p.guests": "p2p.libp2p_peers",
+        "p2p.half_open": "p2p.slots",
+        "p2p.holders": "p2p.announcement_log",
+        "p2p.isolation": "p2p.network_warnings",
+        "p2p.large_answers": "p2p.peer",
+        "p2p.whereabouts": "p2p.advertised_addresses",
+        "plugins": "system.plugins",
+        "served": "testing.sim_server",
+        "sim.bulk": "sim.block_padding",
+        "sim.checkers.decoding": "consensus.specification.transactions",
+        "sim.checkers.difficulty": "consensus.specification.headers",
+        "sim.checkers.rest": "sim.checkers.convergence",
+        "sim.drains": "sim.send_acks",
+        "sim.memory_store": "ledger.memory_store",
+        "sim.served": "sim.api",
+        "sim.surroundings": "sim.world",
+        "sim.traces": "sim.hashrate_profiles",
+        "store": "daemon.store",
+        "store.places": "daemon.store.memtable",
+        "stratum": "mining.stratum",
+        "terminal": "system.terminal",
+        "testing.ledger": "testing.workload",
+        "testing.specification": "consensus.specification",
+        "testing.topologies": "base.topology",
+        "testing.waiting": "testing.async_api",
+    }
+)
+"""Maps an old name to the current one, both without the prefix `pychain.`."""
+
+
+def find_alias(name: str) -> ModuleSpec | None:
+    """Returns the spec of an alias if `name` is the old name of an existing module, and None otherwise."""
+    prefix, rest = name.removeprefix("pychain."), ""
+    while prefix not in MOVED and "." in prefix:
+        prefix, _, last = prefix.rpartition(".")
+        rest = f".{last}{rest}"
+    target = find_spec(f"pychain.{MOVED[prefix]}{rest}") if prefix in MOVED else None
+    if target is None:
+        return None
+    return ModuleSpec(name, _AliasLoader(target.name), is_package=target.submodule_search_locations is not None)
+
+
+class _AliasLoader(Loader):
+    """Makes an old name refer to the current module, without running that module's code a second time."""
+
+    def __init__(self, target: str) -> None:
+        self._target = target
+
+    def exec_module(self, module: ModuleType) -> None:
+        target = import_module(self._target)
+        if hasattr(target, "__path__"):
+            # A package gets a proxy with an empty path. With the real path, Python would find the package's files
+            # under the old name as well, and every class in them would exist twice.
+            vars(module).update(
+                __doc__=target.__doc__, __getattr__=lambda name: getattr(target, name), __dir__=lambda: dir(target)
+            )
+        else:
+            sys.modules[module.__name__] = target

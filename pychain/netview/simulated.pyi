@@ -1,0 +1,1 @@
+from pychain.testing.netview.simulated import *  # noqa: F403

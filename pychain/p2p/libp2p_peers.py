@@ -1,0 +1,169 @@
+"""Guests: libp2p programs that are connected for something else than the peer protocol, such as gossipsub or the DHT.
+
+They have places of their own, so that they take none from peers. Some are dialled from here: those that the operator
+named (`--bootstrap`, `--relay`) for good, and others for a question or two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from pychain.base.time import Now, earliest, seconds
+from pychain.libp2p.connection import Event
+from pychain.libp2p.multiaddr import Multiaddr
+from pychain.p2p.advertised_addresses import concerns
+from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.limits import LEAST_HEARSAY_PORT
+from pychain.p2p.manager import Manager
+from pychain.p2p.messages import GoodbyeCode
+from pychain.p2p.netaddress import AddressError, NetAddress
+from pychain.p2p.peer import Peer
+from pychain.p2p.peers import Peers
+from pychain.p2p.states import PeerState, Role
+from pychain.p2p.timers import Timers
+
+MAX_GUESTS: Final = 32
+"""Programs that dialled us."""
+MAX_OF_GUEST: Final = 4
+"""Connections of one of them: whoever comes again and again, as its line dies, ends the oldest."""
+MAX_DIALLED: Final = 16
+"""Programs that we dialled, the named ones included, and those that have not answered yet."""
+REDIAL_NS: Final = seconds(30)
+"""Time between two attempts to reach a named program."""
+VISIT_NS: Final = seconds(60)
+"""How long a connection stands that was made for a question."""
+LOOK_NS: Final = seconds(10)
+"""Time between two looks whether guests are alive."""
+
+
+class Guests(Manager):
+    """The places of guests, and whether they are alive."""
+
+    def __init__(self, peers: Peers, named: tuple[Endpoint, ...]) -> None:
+        self._peers = peers
+        self._named = {endpoint.address: endpoint for endpoint in named}
+        self._guests: dict[int, Peer] = {}
+        self._dialling: dict[NetAddress, None] = {}
+        self._timers: Timers[NetAddress] = Timers()
+        """When named programs are dialled."""
+        self._look_ns: int | None = None
+        self.on_failure: Callable[[NetAddress, Now], None] = lambda address, now: None
+        """Called where a program was not reached."""
+        for address in self._named:
+            self._timers.set(address, 0)
+
+    # --- those who come
+
+    def welcome(self, peer: Peer, now: Now) -> None:
+        """A libp2p peer takes part in something: without the peer protocol it needs a place."""
+        if peer.peer_id in self._guests or peer.state is not PeerState.SECURING:
+            return
+        inbound = [guest for guest in self._guests.values() if guest.inbound and guest.state is PeerState.SECURING]
+        older = [guest for guest in inbound if guest.identity == peer.identity]
+        if peer.inbound and len(older) >= MAX_OF_GUEST:
+            self._peers.hang_up(older[0].peer_id, GoodbyeCode.DUPLICATE, f"it has {MAX_OF_GUEST} newer connections")
+        elif peer.inbound and len(inbound) >= MAX_GUESTS:
+            self._peers.hang_up(peer.peer_id, GoodbyeCode.TOO_MANY_PEERS, f"all {MAX_GUESTS} places are taken")
+            return
+        self._enter(peer, now)
+
+    def _enter(self, peer: Peer, now: Now) -> None:
+        peer.is_guest = True
+        self._guests[peer.peer_id] = peer
+        if self._look_ns is None:
+            self._look_ns = now.mono_ns + LOOK_NS
+            self.wake(self._look_ns)
+
+    # --- those whom we dial
+
+    def dial(self, endpoint: Endpoint, *, from_listener: bool = False) -> bool:
+        """Connect to a program, without the peer protocol; False if there is no room, or it is being dialled.
+        from_listener: as in `effects.Dial`."""
+        dialled = [guest for guest in self._guests.values() if guest.role is Role.GUEST]
+        if endpoint.address in self._dialling or len(dialled) + len(self._dialling) >= MAX_DIALLED:
+            return False
+        self._dialling[endpoint.address] = None
+        self._peers.dial(endpoint, from_listener=from_listener)
+        return True
+
+    def peer_opened(self, peer: Peer, now: Now) -> None:
+        """A stream is open. If it was dialled from here, it carries no peer protocol."""
+        channel = peer.channel
+        if not peer.inbound and peer.address in self._dialling and isinstance(channel, Libp2pChannel):
+            del self._dialling[peer.address]
+            channel.carries_peers = False
+            peer.role = Role.GUEST
+            self._enter(peer, now)
+
+    def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
+        if peer.role is Role.GUEST and peer.is_impostor:
+            text = f"{peer.identity} answered, {peer.endpoint.peer_id} was expected"
+            self._peers.hang_up(peer.peer_id, GoodbyeCode.WRONG_IDENTITY, text)
+
+    def is_dialling(self, address: NetAddress) -> bool:
+        return address in self._dialling
+
+    def dial_failed(self, address: NetAddress, now: Now) -> None:
+        if self._dialling.pop(address, address) is None:
+            self._dial_later(address, now)
+            self.on_failure(address, now)
+
+    def peer_closed(self, peer: Peer, now: Now) -> None:
+        if self._guests.pop(peer.peer_id, None) is not None and peer.role is Role.GUEST:
+            self._dial_later(peer.address, now)
+
+    def _dial_later(self, address: NetAddress, now: Now) -> None:
+        stands = any(guest.address == address for guest in self._guests.values())  # another connection, with the same
+        if address in self._named and not stands:
+            self._timers.set(address, now.mono_ns + REDIAL_NS)
+            self.wake(now.mono_ns + REDIAL_NS)
+
+    # --- time
+
+    def deadline(self) -> int | None:
+        return earliest(self._timers.deadline(), self._look_ns)
+
+    def poll(self, now: Now) -> None:
+        """Dial named programs that are due, and part from guests that are dead or not needed any more."""
+        for address in list(self._timers.due(now.mono_ns)):
+            if not self.dial(self._named[address], from_listener=True):  # relays tell others of that port
+                self._dial_later(address, now)
+        if self._look_ns is None or now.mono_ns < self._look_ns:
+            return
+        self._look_ns = now.mono_ns + LOOK_NS if self._guests else None
+        for peer in list(self._guests.values()):
+            channel = peer.channel
+            if peer.state is not PeerState.SECURING or not isinstance(channel, Libp2pChannel):
+                continue  # it became a peer, whose pings tell
+            is_visit = peer.role is Role.GUEST and peer.address not in self._named
+            if not channel.connection.poll(now.mono_ns):
+                self._peers.hang_up(peer.peer_id, GoodbyeCode.TIMEOUT, "no sign of life")
+            elif is_visit and now.mono_ns - peer.opened_at.mono_ns > VISIT_NS:
+                self._peers.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "all questions are answered")
+            else:
+                self._peers.send_channel_output(peer)
+
+
+def concerning(peer: Peer) -> Callable[[Multiaddr], bool]:
+    """Whether an address means the same to a peer as to us."""
+    return lambda address: concerns(address, peer.address)
+
+
+def network_of(peer: Peer) -> str:
+    """The network whose share of something a peer takes; none for a local one, as there is only one owner."""
+    return "" if peer.address.is_local else peer.address.netgroup
+
+
+def dialable(addresses: Iterable[Multiaddr]) -> list[NetAddress]:
+    """Those addresses of a libp2p program that a node can dial on hearsay."""
+    found = []
+    for address in addresses:
+        try:
+            known = NetAddress.parse(str(address))
+        except AddressError:  # of another transport
+            continue
+        if known.ip is not None and known.is_usable and known.port >= LEAST_HEARSAY_PORT:
+            found.append(known)
+    return found

@@ -1,0 +1,153 @@
+"""Sweeps on a Dask cluster: the runs go to the workers of a scheduler, with the users' files that they need.
+
+All workers must run the same code as this process, or their results would not be comparable; each is asked before the
+first run, and says so again with every run, as workers may join later. A run whose worker dies is done by another.
+If no worker is left and none joins, the sweep fails.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import CancelledError
+from threading import Lock
+from typing import TYPE_CHECKING
+
+from pychain.base.errors import ConfigError, PychainError
+from pychain.sim.play import Report
+from pychain.sim.registries import REGISTRIES
+from pychain.sim.sweep.results import RunFailedError
+from pychain.sim.sweep.sources import Code, own_code
+from pychain.sim.sweep.sweeps import Cell, Outcome, run_cell
+from pychain.system.plugins import Source, load_again, source_of
+
+if TYPE_CHECKING:
+    from distributed import Client, as_completed
+
+CONNECT_S = 10
+"""Time for the scheduler to answer, and for a worker to join a cluster that has none."""
+_LOADING = Lock()
+"""A worker may have several threads, but a user's file is executed once."""
+LOOK_S = 1.0
+"""A worker checks this often whether its run is still wanted, and a sweep whether the cluster still has workers."""
+_POLL_S = 0.02
+
+
+class OtherCodeError(PychainError):
+    """A worker runs another program than the one that sent it a run."""
+
+
+class _UnwantedError(BaseException):
+    """Nobody waits for this run any more. Not an Exception: a run reports those as its failures."""
+
+
+def check_scheduler(scheduler: str) -> None:
+    """UsageError if this is no address of a scheduler, or Dask is not installed."""
+    if re.fullmatch(r"(tcp|tls)://[^/\s]+:\d+", scheduler) is None:
+        raise ConfigError(f"--scheduler needs tcp://HOST:PORT, not '{scheduler}'")
+    try:
+        import distributed  # noqa: F401
+    except ImportError as error:
+        raise ConfigError(f"--scheduler needs Dask (pip install 'pychain-node[sim]'): {error}") from None
+
+
+def run_on_cluster(scheduler: str, cells: Sequence[Cell], done: Callable[[Report], None]) -> list[Outcome]:
+    """Do all runs on the workers of a scheduler; the outcomes are in the order of the cells. `done` is called with each
+    report, as it comes."""
+    from distributed import Client
+
+    logging.disable()  # Dask logs what it also raises, and that is told in one line
+    try:
+        with Client(scheduler, timeout=CONNECT_S, set_as_default=False) as client:
+            _check_workers(client, scheduler)
+            return _run_all(client, cells, done)
+    except (CancelledError, OSError) as error:
+        raise RunFailedError(f"no Dask scheduler answers at {scheduler}: {error}") from None
+    finally:
+        logging.disable(logging.NOTSET)
+
+
+def _run_all(client: Client, cells: Sequence[Cell], done: Callable[[Report], None]) -> list[Outcome]:
+    from distributed import as_completed
+    from distributed.scheduler import KilledWorker
+
+    sources = {origin.file: source_of(origin) for cell in cells[:1] for origin in cell.plugins}
+    futures = client.map(run_there, cells, sources=sources, code=own_code(), pure=False)
+    waited = {future.key: (place, future) for place, future in enumerate(futures)}
+    results = as_completed(futures, loop=client.loop)
+    del futures  # workers keep results as long as somebody has their futures, and do them again when one dies
+    finished: dict[int, Outcome] = {}
+    try:
+        while waited:
+            if not _wait_for_result(client, results):
+                raise RunFailedError(
+                    f"the last worker of the Dask cluster has died after {len(finished)} of {len(cells)} runs, and no "
+                    f"other joined within {CONNECT_S} s: start a worker and run the sweep again"
+                )
+            future = next(results)
+            place, _ = waited.pop(future.key)
+            outcome = finished[place] = future.result()
+            done(outcome.report)
+    except KilledWorker as error:
+        raise RunFailedError(f"several workers died in one run, perhaps for lack of memory: {error}") from None
+    finally:
+        client.cancel([future for _, future in waited.values()])
+    return [finished[place] for place in range(len(cells))]
+
+
+def _wait_for_result(client: Client, results: as_completed) -> bool:
+    """Wait until a run has ended. Returns False if the cluster has lost all its workers, because Dask would wait for
+    ever."""
+    check_at = time.monotonic() + LOOK_S
+    while not results.has_ready():
+        time.sleep(_POLL_S)
+        if time.monotonic() >= check_at:
+            if not _wait_for_worker(client):
+                return False
+            check_at = time.monotonic() + LOOK_S
+    return True
+
+
+def _wait_for_worker(client: Client) -> bool:
+    """Returns True as soon as the cluster has a worker, and False if none joins in time."""
+    try:
+        client.wait_for_workers(1, timeout=CONNECT_S)
+    except TimeoutError:
+        return False
+    return True
+
+
+def _check_workers(client: Client, scheduler: str) -> None:
+    """RunFailedError if there are no workers, or one runs other code."""
+    if not _wait_for_worker(client):
+        raise RunFailedError(f"the Dask cluster at {scheduler} has no workers")
+    mine = own_code()
+    for worker, code in sorted(client.run(own_code, on_error="return").items()):
+        if code != mine:
+            found = str(code) if isinstance(code, Code) else f"no pychain that knows sweeps ({code})"
+            raise RunFailedError(f"worker {worker} has {found}, not {mine}: install the same on all machines")
+
+
+def run_there(cell: Cell, sources: Mapping[str, Source], code: Code) -> Outcome:
+    """On a worker: do one run, and give it up when nobody waits for it any more."""
+    from distributed import get_worker
+    from distributed.worker import thread_state
+
+    if code != own_code():
+        raise OtherCodeError(f"a worker has {own_code()}, not {code}: install the same on all machines")
+    with _LOADING:
+        for origin in cell.plugins:
+            load_again(origin, *REGISTRIES, given=sources[origin.file])
+    tasks, key = get_worker().state.tasks, thread_state.key
+    looked = time.monotonic()
+
+    def progress(now_ns: int, events: int, height: int, goal: int) -> None:
+        nonlocal looked
+        if time.monotonic() >= looked + LOOK_S:
+            looked = time.monotonic()
+            if key not in tasks or tasks[key].state != "executing":
+                raise _UnwantedError
+
+    return run_cell(cell, sources, progress)

@@ -1,0 +1,87 @@
+"""Whether a run with users' code is one run: it is played under several hash seeds, which order sets differently."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import NamedTuple
+
+from pychain.base.time import NS
+from pychain.sim.events import Mark, Trace
+from pychain.sim.record import parting, record_of
+from pychain.sim.sweep.results import RunFailedError
+from pychain.sim.sweep.sweeps import Cell, play_cell, starting_workers, worker_pool
+from pychain.sim.world import World
+
+HASH_SEEDS = ("1", "2", "4")
+"""With two, every other set of two things would have the same order in both."""
+Event = tuple[int, str, str, str]
+"""Virtual time, host, name and contents."""
+
+
+class Traced(NamedTuple):
+    """The marks of a run, and the events in it that were wanted, by number."""
+
+    marks: list[Mark]
+    events: dict[int, Event]
+
+
+def check_repeatable(cell: Cell) -> None:
+    """RunFailedError, with the first event that differs, where the order of a set decides what happens."""
+    if not any(origin.attribute for origin in cell.plugins):  # data in files do not run
+        return
+    first, *others = _traced(cell, HASH_SEEDS, range(0))
+    for hash_seed, other in zip(HASH_SEEDS[1:], others, strict=True):
+        apart = parting(first.marks, other.marks)
+        if apart is not None:
+            one, another = [run.events for run in _traced(cell, (HASH_SEEDS[0], hash_seed), apart)]
+            number = next((each for each in apart if one.get(each) != another.get(each)), apart.start)
+            raise RunFailedError(
+                f"seed {cell.seed} gives different runs, first at event {number:,}: {_told(one.get(number))}, or "
+                f"{_told(another.get(number))}. A plug-in depends on the order of a set (sort it), or on something "
+                "outside the run"
+            )
+
+
+def _traced(cell: Cell, hash_seeds: Sequence[str], wanted: range) -> list[Traced]:
+    """The run under each hash seed."""
+    with ExitStack() as stack:
+        runs = []
+        for hash_seed in hash_seeds:
+            pool = stack.enter_context(worker_pool(1))
+            with starting_workers(), _hash_seed(hash_seed):
+                runs.append(pool.submit(trace, cell, wanted))
+        return [run.result() for run in runs]
+
+
+def trace(cell: Cell, wanted: range) -> Traced:
+    """Play a run in the present process, and keep the wanted events."""
+    traces: list[Trace] = []
+
+    def watch(world: World) -> None:
+        traces.append(world.trace)
+        world.trace.wanted = wanted
+
+    marks = record_of(play_cell(cell, watch)).marks
+    kept = traces[0].kept if traces else {}
+    return Traced(marks, {number: (*event[:3], str(event[3])) for number, event in kept.items()})
+
+
+def _told(event: Event | None) -> str:
+    if event is None:
+        return "the end"
+    now_ns, host, what, _ = event
+    return f"{what} at {host} after {now_ns / NS:.6f} s"
+
+
+@contextmanager
+def _hash_seed(value: str) -> Iterator[None]:
+    before = os.environ.get("PYTHONHASHSEED")
+    os.environ["PYTHONHASHSEED"] = value
+    try:
+        yield
+    finally:
+        del os.environ["PYTHONHASHSEED"]
+        if before is not None:
+            os.environ["PYTHONHASHSEED"] = before

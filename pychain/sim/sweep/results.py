@@ -1,0 +1,50 @@
+"""The result of a run as data, and the command that repeats the run."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec.structs import asdict
+
+from pychain.base.errors import ConfigError, PychainError
+from pychain.sim.play import Report, Value, values
+from pychain.sim.scenario import Scenario
+from pychain.sim.sweep.sources import own_code
+
+
+class RunFailedError(PychainError):
+    """A check failed, in one run or several."""
+
+
+def repeated(report: Report, scenario: Scenario[Any]) -> str:
+    """The command that repeats a run: all parameters that are not at their defaults, and users' files."""
+    defaults = values(scenario.parameters())
+    changed = [f"{name}={value}" for name, value in report.parameters.items() if value != defaults[name]]
+    words = ["pychain", "sim", "run", report.scenario, "--seed", str(report.seed)]
+    files = [word for origin in report.plugins for word in ("--plugin", str(origin))]
+    return shlex.join([*words, *files, *[word for setting in changed for word in ("--set", setting)]])
+
+
+def as_json(report: Report, scenario: Scenario[Any]) -> dict[str, object]:
+    """The report for programs, with the command that repeats the run."""
+    return {**asdict(report), "sources": own_code().digest, "command": repeated(report, scenario)}
+
+
+def number(value: Value) -> str:
+    """A formatted figure: integers as they are, others to four digits."""
+    if isinstance(value, float) and not value.is_integer():
+        return f"{value:,.1f}" if abs(value) >= 1000 else f"{value:.4g}"
+    return value if isinstance(value, str) else f"{value:,.0f}"
+
+
+def assignments(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, str]:
+    """Parameters from `key=value` words and from shorthand options. ConfigError for other words."""
+    given = {name: str(value) for name, value in shorthands.items() if value is not None}
+    for word in settings:
+        name, equals, value = word.partition("=")
+        if not equals or not name:
+            raise ConfigError(f"--set needs KEY=VALUE, not '{word}'")
+        given[name] = value
+    return given

@@ -1,0 +1,164 @@
+"""The summary of a sweep: each figure over the seeds, with a confidence interval of its mean."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Iterator, Sequence
+from math import sqrt
+from typing import Any, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from pychain.base.registry import Plugin
+from pychain.sim.play import Report, Value
+from pychain.sim.scenario import Scenario
+from pychain.sim.sweep.choice import Choice
+from pychain.sim.sweep.results import repeated
+
+T = TypeVar("T")
+# fmt: off
+STUDENT_T = (
+    12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262, 2.228, 2.201, 2.179, 2.160, 2.145, 2.131,
+    2.120, 2.110, 2.101, 2.093, 2.086, 2.080, 2.074, 2.069, 2.064, 2.060, 2.056, 2.052, 2.048, 2.045, 2.042,
+)
+# fmt: on
+"""The 97.5th percentiles of Student's distribution for 1 to 30 degrees of freedom."""
+NORMAL_T = 1.960
+"""The same without end; in between, 2.4 / n more is right to three digits."""
+MIN_ADJUSTED = 5
+"""A line through fewer runs says nothing of how far they are off."""
+
+
+class Measure(Struct, frozen=True):
+    """One figure over the runs that ended normally. margin: half of the 95 % confidence interval of the mean, None of a
+    single run."""
+
+    mean: float
+    margin: float | None
+    median: float
+    least: float
+    most: float
+
+
+class Row(Struct, kw_only=True, omit_defaults=True):
+    """All runs with one choice of the swept parameters: how many ran, how many failed, and their figures.
+
+    adjusted: the headline's first figure without the luck of the runs, for scenarios that know it. difference: each
+    figure less that of the runs with the same seed in the row that all are compared with."""
+
+    parameters: dict[str, Value]
+    runs: int
+    failed: int
+    figures: dict[str, Measure]
+    adjusted: dict[str, Measure] = {}
+    difference: dict[str, Measure] = {}
+
+    def narrowest(self, name: str) -> Measure | None:
+        """The measure of a figure that says most."""
+        return self.difference.get(name) or self.adjusted.get(name) or self.figures.get(name)
+
+
+class Failure(Struct):
+    """A run that failed: the violations, and the command that repeats it."""
+
+    command: str
+    failures: list[str]
+
+
+class Sweep(Struct, kw_only=True):
+    """The result of a sweep, as printed by `--json`."""
+
+    scenario: str
+    seeds: list[int]
+    rows: list[Row]
+    failures: list[Failure]
+
+
+def summed(choice: Choice, seeds: range, reports: Sequence[Report], against: str | None = None) -> Sweep:
+    """Summarise all reports by the swept parameters. `against`: the parameter whose first value the others are compared
+    with."""
+    scenario, grid, plugins = choice
+    swept = [name for name, several in grid.items() if len(several) > 1]
+    rows = []
+    references: dict[tuple[Value, ...], Sequence[Report]] = {}
+    for group in groups(reports, seeds):
+        parameters = {name: group[0].parameters[name] for name in swept}
+        others = tuple([value for name, value in parameters.items() if name != against])
+        reference = references.setdefault(others, group)
+        rows.append(
+            Row(
+                parameters=parameters,
+                runs=len(group),
+                failed=sum([bool(report.failures) for report in group]),
+                figures=dict(_measures(group)),
+                adjusted=_adjusted(scenario, plugins, group),
+                difference={} if against is None or reference is group else _differences(group, reference),
+            )
+        )
+    failures = [Failure(repeated(report, scenario), report.failures) for report in reports if report.failures]
+    return Sweep(scenario=scenario.name, seeds=[seeds.start, seeds.stop - 1], rows=rows, failures=failures)
+
+
+def groups(runs: Sequence[T], seeds: range) -> Iterator[Sequence[T]]:
+    """The runs of each choice of the swept parameters."""
+    for place in range(0, len(runs), len(seeds)):
+        yield runs[place : place + len(seeds)]
+
+
+def measure(values: Sequence[float], known_margin: float | None = None) -> Measure:
+    """One figure over several runs."""
+    half = margin(values) if known_margin is None else known_margin
+    return Measure(statistics.fmean(values), half, statistics.median(values), min(values), max(values))
+
+
+def margin(values: Sequence[float]) -> float | None:
+    """Half of the 95 % confidence interval of the mean, by Student's distribution; None of fewer than two values."""
+    freedom = len(values) - 1
+    if freedom < 1:
+        return None
+    return _student(freedom) * statistics.stdev(values) / sqrt(len(values))
+
+
+def _student(freedom: int) -> float:
+    return STUDENT_T[freedom - 1] if freedom <= len(STUDENT_T) else NORMAL_T + 2.4 / freedom
+
+
+def _adjusted(scenario: Scenario[Any], plugins: Sequence[Plugin], reports: Sequence[Report]) -> dict[str, Measure]:
+    """The headline's first figure without the luck of the runs."""
+    ended = [asdict(report.figures) for report in reports if report.figures is not None]
+    if scenario.luck is None or len(ended) < MIN_ADJUSTED:
+        return {}
+    name, (control, expected) = scenario.headline[0], scenario.luck(scenario.read(reports[0].parameters, plugins))
+    values, lucks = ([figures[each] for figures in ended] for each in (name, control))
+    return {} if min(lucks) == max(lucks) else {name: controlled(values, lucks, expected)}
+
+
+def controlled(values: Sequence[float], lucks: Sequence[float], expected: float) -> Measure:
+    """A figure with the luck of each run as a control variate: its value on the line of least squares where luck is as
+    expected."""
+    slope, _ = statistics.linear_regression(lucks, values)
+    adjusted = [value - slope * (luck - expected) for value, luck in zip(values, lucks, strict=True)]
+    freedom, off = len(values) - 2, (statistics.fmean(lucks) - expected) ** 2 / statistics.pvariance(lucks)
+    error = sqrt((len(values) - 1) / freedom * (1 + off) / len(values)) * statistics.stdev(adjusted)
+    return measure(adjusted, _student(freedom) * error)
+
+
+def _differences(reports: Sequence[Report], references: Sequence[Report]) -> dict[str, Measure]:
+    """Each figure less that of the reference with the same seed."""
+    pairs = [
+        (asdict(one.figures), asdict(other.figures))
+        for one, other in zip(reports, references, strict=True)
+        if one.figures is not None and other.figures is not None
+    ]
+    return {name: measure([one[name] - other[name] for one, other in pairs]) for name in (pairs[0][0] if pairs else ())}
+
+
+def _measures(reports: Sequence[Report]) -> Iterator[tuple[str, Measure]]:
+    columns: dict[str, list[float]] = {}
+    for report in reports:
+        if report.figures is not None:
+            for name, value in asdict(report.figures).items():
+                columns.setdefault(name, []).append(value)
+    for name, column in columns.items():
+        yield name, measure(column)

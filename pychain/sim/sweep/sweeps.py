@@ -1,0 +1,165 @@
+"""Sweeps: one scenario with many seeds and parameters, in several processes."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import signal
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import BrokenExecutor, ProcessPoolExecutor, as_completed
+from contextlib import contextmanager
+from multiprocessing import active_children, get_context, parent_process
+from types import MappingProxyType
+
+from msgspec import Struct
+
+from pychain.base.errors import ConfigError
+from pychain.base.registry import Origin
+from pychain.sim.chronicle import Progress
+from pychain.sim.play import MAX_SEED, Report, Run, Value, play, values
+from pychain.sim.registries import REGISTRIES
+from pychain.sim.scenarios import SCENARIOS
+from pychain.sim.series import Series, SeriesRecorder
+from pychain.sim.sweep.choice import Choice
+from pychain.sim.sweep.results import RunFailedError, assignments
+from pychain.sim.world import World
+from pychain.system.plugins import Source, load_again
+from pychain.system.processes import isolated_workers, stop_on_eof
+
+MAX_RUNS = 100_000
+"""A bound on memory, since all reports are kept until the end."""
+
+
+class Cell(Struct, frozen=True):
+    """One run of a sweep."""
+
+    scenario: str
+    seed: int
+    parameters: dict[str, Value]
+    plugins: tuple[Origin, ...]
+    detailed: bool = False
+    """Whether its series are wanted."""
+
+
+class Outcome(Struct, frozen=True):
+    """The result of one run. series: if the cell asked for it."""
+
+    report: Report
+    series: Series | None = None
+
+
+def seeds_of(text: str) -> range:
+    """`A..B`, both included, or a single seed."""
+    first, dots, last = text.partition("..")
+    try:
+        seeds = range(int(first), int(last if dots else first) + 1)
+    except ValueError:
+        raise ConfigError(f"--seeds needs A..B, not '{text}'") from None
+    if not seeds or seeds.start < 0:
+        raise ConfigError(f"--seeds {text}: the range is empty")
+    if seeds[-1] > MAX_SEED or seeds[-1] - seeds.start >= MAX_SEED:
+        raise ConfigError(f"--seeds {text}: a range has fewer than 2^63 seeds, and the largest seed is 2^63 - 1")
+    return seeds
+
+
+def grid_of(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, list[str]]:
+    """The values of each parameter that was set, separated by commas."""
+    return {name: listed.split(",") for name, listed in assignments(settings, shorthands).items()}
+
+
+def cells_of(choice: Choice, seeds: range, detailed: bool = False) -> list[Cell]:
+    """Every choice of parameters with every seed. UsageError if there are too many."""
+    scenario, grid, plugins = choice
+    count = len(seeds) * math.prod([len(several) for several in grid.values()])
+    if count > MAX_RUNS:
+        raise ConfigError(f"a sweep of {count:,} runs is too large: at most {MAX_RUNS:,} are allowed")
+    all_given = [dict(zip(grid, chosen, strict=True)) for chosen in itertools.product(*grid.values())]
+    parameters = [values(scenario.read(given, plugins)) for given in all_given]
+    origins = tuple(plugin.origin for plugin in plugins if plugin.origin is not None)
+    return [Cell(scenario.name, seed, each, origins, detailed) for each in parameters for seed in seeds]
+
+
+def run_all(cells: Sequence[Cell], jobs: int, done: Callable[[Report], None]) -> list[Outcome]:
+    """Do all runs on the cores of this machine; the outcomes are in the order of the cells. `done` is called with each
+    report, as it comes."""
+    if jobs == 1 or len(cells) == 1:
+        outcomes = []
+        for cell in cells:
+            outcomes.append(run_cell(cell))
+            done(outcomes[-1].report)
+        return outcomes
+    finished: dict[int, Outcome] = {}
+    with worker_pool(min(jobs, len(cells))) as pool:
+        with starting_workers():
+            places = {pool.submit(run_cell, cell): place for place, cell in enumerate(cells)}
+        for future in as_completed(places):
+            outcome = finished[places[future]] = future.result()
+            done(outcome.report)
+    return [finished[place] for place in range(len(cells))]
+
+
+@contextmanager
+def worker_pool(count: int) -> Iterator[ProcessPoolExecutor]:
+    """Processes for runs, which end with this one. Submit within `starting_workers`, since that starts them."""
+    with ProcessPoolExecutor(count, get_context("spawn"), _begin_worker) as pool:
+        try:
+            yield pool
+        except BrokenExecutor:
+            raise RunFailedError("a worker process was killed, perhaps for lack of memory: try fewer --jobs") from None
+        except BaseException:
+            for worker in active_children():  # they ignore Ctrl-C, so this process notices it first
+                worker.terminate()
+            pool.shutdown(cancel_futures=True)  # and wait, or leftover processes would print errors at exit
+            raise
+
+
+@contextmanager
+def starting_workers() -> Iterator[None]:
+    """Workers that start in this block are isolated, and delay Ctrl-C until `_begin_worker` has run."""
+    with _held_interrupts(), isolated_workers():
+        yield
+
+
+def run_cell(
+    cell: Cell, sources: Mapping[str, Source] = MappingProxyType({}), progress: Progress = lambda *now: None
+) -> Outcome:
+    """Do one run in the present process; `sources` has users' files that are on another machine."""
+    recorders: list[SeriesRecorder] = []
+
+    def watch(world: World) -> None:
+        if cell.detailed:
+            recorders.append(SeriesRecorder(world))
+
+    report = play_cell(cell, watch, sources, progress).report
+    return Outcome(report, recorders[0].series() if recorders else None)
+
+
+def play_cell(
+    cell: Cell,
+    watch: Callable[[World], None],
+    sources: Mapping[str, Source] = MappingProxyType({}),
+    progress: Progress = lambda *now: None,
+) -> Run:
+    """Play the run. Users' files are loaded again, and must be unchanged."""
+    plugins = [load_again(origin, *REGISTRIES, given=sources.get(origin.file)) for origin in cell.plugins]
+    return play(SCENARIOS.named(cell.scenario, plugins), cell.seed, cell.parameters, progress, plugins, watch)
+
+
+@contextmanager
+def _held_interrupts() -> Iterator[None]:
+    """Delay Ctrl-C during this block: workers start in it, and must have run `_begin_worker` first."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
+
+
+def _begin_worker() -> None:
+    """In a worker: ignore Ctrl-C, which all processes of the terminal receive; the main process ends its workers, and
+    they end by themselves if it is killed."""
+    main_process = parent_process()
+    assert main_process is not None
+    stop_on_eof(main_process.sentinel)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})

@@ -1,0 +1,13 @@
+"""Plug-ins from users' files: `FILE.py:NAME`, or `FILE.py` for everything that the file defines.
+
+    plugins = load_plugins(["./rules.py"], RETARGET_RULES, FORK_CHOICE_RULES)
+    rulebook = Rulebook(spec, plugins)
+
+A file is executed once per process, as a module, and may import installed packages. Any mistake in it raises
+`ConfigError` with a message of one line that begins with the file and line number.
+"""
+
+from pychain.system.plugins.files import Source
+from pychain.system.plugins.loading import is_reference, joined, load_again, load_one, load_plugins, source_of
+
+__all__ = ["Source", "is_reference", "joined", "load_again", "load_one", "load_plugins", "source_of"]

@@ -1,0 +1,99 @@
+"""From references to plug-ins: find what a reference names in a file, and check that it is of the right kind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from pychain.base.errors import ConfigError
+from pychain.base.registry import Origin, Plugin, Registry, name_of
+from pychain.system.plugins.files import MAX_SOURCE_BYTES, Source, UserFile, read_file, read_source
+from pychain.system.plugins.tables import MAX_TABLE_BYTES, TABLE_ENDING, is_table, read_table
+
+_ENDING = ".py"
+
+
+def is_reference(text: str) -> bool:
+    """Whether a text is a file, with or without a name in it, and not a registered name."""
+    return _is_program(text) or is_table(text) or _is_program(text.rpartition(":")[0])
+
+
+def load_plugins(references: Iterable[str], *registries: Registry[Any]) -> tuple[Plugin, ...]:
+    """The plug-ins for these registries that references name: one for each `FILE.py:NAME`, and everything that the file
+    defines for each `FILE.py`. ConfigError if there is none, or two have the same name."""
+    return joined([plugin for each in references for plugin in _plugins(each, registries)], *registries)
+
+
+def joined(plugins: Iterable[Plugin], *registries: Registry[Any]) -> tuple[Plugin, ...]:
+    """Plug-ins that can be used together, each once. ConfigError if two have the same name."""
+    once = tuple({plugin.origin or id(plugin.value): plugin for plugin in plugins}.values())
+    if once:  # without any there is no need to search installed packages
+        for registry in registries:
+            registry.names(once)
+    return once
+
+
+def load_one(reference: str, registry: Registry[Any]) -> Plugin:
+    """The single plug-in that a reference names."""
+    first, *more = plugins = _plugins(reference, (registry,))
+    if more:
+        names = ", ".join([plugin.origin.attribute for plugin in plugins if plugin.origin is not None])
+        raise ConfigError(f"{reference} has more than one {registry.kind}: choose by {reference}:NAME among {names}")
+    return first
+
+
+def load_again(origin: Origin, *registries: Registry[Any], given: Source | None = None) -> Plugin:
+    """A plug-in loaded again from its file, or from its source as another machine has read it. ConfigError if the file
+    is gone or has changed."""
+    if is_table(origin.file):  # it may have the columns of other kinds too
+        registries = tuple([each for each in registries if each.kind == origin.kind]) or registries
+    (plugin,) = joined(_plugins(str(origin), registries, given), *registries)
+    if plugin.origin != origin:
+        raise ConfigError(f"{origin.file} has changed since {origin} was loaded from it")
+    return plugin
+
+
+def source_of(origin: Origin) -> Source:
+    """The file of a plug-in, for `load_again` on another machine."""
+    return read_source(origin.file, MAX_TABLE_BYTES if is_table(origin.file) else MAX_SOURCE_BYTES)
+
+
+def _plugins(reference: str, registries: Iterable[Registry[Any]], given: Source | None = None) -> list[Plugin]:
+    if is_table(reference):
+        return [read_table(reference, registries, given)]
+    path, _, name = (reference, "", "") if _is_program(reference) else reference.rpartition(":")
+    if not _is_program(path):
+        raise ConfigError(f"'{reference}' is no FILE{_ENDING}, FILE{_ENDING}:NAME or FILE{TABLE_ENDING}")
+    file = read_file(path, given)
+    kinds = " or ".join([registry.kind for registry in registries])
+    if name and not hasattr(file.module, name):
+        raise ConfigError(f"{path}:{file.end}: '{name}' is not defined; {_defined(file)}")
+    named = {each: getattr(file.module, each, None) for each in ([name] if name else file.lines)}
+    values = {id(value): each for each, value in reversed(named.items())}  # the first of two names for one object
+    plugins = []
+    for each in reversed(values.values()):
+        plugins += [_plugin(file, each, registry) for registry in registries if registry.holds(named[each])]
+    if not plugins and name:
+        raise ConfigError(f"{path}:{file.lines.get(name, file.end)}: '{name}' is not a {kinds}")
+    if not plugins:
+        raise ConfigError(f"{path}:{file.end}: the file defines no {kinds}")
+    return plugins
+
+
+def _is_program(path: str) -> bool:
+    return path.lower().endswith(_ENDING)
+
+
+def _plugin(file: UserFile, attribute: str, registry: Registry[Any]) -> Plugin:
+    """The plug-in that the file has under a name; checked that it can be made and has a name that can be registered."""
+    value = getattr(file.module, attribute)
+    try:
+        name = name_of(registry.made(value))
+    except Exception as error:
+        raise file.failure(attribute, error) from None
+    origin = Origin(kind=registry.kind, name=name, file=file.path, attribute=attribute, digest=file.digest)
+    return Plugin(value, origin)
+
+
+def _defined(file: UserFile) -> str:
+    return f"the file defines {', '.join(file.lines)}" if file.lines else "the file defines nothing"

@@ -1,0 +1,182 @@
+"""Plug-ins that are data: a CSV file of numbers, with a header line that names its columns."""
+
+from __future__ import annotations
+
+import csv
+import hashlib
+import re
+import unicodedata
+from collections.abc import Iterable, Iterator, Sequence
+from io import StringIO
+from itertools import islice
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from pychain.base.errors import ConfigError, DecodeError
+from pychain.base.input import same_name, text_of
+from pychain.base.registry import MAX_NAME, NAME_PATTERN, Origin, Plugin, Registry, Table, name_of
+from pychain.system.plugins.files import Source, read_source
+from pychain.system.plugins.numbers import Numbers, tidy
+
+TABLE_ENDING = ".csv"
+MAX_TABLE_BYTES = 64_000_000
+"""A few million rows."""
+MAX_TITLE_LINES = 20
+"""The header may follow a title, comments, empty lines and Excel's `sep=;`."""
+_SEPARATORS = ",;\t|"
+_TOTAL = re.compile(r"(grand |sub)?(totals?|totale|sum|summe|gesamt|gesamtergebnis|somme|suma):?", re.IGNORECASE)
+_MAX_SHOWN = 80
+
+
+class _Header(NamedTuple):
+    """The header line of a table. `separator` is empty if there is only one column."""
+
+    registry: Registry[Any]
+    table: Table
+    line: int
+    separator: str
+    names: list[str]
+
+
+class _LineError(Exception):
+    """A line of the table is wrong. The arguments are its number and the reason."""
+
+
+def is_table(path: str) -> bool:
+    """Whether a file is one by its name."""
+    return path.lower().endswith(TABLE_ENDING)
+
+
+def read_table(path: str, registries: Iterable[Registry[Any]], given: Source | None = None) -> Plugin:
+    """Returns the plug-in in a file. Its columns decide its kind, and it has the file's name without the ending. With
+    `given` nothing is read. Raises ConfigError, with the line where there is one."""
+    source = (given or read_source(path, MAX_TABLE_BYTES)).content
+    try:
+        lines = StringIO(text_of(source), newline="")
+        header = _find_header(lines, registries)
+        rows = _read_rows(lines, header)
+        if not rows:
+            raise ConfigError("the table has no rows below its header")
+        value = header.table.build(_name(Path(path).stem), rows)
+        name = name_of(value)
+    except DecodeError as error:
+        raise ConfigError(f"{path} is not a table: {error}") from None
+    except _LineError as error:
+        raise ConfigError(f"{path}:{error.args[0]}: {error.args[1]}") from None
+    except (ConfigError, ValueError, OverflowError) as error:
+        raise ConfigError(f"{path}: {error}") from None
+    digest = hashlib.sha256(source).hexdigest()
+    return Plugin(value, Origin(kind=header.registry.kind, name=name, file=path, attribute="", digest=digest))
+
+
+def _name(stem: str) -> str:
+    """A file's name as the name of a plug-in: "Réseau (2)" is `reseau-2`."""
+    if re.match(NAME_PATTERN, stem):
+        return stem
+    plain = unicodedata.normalize("NFKD", stem).encode("ascii", "ignore").decode().lower()
+    name = re.sub(r"[^a-z0-9._]+", "-", plain).strip("-")
+    if not name:
+        raise ConfigError("the file's name names the table: it needs a letter of a-z, or a digit")
+    return name[:MAX_NAME]
+
+
+def _find_header(lines: Iterator[str], registries: Iterable[Registry[Any]]) -> _Header:
+    """Consumes the lines up to the first that names all columns of some kind of table."""
+    known = [(registry, registry.table) for registry in registries if registry.table is not None]
+    above: list[tuple[int, str]] = []
+    for number, line in enumerate(islice(lines, MAX_TITLE_LINES + 1), 1):
+        for separator in _SEPARATORS:
+            _, cells = next(_cells([line], separator, number - 1))
+            names = [re.sub("[ -]", "_", same_name(cell).lstrip("# ")) for cell in cells]
+            fitting = [(registry, table) for registry, table in known if all(each in names for each in table.columns)]
+            if len(fitting) > 1:
+                kinds = " and of a ".join([registry.kind for registry, _ in fitting])
+                raise _LineError(number, f"these are the columns of a {kinds}: give each table its own file")
+            if fitting:
+                return _Header(*fitting[0], number, separator if len(names) > 1 else "", names)
+        if any(map(str.isalnum, line)) and not line.lstrip('"').lower().startswith("sep="):
+            above.append((number, line.strip()))
+        if re.fullmatch(r'[\s,;|"]*\d[\d\s.,;|"%]*', line):
+            break  # a row of numbers is no title, and must not be skipped
+    wanted = " or ".join([f"'{table}' ({registry.kind})" for registry, table in known])
+    number, found = above[0] if above else (1, "")
+    instead = f"not '{found[:_MAX_SHOWN]}'" if found else "but the file is empty"
+    raise _LineError(number, f"the first line has to be {wanted or 'something else: no table fits here'}, {instead}")
+
+
+def _cells(lines: Iterable[str], separator: str, before: int) -> Iterator[tuple[int, list[str]]]:
+    """Yields the line number and the cells of each row. `before` is the number of lines that were consumed."""
+    reader = csv.reader(lines, delimiter=separator or ";", skipinitialspace=True)
+    try:
+        for cells in reader:
+            yield before + reader.line_num, [tidy(cell) for cell in cells]
+    except csv.Error as error:
+        raise _LineError(before + reader.line_num, str(error)) from None
+
+
+def _places(header: _Header) -> list[int]:
+    """Returns the position of each column that the table needs, in the table's order."""
+    table, places = header.table, dict[str, int]()
+    for place, name in enumerate(header.names):
+        is_needed = name in table.columns or (table.further and name.startswith(table.further))
+        if is_needed and places.setdefault(name, place) != place:
+            raise _LineError(header.line, f"there are two columns '{name}'")
+    further = [f"{table.further}{number}" for number in range(len(places) - len(table.columns))]
+    for name in further:
+        if name not in places:
+            raise _LineError(header.line, f"the first line has to be '{table}', and column '{name}' is missing")
+    return [places[name] for name in (*table.columns, *further)]
+
+
+def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]:
+    """Returns the numbers in the needed columns."""
+    places, numbers = _places(header), Numbers(header.separator)
+    needed = dict.fromkeys(places)
+    rows: list[tuple[float, ...]] = []
+    in_percent: dict[int, bool] = {}
+    ambiguous: list[tuple[int, int, int, str]] = []
+    """The line, row, column and text of each number that depends on the decimal mark."""
+    for line, cells in _cells(lines, header.separator, header.line):
+        if not any(cells):
+            continue
+        if len(cells) > len(places):
+            _check_other_cells(line, cells, header.names, needed)
+        row = []
+        for column, place in enumerate(places):
+            text, name = cells[place] if place < len(cells) else "", header.names[place]
+            try:
+                is_percent = text.endswith("%")
+                if is_percent and name not in header.table.percent:
+                    raise ValueError(f"'{text[:_MAX_SHOWN]}' is a percentage, which this column cannot have")
+                text = text.removesuffix("%").rstrip()
+                number = numbers.read(text)
+                if in_percent.setdefault(column, is_percent) != is_percent:
+                    raise ValueError("some of its numbers are percentages and some are not: write all in one way")
+            except ValueError as error:
+                raise _LineError(line, f"column '{name}': {error}") from None
+            if number is None:
+                ambiguous.append((line, len(rows), column, text))
+            row.append(number or 0.0)
+        rows.append(tuple(row))
+    for line, at, column, text in ambiguous:
+        try:
+            rows[at] = (*rows[at][:column], numbers.settle(text), *rows[at][column + 1 :])
+        except ValueError as error:
+            raise _LineError(line, f"column '{header.names[places[column]]}': {error}") from None
+    divisors = [100 / header.table.percent[header.names[places[at]]] if it else 1 for at, it in in_percent.items()]
+    if all(divisor == 1 for divisor in divisors):
+        return rows
+    return [tuple([number / divisor for number, divisor in zip(row, divisors, strict=True)]) for row in rows]
+
+
+def _check_other_cells(line: int, cells: Sequence[str], names: Sequence[str], needed: dict[int, None]) -> None:
+    """Refuses a row whose other cells show that its numbers would be misread. Only the first column may have values
+    without a name, because pandas and R write their row numbers there."""
+    for place, cell in enumerate(cells):
+        if not cell or place in needed:
+            continue
+        if _TOTAL.fullmatch(cell):
+            raise _LineError(line, f"this row is a total ('{cell}') and would count like the others: remove it")
+        if place >= len(names) or (place and not names[place]):
+            advice = "a number with a comma needs quotes, or semicolons between the columns"
+            raise _LineError(line, f"'{cell[:_MAX_SHOWN]}' is in column {place + 1}, which has no name; {advice}")

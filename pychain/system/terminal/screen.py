@@ -1,0 +1,175 @@
+"""The terminal's alternate screen, redrawn in place, and left however the program ends: by its own end, an exception, a
+signal or Ctrl-Z. What the shell showed before is then there again.
+
+Nothing here waits for a terminal that takes no output (Ctrl-S, a connection that hangs): frames are left out instead.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import shutil
+import signal
+import sys
+import termios
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from io import BytesIO, TextIOWrapper
+from types import FrameType, TracebackType
+from typing import Any
+
+from rich.console import Console
+
+from pychain.system.terminal.layout import Section, fitted
+
+ENTER = b"\x1b[?1049h\x1b[?25l"
+"""Switch to the alternate screen and hide the cursor (xterm's control sequences)."""
+LEAVE = b"\x18\x1b[0m\x1b[?25h\x1b[?1049l"
+"""End an unfinished sequence, reset the colours, show the cursor, switch back."""
+LEAVE_PATIENCE_S = 1.0
+"""Time for a terminal to take the few bytes that restore it."""
+MIN_COLUMNS, MIN_ROWS = 8, 1
+"""Smaller terminals are drawn as if they had this size."""
+_DEADLY = (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM)
+"""Signals that end the program at once, unless it handles them itself."""
+
+Picture = Callable[[int, int], list[Section]]
+"""Draws a view for a number of columns and rows, from top to bottom."""
+
+
+class Screen:
+    """Shows a picture on the alternate screen, from the first `draw` until the end of this context manager, which is
+    entered in the main thread."""
+
+    def __init__(self, picture: Picture) -> None:
+        self._picture = picture
+        drawn = TextIOWrapper(BytesIO(), encoding=sys.stdout.encoding)  # a closed terminal would fail the drawing
+        self._console = Console(file=drawn, force_terminal=True, highlight=False)
+        self._shell = -1
+        self._terminal = -1
+        self._unsent = b""
+        self._is_shown = False
+        self._is_drawing = False
+        self._delayed: Callable[[], None] | None = None
+        """What a signal that came while drawing asks for."""
+        self._handlers: dict[signal.Signals, Any] = {}
+
+    def __enter__(self) -> Screen:
+        self._shell = sys.stdout.fileno()
+        self._terminal = _open_again(self._shell)
+        if signal.getsignal(signal.SIGTSTP) != signal.SIG_IGN:  # shells without job control start programs so
+            self._handle(signal.SIGTSTP, self._suspend)
+        self._handle(signal.SIGWINCH, self.draw)
+        for number in _DEADLY:
+            if signal.getsignal(number) == signal.SIG_DFL:
+                self._handle(number, partial(self._die, number))
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        for number, handler in self._handlers.items():
+            signal.signal(number, handler)
+        self._leave()
+        os.close(self._terminal)
+
+    def draw(self) -> None:
+        """Show the picture as it is now; nothing while the program runs in the background of its shell."""
+        self._is_drawing = True
+        try:
+            self._draw()
+        finally:
+            self._is_drawing = False
+        delayed, self._delayed = self._delayed, None
+        if delayed is not None:
+            delayed()
+
+    def _draw(self) -> None:
+        if not self._is_in_front():
+            self._is_shown = False  # the shell has left the alternate screen, or `_suspend` has
+            return
+        if self._unsent:
+            self._send(b"")
+            if self._unsent:
+                return
+        columns, rows = self._size()
+        self._console.width = columns
+        lines = fitted(self._console, self._picture(columns, rows), rows)
+        text = "\x1b[K\r\n".join(lines).encode(self._console.encoding, "replace")
+        enter = b"" if self._is_shown else ENTER
+        self._is_shown = True  # before it is, since Ctrl-C may interrupt the next line
+        self._send(enter + b"\x1b[H" + text + b"\x1b[K\x1b[J")
+
+    def _size(self) -> tuple[int, int]:
+        try:
+            columns, rows = os.get_terminal_size(self._shell)
+        except OSError:  # it was closed
+            columns, rows = 0, 0
+        if not columns or not rows:  # as serial lines and some containers report: COLUMNS and LINES, or 80 by 24
+            columns, rows = shutil.get_terminal_size()
+        return max(columns, MIN_COLUMNS), max(rows, MIN_ROWS)
+
+    def _is_in_front(self) -> bool:
+        try:
+            return os.tcgetpgrp(self._shell) == os.getpgrp()
+        except OSError:  # the terminal is not the one that controls this process
+            return True
+
+    def _send(self, data: bytes) -> None:
+        """Write what the terminal takes; the rest is sent before the next frame."""
+        data = self._unsent + data
+        try:
+            while data:
+                data = data[os.write(self._terminal, data) :]
+        except BlockingIOError:
+            pass
+        except OSError:  # it was closed
+            data = b""
+        self._unsent = data
+
+    def _leave(self) -> None:
+        """Show the shell's screen again, and forget what was typed at the view."""
+        if not self._is_shown:
+            return
+        self._is_shown = False
+        self._unsent = b""
+        self._send(LEAVE)
+        if self._unsent:
+            select.select([], [self._terminal], [], LEAVE_PATIENCE_S)
+            self._send(b"")
+            self._unsent = b""
+        with suppress(termios.error, OSError):
+            termios.tcflush(self._shell, termios.TCIFLUSH)
+
+    # --- signals
+
+    def _handle(self, number: signal.Signals, action: Callable[[], None]) -> None:
+        def handler(_: int, frame: FrameType | None) -> None:
+            if self._is_drawing:  # a frame is not interrupted in its middle
+                self._delayed = action
+            else:
+                action()
+
+        self._handlers[number] = signal.signal(number, handler)
+
+    def _suspend(self) -> None:
+        """Ctrl-Z: stop as any program does, and continue when the shell says so."""
+        self._leave()
+        handler = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+        os.kill(os.getpid(), signal.SIGTSTP)
+        signal.signal(signal.SIGTSTP, handler)
+        self.draw()
+
+    def _die(self, number: signal.Signals) -> None:
+        self._leave()
+        signal.signal(number, signal.SIG_DFL)
+        os.kill(os.getpid(), number)
+
+
+def _open_again(terminal: int) -> int:
+    """The same terminal, opened such that writes never wait; the shell's own descriptor stays as it is."""
+    try:
+        return os.open(os.ttyname(terminal), os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)
+    except OSError:  # of another user, after `su`
+        return os.dup(terminal)

@@ -1,0 +1,165 @@
+"""Records a devnet from its nodes' event streams.
+
+The links are encrypted, so who told whom follows from the order: a node has a block from the neighbour that had it
+first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from pychain.chain.spec import ChainSpec
+from pychain.client import Call, Client, ClientError
+from pychain.devnet.errors import DevnetError
+from pychain.devnet.keys import node_address
+from pychain.devnet.network import Devnet, DevnetNode
+from pychain.testing.netview.recording import (
+    Carried,
+    LinkChanged,
+    LinkState,
+    NodeAdded,
+    NodeChanged,
+    NodeState,
+    Recording,
+    TipChanged,
+    Traffic,
+    rounded,
+)
+
+LOOK_S = 0.5
+"""Between two looks at the links, at which nodes run, and at their traffic."""
+MAX_FOLLOWED = 5_000
+"""Blocks and transfers whose way is remembered: what is older has long reached all nodes."""
+MAX_ANCESTORS = 50
+"""Headers read to join an unknown tip to the known blocks."""
+
+
+class DevnetRecorder:
+    """Follows the devnet in a directory, whichever process has started it."""
+
+    def __init__(self, directory: Path, spec: ChainSpec, recording: Recording) -> None:
+        self._devnet = Devnet.attach(directory, spec)
+        self._recording = recording
+        self._begun = time.monotonic()
+        self._miners = {node_address(spec, node.index): node.index for node in self._devnet.nodes}
+        self._links: dict[tuple[int, int], LinkState] = {}
+        self._states: dict[int, NodeState] = {}
+        self._seen: dict[str, dict[int, float]] = {}
+        """When each node had a block or transfer."""
+        self._sent: dict[int, int] = {}
+        self._bytes = 0
+
+    @property
+    def _now_s(self) -> float:
+        return rounded(time.monotonic() - self._begun)
+
+    async def run(self) -> None:
+        """Record until cancelled, or until the devnet is gone."""
+        for node in self._devnet.nodes:
+            self._recording.add(NodeAdded(self._now_s, f"node{node.index}", node.api))
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._look())
+                for node in self._devnet.nodes:
+                    tasks.create_task(self._listen(node))
+        except* DevnetError:
+            pass
+        finally:
+            await self._devnet.leave()
+
+    # --- one node
+
+    async def _listen(self, node: DevnetNode) -> None:
+        while True:
+            if node.is_awake:
+                with suppress(ClientError):  # it has ended, or is being restarted
+                    await self._follow(node.index, node.client)
+            await asyncio.sleep(LOOK_S)
+
+    async def _follow(self, index: int, client: Client) -> None:
+        await self._tip(index, client, (await client.chain_info()).bestblockhash, 0)
+        async for kind, data in client.events("tip", "tx"):
+            if kind == "tip":
+                await self._tip(index, client, data["hash"], data["disconnected"])
+            elif data["status"] == "accepted":
+                self._arrived(index, data["txid"], None)
+
+    async def _tip(self, index: int, client: Client, block_hash: str, left: int) -> None:
+        if not self._recording.knows(block_hash):
+            await self._learn(index, client, block_hash)
+        number = self._recording.block(self._now_s, block_hash, 0, "")
+        self._arrived(index, block_hash, number)
+        self._recording.add(TipChanged(self._now_s, index, number, left))
+
+    async def _learn(self, index: int, client: Client, block_hash: str) -> None:
+        """Add a block, after those of its ancestors that are not known. Its finder had it before all others."""
+        blocks: list[dict[str, Any]] = []
+        wanted: str | None = block_hash
+        while wanted is not None and not self._recording.knows(wanted) and len(blocks) < MAX_ANCESTORS:
+            blocks.append(await client.call("getblock", wanted, 2))
+            wanted = blocks[-1].get("previousblockhash")
+        for block in reversed(blocks):
+            miner = block["tx"][0]["recipient"] if block["tx"] else ""
+            finder = self._miners.get(miner, index)
+            self._recording.block(
+                self._now_s, block["hash"], block["height"], block.get("previousblockhash", ""), finder
+            )
+            self._arrived(finder, block["hash"], None)
+
+    def _arrived(self, index: int, what: str, block: int | None) -> None:
+        """A node has a block, or a transfer."""
+        seen = self._seen.get(what)
+        if seen is None:
+            seen = self._seen[what] = {}
+            if len(self._seen) > MAX_FOLLOWED:
+                del self._seen[next(iter(self._seen))]
+        if index in seen:
+            return
+        seen[index] = self._now_s
+        for source, since_s in seen.items():  # in the order of their times
+            pair = min(source, index), max(source, index)
+            if self._links.get(pair) == "open":
+                self._recording.add(Carried(self._now_s, since_s, source, index, block))
+                return
+
+    # --- what no event tells
+
+    async def _look(self) -> None:
+        while True:
+            record = await self._devnet.refresh()
+            if record.relay is None:
+                raise DevnetError("the devnet was stopped")
+            for link in record.links:
+                state: LinkState = "cut" if link.cut else "open"
+                if self._links.get(link.nodes) != state:
+                    self._links[link.nodes] = state
+                    self._recording.add(LinkChanged(self._now_s, *link.nodes, state))
+            for node in self._devnet.nodes:
+                self._note_state(node)
+            await asyncio.gather(*map(self._count, self._devnet.nodes))
+            self._recording.add(Traffic(self._now_s, self._bytes))
+            await asyncio.sleep(LOOK_S)
+
+    def _note_state(self, node: DevnetNode) -> None:
+        paused = node.process.identity.is_paused
+        state: NodeState = "paused" if paused else "running" if node.process.is_running else "down"
+        if self._states.get(node.index, "running") != state:
+            self._states[node.index] = state
+            self._recording.add(NodeChanged(self._now_s, node.index, state))
+
+    async def _count(self, node: DevnetNode) -> None:
+        """Add what a node has sent since the last time; a restarted one counts from zero."""
+        if not node.is_awake:
+            return
+        try:
+            (totals,) = await node.client.batch([Call("getnettotals")], timeout_s=LOOK_S)
+        except ClientError:
+            return
+        if isinstance(totals, dict):
+            sent, before = totals["totalbytessent"], self._sent.get(node.index, 0)
+            self._bytes += sent - before if sent >= before else sent
+            self._sent[node.index] = sent

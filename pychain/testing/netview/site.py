@@ -1,0 +1,64 @@
+"""Serves the page: its files, what has happened since the page last asked, and all of it as one HTML file."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Iterator
+from http import HTTPStatus
+from importlib.resources import files
+from urllib.parse import parse_qs
+
+from pychain.api.http.assets import load_files
+from pychain.api.http.guard import BasicAuth, HostGuard
+from pychain.api.http.limiter import RateLimiter
+from pychain.api.http.message import JSON, SNIFF_NOT, Files, Request, Response, RouteDef
+from pychain.api.http.router import Router
+from pychain.api.http.server import HttpServer
+from pychain.testing.netview.document import PLACES, document
+from pychain.testing.netview.recording import Recording
+
+FILE = "network.html"
+
+
+def routes(recording: Recording) -> Iterator[RouteDef]:
+    """The routes of the page, at the root of a site."""
+
+    def news(request: Request) -> Response:
+        after = parse_qs(request.target.partition(b"?")[2].decode("ascii", "replace")).get("after", ["0"])[0]
+        count = int(after) if after.isascii() and after.isdecimal() and len(after) < 16 else 0
+        return Response(HTTPStatus.OK, recording.since(count), (JSON, SNIFF_NOT))
+
+    async def save(request: Request) -> Response:
+        body = await asyncio.to_thread(document, recording.since(0))
+        headers = (
+            (b"content-type", b"text/html; charset=utf-8"),
+            (b"content-disposition", f'attachment; filename="{FILE}"'.encode()),
+            SNIFF_NOT,
+        )
+        return Response(HTTPStatus.OK, body, headers)
+
+    places = [Files(package, folder, f"/{start}") for start, (package, folder) in PLACES.items()]
+    yield from load_files(places, files)
+    yield RouteDef("GET", "/recording", news)
+    yield RouteDef("GET", f"/{FILE}", save)
+
+
+class ViewSite:
+    """A site of its own, on loopback, which only reads."""
+
+    def __init__(self, recording: Recording) -> None:
+        router = Router(HostGuard(), BasicAuth({}), RateLimiter(0), open_reads=True)
+        router.mount(routes(recording))
+        self._server = HttpServer(router)
+        self.url = ""
+
+    async def start(self, port: int = 0) -> None:
+        """Serve on a port, by default on any free one."""
+        listener = socket.create_server(("127.0.0.1", port))
+        self.url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
+        await self._server.start(listener)
+
+    async def close(self) -> None:
+        """End the server."""
+        await self._server.close()

@@ -1,0 +1,44 @@
+"""The confirmations that members have given for shared accounts, collected from all copies of their files.
+
+The data directory has one file for each account, `shared/ACCOUNT.json`, in the format that members exchange.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pychain.chain.condition import Condition
+from pychain.system.files import replaced
+from pychain.wallet.errors import WalletError
+from pychain.wallet.keystore.errors import KeystoreError
+from pychain.wallet.keystore.locks import exclusive
+from pychain.wallet.shared import MAX_DOCUMENT_BYTES, SharedAccount, decode_shared_account, encode_shared_account
+
+
+class Confirmations:
+    """The confirmations that one data directory has seen."""
+
+    def __init__(self, datadir: Path) -> None:
+        self._directory = datadir / "shared"
+
+    def load(self, condition: Condition) -> SharedAccount | None:
+        """Returns the account of this condition with its confirmations, or None if none were stored."""
+        path = self._path(condition)
+        try:
+            with path.open("rb") as file:
+                account = decode_shared_account(file.read(MAX_DOCUMENT_BYTES + 1))
+        except FileNotFoundError:
+            return None
+        except WalletError as error:
+            raise KeystoreError(f"{path}: {error}. Delete it, and add the members' files again") from None
+        return account if account.condition.account == condition.account else None
+
+    def add(self, account: SharedAccount) -> None:
+        """Stores an account's confirmations, in addition to those that are stored already."""
+        with exclusive(self._directory / ".lock", "the list of confirmations"):
+            data = encode_shared_account(account.merged(self.load(account.condition)))
+            with replaced(self._path(account.condition)) as out:
+                out.write(data)
+
+    def _path(self, condition: Condition) -> Path:
+        return self._directory / f"{condition.account.hex()}.json"

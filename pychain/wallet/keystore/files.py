@@ -1,0 +1,110 @@
+"""The directory of wallet files: names, locks between processes, and atomic writes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+
+from pychain.system.files import write_whole
+from pychain.wallet.keystore.accounts import OpenWallet
+from pychain.wallet.keystore.errors import KeystoreError
+from pychain.wallet.keystore.format import MAX_FILE_BYTES, decode, encode
+from pychain.wallet.keystore.kdf import DEFAULT_COST, KdfCost
+from pychain.wallet.keystore.locks import exclusive
+from pychain.wallet.keystore.sealed import SealedWallet, seal
+
+DEFAULT_WALLET = "default"
+_NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
+_SUFFIX = ".json"
+
+
+class Keystore:
+    """The wallets of one data directory, by name."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+
+    def names(self) -> list[str]:
+        """The names of all wallets, sorted."""
+        if not self.directory.is_dir():
+            return []
+        stems = (path.stem for path in self.directory.glob(f"*{_SUFFIX}"))
+        return sorted(stem for stem in stems if _NAME.fullmatch(stem))
+
+    def load(self, name: str) -> SealedWallet:
+        """The wallet as it is on disk."""
+        return self._read(name)[1]
+
+    def copy(self, name: str) -> bytes:
+        """The bytes of a wallet's file, for `restore`."""
+        return self._read(name)[0]
+
+    def _read(self, name: str) -> tuple[bytes, SealedWallet]:
+        path = self.path(name)
+        try:
+            with path.open("rb") as file:
+                data = file.read(MAX_FILE_BYTES + 1)
+            return data, decode(data)
+        except FileNotFoundError:
+            there_are = f"there are {', '.join(self.names())}" if self.names() else "there is none yet"
+            raise KeystoreError(
+                f"there is no wallet '{name}' ({there_are}); `pychain wallet create {name}` makes it"
+            ) from None
+        except KeystoreError as error:
+            raise KeystoreError(f"{path}: {error}") from None
+
+    def restore(self, name: str, data: bytes) -> SealedWallet:
+        """Write a wallet from a copy of its file; never over an existing one."""
+        wallet = decode(data)
+        with self._new(name) as path:
+            write_whole(path, data)
+        return wallet
+
+    def create(self, name: str, password: str, wallet: OpenWallet, cost: KdfCost = DEFAULT_COST) -> SealedWallet:
+        """Write a new wallet; never over an existing one."""
+        with self._new(name) as path:
+            sealed = seal(wallet, password, cost)
+            write_whole(path, encode(sealed))
+        return sealed
+
+    @contextmanager
+    def _new(self, name: str) -> Iterator[Path]:
+        path = self.path(name)
+        with self.locked(name):
+            if path.exists():
+                raise KeystoreError(f"wallet '{name}' already exists")
+            yield path
+
+    def change(self, name: str, password: str, change: Callable[[OpenWallet], OpenWallet]) -> SealedWallet:
+        """Rewrite an existing wallet with the same password."""
+        with self.locked(name):
+            before = self.load(name)
+            sealed = seal(change(before.unlock(password)), password, before.cost)
+            write_whole(self.path(name), encode(sealed), update=True)
+        return sealed
+
+    def change_password(self, name: str, old: str, new: str, cost: KdfCost | None = None) -> SealedWallet:
+        """Seal a wallet with another password; the cost of a guess stays unless one is given."""
+        with self.locked(name):
+            before = self.load(name)
+            if before.box is None:
+                raise KeystoreError(f"wallet '{name}' is watch-only: there is nothing for a password to protect")
+            sealed = seal(before.unlock(old), new, cost or before.cost)
+            write_whole(self.path(name), encode(sealed), update=True)
+        return sealed
+
+    def locked(self, name: str) -> AbstractContextManager[None]:
+        """Lock a wallet's file against other processes."""
+        return exclusive(self.path(name).with_suffix(".lock"), f"wallet '{name}'")
+
+    def sequence_locked(self, public_key: bytes) -> AbstractContextManager[None]:
+        """Lock an account while its next sequence is chosen and used, whatever wallets it is in."""
+        return exclusive(self.directory / f"account-{public_key.hex()}.lock", "this account")
+
+    def path(self, name: str) -> Path:
+        """The path of a wallet of that name, existing or not."""
+        if not _NAME.fullmatch(name):
+            raise KeystoreError(f"'{name}' is not a wallet name: letters, digits, '-', '_' and '.', at most 64")
+        return self.directory / f"{name}{_SUFFIX}"

@@ -1,0 +1,64 @@
+"""The payments that members have signed for shared accounts, in the data directory's `signed.json`.
+
+Whoever signs two payments with one sequence leaves it to others which of them is made, so a person is warned.
+
+{"format": "pychain-signed", "version": 1, "signed": {"<account, hex>/7": "<SHA-256 of the payment, hex>", ...}}
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Literal
+
+import msgspec
+
+from pychain.base.errors import DecodeError
+from pychain.base.formats import decode_document, encode_document
+from pychain.system.files import replaced
+from pychain.wallet.keystore.errors import KeystoreError
+from pychain.wallet.keystore.locks import exclusive
+
+FILE = "signed.json"
+MAX_SIGNED = 1_000
+"""The last ones: older sequences have been used long since."""
+MAX_FILE_BYTES = 1024 * 1024
+
+
+class _File(msgspec.Struct, forbid_unknown_fields=True):
+    format: Literal["pychain-signed"]
+    version: Literal[1]
+    signed: Annotated[dict[str, str], msgspec.Meta(max_length=MAX_SIGNED)]
+
+
+class SignedPayments:
+    """The payments that this data directory's wallets have signed for shared accounts."""
+
+    def __init__(self, datadir: Path) -> None:
+        self._path = datadir / FILE
+
+    def other(self, account: bytes, sequence: int, digest: bytes) -> bool:
+        """Whether another payment was signed for this account and sequence."""
+        return self._load().get(_place(account, sequence), digest.hex()) != digest.hex()
+
+    def add(self, account: bytes, sequence: int, digest: bytes) -> None:
+        with exclusive(self._path.with_suffix(".lock"), "the list of signed payments"):
+            signed = self._load()
+            signed.pop(_place(account, sequence), None)
+            signed[_place(account, sequence)] = digest.hex()
+            kept = dict(list(signed.items())[-MAX_SIGNED:])
+            with replaced(self._path) as out:
+                out.write(encode_document(_File("pychain-signed", 1, kept)))
+
+    def _load(self) -> dict[str, str]:
+        try:
+            with self._path.open("rb") as file:
+                data = file.read(MAX_FILE_BYTES)
+            return decode_document(data, "pychain-signed", "a list of signed payments", _File).signed
+        except FileNotFoundError:
+            return {}
+        except DecodeError as error:
+            raise KeystoreError(f"{self._path}: {error}") from None
+
+
+def _place(account: bytes, sequence: int) -> str:
+    return f"{account.hex()}/{sequence}"

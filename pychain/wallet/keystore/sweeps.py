@@ -1,0 +1,64 @@
+"""The payments whose amount was given as `all`, in the data directory's `sweeps.json`.
+
+A transfer does not show how its amount was chosen. `bump` may take a higher fee from the amount of these payments, and
+of no others.
+
+{"format": "pychain-sweeps", "version": 1, "sweeps": ["<account, hex>/7/<SHA-256 of the payment, hex>", ...]}
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from pychain.base.errors import DecodeError
+from pychain.base.formats import decode_document, encode_document
+from pychain.system.files import replaced
+from pychain.wallet.keystore.errors import KeystoreError
+from pychain.wallet.keystore.locks import exclusive
+
+MAX_SWEEPS = 4_000
+"""The newest are kept: enough to sweep each account of a wallet, and to raise each fee three times."""
+MAX_FILE_BYTES = 1024 * 1024
+
+
+class _File(msgspec.Struct, forbid_unknown_fields=True):
+    format: Literal["pychain-sweeps"]
+    version: Literal[1]
+    sweeps: list[str]
+
+
+class Sweeps:
+    """The payments of `all` that were made from one data directory."""
+
+    def __init__(self, datadir: Path) -> None:
+        self._path = datadir / "sweeps.json"
+
+    def has(self, account: bytes, sequence: int, digest: bytes) -> bool:
+        """Whether the amount of this payment was `all`."""
+        return _entry(account, sequence, digest) in self._load()
+
+    def record(self, account: bytes, sequence: int, digest: bytes, *, is_sweep: bool) -> None:
+        """Records how a payment's amount was chosen. If the same payment is made twice, the last time counts."""
+        if self.has(account, sequence, digest) == is_sweep:
+            return
+        entry = _entry(account, sequence, digest)
+        with exclusive(self._path.with_suffix(".lock"), "the list of payments of `all`"):
+            sweeps = [each for each in self._load() if each != entry] + [entry] * is_sweep
+            with replaced(self._path) as out:
+                out.write(encode_document(_File("pychain-sweeps", 1, sweeps[-MAX_SWEEPS:])))
+
+    def _load(self) -> list[str]:
+        try:
+            with self._path.open("rb") as file:
+                return decode_document(file.read(MAX_FILE_BYTES), "pychain-sweeps", "a list of payments", _File).sweeps
+        except FileNotFoundError:
+            return []
+        except DecodeError as error:
+            raise KeystoreError(f"{self._path}: {error}. The file can be deleted; only `bump` needs it") from None
+
+
+def _entry(account: bytes, sequence: int, digest: bytes) -> str:
+    return f"{account.hex()}/{sequence}/{digest.hex()}"

@@ -1,0 +1,46 @@
+"""Nodes that find each other by multicast DNS on loopback, and peers that announce themselves as js-libp2p does."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from pychain.daemon.discovery.mdns import SERVICE, LocalPeers, own_hosts
+from tests.conftest import Run
+from tests.daemon.process import Daemon
+
+LOOPBACK = "127.0.0.1"
+PEERS = ["/ip4/127.0.0.1/tcp/1/p2p/12D3KooWone", "/ip4/127.0.0.1/tcp/2/p2p/12D3KooWone"]
+
+
+def test_two_nodes_find_each_other(tmp_path: Path) -> None:
+    with (
+        Daemon(tmp_path / "one", network="dev", mdns=True) as one,
+        Daemon(tmp_path / "two", network="dev", mdns=True) as two,
+    ):
+        one.wait_ready()
+        two.wait_ready()
+        one.until(lambda: bool(one.rpc("getpeerinfo")))
+        two.until(lambda: bool(two.rpc("getpeerinfo")))
+        assert one.stop() == two.stop() == 0
+
+
+def test_multiaddrs_arrive_as_they_were_announced(run: Run[None]) -> None:
+    async def scenario() -> None:
+        found: asyncio.Queue[list[str]] = asyncio.Queue()
+        one = LocalPeers([LOOPBACK], PEERS, lambda addresses: None)
+        other = LocalPeers([LOOPBACK], [], found.put_nowait)
+        await other.start()
+        await one.start()
+        while await found.get() != PEERS:  # other programs of this machine may announce themselves too
+            continue
+        await one.close()
+        await other.close()
+
+    run(scenario())
+
+
+def test_all_interfaces_are_their_addresses_without_loopback() -> None:
+    assert own_hosts([LOOPBACK, "::1"]) == [LOOPBACK]
+    assert LOOPBACK not in own_hosts(["0.0.0.0", "::"])
+    assert SERVICE == "_p2p._udp.local."

@@ -1,0 +1,81 @@
+"""Ports mapped by miniupnpd, which many routers at home run: a node behind one becomes reachable for all."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support.debian import NEEDS, command, unpack
+from tests.support.inhabitants import Inhabitant
+from tests.support.nat import Place, internet
+from tests.support.programs import INSTALL_TIMEOUT_S, installed
+
+CHAINS = """
+table inet filter
+delete table inet filter
+table inet filter {
+    chain miniupnpd { }
+    chain forward { type filter hook forward priority filter; jump miniupnpd; }
+    chain prerouting_miniupnpd { }
+    chain prerouting { type nat hook prerouting priority dstnat; jump prerouting_miniupnpd; }
+    chain postrouting_miniupnpd { }
+    chain postrouting { type nat hook postrouting priority srcnat; jump postrouting_miniupnpd; }
+}
+"""
+"""What miniupnpd fills; without any mapping, as after a restart of the router."""
+SETTINGS = """
+ext_ifname=wan
+listening_ip=lan
+enable_natpmp={pcp}
+enable_upnp=yes
+uuid=00000000-0000-0000-0000-000000000001
+allow 1024-65535 0.0.0.0/0 1024-65535
+"""
+OFTEN = "from pychain.daemon.discovery import forwarding; forwarding.RENEWAL_S = 1.0"
+"""So that the test need not wait a minute."""
+
+
+PACKAGES = "miniupnpd-nftables", "libc6", "libmnl0", "libnftnl11"
+
+
+def install(place: Path) -> None:
+    unpack(place, "stable", *PACKAGES)
+
+
+@contextmanager
+def mapping(place: Place, directory: Path, pcp: str) -> Iterator[None]:
+    """The router of a place maps ports meanwhile. `pcp`: `no` for one that knows only UPnP."""
+    program = command(installed("debian-miniupnpd", [Path(__file__)], install), "usr/sbin/miniupnpd")
+    settings = directory / "miniupnpd.conf"
+    settings.write_text(SETTINGS.format(pcp=pcp))
+    inside = ["ip", "netns", "exec", place.router]
+    subprocess.run([*inside, "nft", "-f", "-"], input=CHAINS, text=True, check=True)
+    with (directory / "miniupnpd.log").open("ab") as log:
+        options = ["-d", "-f", str(settings), "-P", str(directory / "miniupnpd.pid")]
+        process = subprocess.Popen([*inside, *program, *options], stdout=log, stderr=log)
+    try:
+        yield
+    finally:
+        process.kill()
+        process.wait()
+
+
+@pytest.mark.foreign
+@pytest.mark.timeout(INSTALL_TIMEOUT_S)
+@pytest.mark.needs("ip", "nft", *NEEDS)
+@pytest.mark.parametrize("pcp", ["yes", "no"])
+def test_a_node_behind_a_router_is_reached_also_after_a_restart(tmp_path: Path, pcp: str) -> None:
+    with internet() as net:
+        home, caller = net.behind(), net.public()
+        with Inhabitant(home, tmp_path, OFTEN, map_port=True) as node:
+            with mapping(home, tmp_path, pcp):
+                node.until("it knows its address", lambda: home.outer in node.told)
+                with Inhabitant(caller, tmp_path, connect=[node.multiaddr]) as other:
+                    other.until("it is reached", lambda: home.outer in other.peers)
+            home.move("5.200.0.1")
+            with mapping(home, tmp_path, pcp):
+                node.until("it knows its new address", lambda: home.outer in node.told)

@@ -1,0 +1,43 @@
+"""The log of own transfers as files."""
+
+from __future__ import annotations
+
+import threading
+
+import pytest
+
+from pychain.daemon.store import transfer_log
+from pychain.daemon.store.transfer_log import FileLog
+from pychain.ledger.store import StoreError
+
+
+def test_segments_are_read_by_another_instance_without_a_close_and_can_be_discarded(tmp_path):
+    later = tmp_path / "own-transfers-v2.0.log"
+    later.write_bytes(b"of a later version")
+    log = FileLog(tmp_path)
+    for segment, data in ((9, b"a"), (9, b"b"), (10, b"c")):
+        log.append(segment, data)
+    assert list(FileLog(tmp_path).segments().items()) == [(9, b"ab"), (10, b"c")]
+    log.discard(10)
+    log.append(10, b"d")
+    assert log.segments() == {10: b"cd"}
+    log.discard(11)
+    log.close()
+    assert list(tmp_path.iterdir()) == [later]
+
+
+def test_appends_are_synced_later_and_on_another_thread(tmp_path, monkeypatch):
+    synced, threads = threading.Semaphore(0), []
+    monkeypatch.setattr(transfer_log, "SYNC_DELAY_S", 0.01)
+    monkeypatch.setattr(transfer_log, "sync_file", lambda _: (threads.append(threading.get_ident()), synced.release()))
+    log = FileLog(tmp_path)
+    for _ in range(2):
+        log.append(0, b"a")
+        assert synced.acquire(timeout=30)
+    log.close()
+    assert threading.get_ident() not in threads
+
+
+def test_a_failure_is_one_line_with_the_directory(tmp_path):
+    with pytest.raises(StoreError, match=r"cannot write the log of own transfers in .*gone"):
+        FileLog(tmp_path / "gone").append(0, b"a")

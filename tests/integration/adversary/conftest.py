@@ -1,0 +1,24 @@
+"""One victim for all attacks: what one leaves behind must not help the next."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration.adversary.victim import Victim
+from tests.support.libp2p_stranger import Libp2pStranger
+from tests.support.programs import need_linux
+from tests.support.stranger import Stranger
+
+
+@pytest.fixture(
+    scope="session",
+    params=[Stranger, pytest.param(Libp2pStranger, marks=pytest.mark.long)],
+    ids=["noise", "libp2p"],
+)
+def victim(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Victim]:
+    need_linux("/proc and source addresses other than 127.0.0.1")
+    victim = Victim(tmp_path_factory.mktemp("besieged"), request.param)
+    with victim.daemon:
+        yield victim

@@ -1,0 +1,86 @@
+"""Strangers that abuse the recovery of transfers: they ask for the mempool, acknowledge falsely, and send orphans."""
+
+from __future__ import annotations
+
+import itertools
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from pychain.chain import encode_address
+from pychain.testing.chainspec.forge import forge
+from pychain.testing.chainspec.wire import sha256d, transfer_body
+from tests.integration.adversary.victim import ALICE, NETWORK, Victim
+from tests.support.puppet import TRANSACTION, message
+
+ALICE_ADDRESS = encode_address(NETWORK.hrp, ALICE.key)
+RECOVERY = {"transfer_recovery": True}
+_UNIQUE = itertools.count()
+
+
+def pay(victim: Victim, ahead: int = 0) -> bytes:
+    sequence = victim.daemon.rpc("getaccount", ALICE_ADDRESS)["pending_sequence"] + ahead
+    return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, 0, 1000)
+
+
+def orphan() -> bytes:
+    """A transfer of the longest kind from an account that has nothing. Nobody checks its signature."""
+    return transfer_body(sha256d(b"%d" % next(_UNIQUE)), 0, ALICE.key, 1, 1000, bytes(512)) + bytes(64)
+
+
+@pytest.fixture
+def pending(victim: Victim):
+    """The txid of a pending transfer. Afterwards the mempool is mined."""
+    yield bytes.fromhex(victim.daemon.rpc("sendrawtransaction", pay(victim).hex()))[::-1]
+    raws = [bytes.fromhex(victim.daemon.rpc("getrawtransaction", txid)) for txid in victim.daemon.rpc("getrawmempool")]
+    victim.tip = forge(NETWORK, f"mempool {next(_UNIQUE)}", victim.tip, raws)
+    assert victim.daemon.rpc("submitblock", victim.tip.raw.hex()) is None
+
+
+def newcomer_hears_of(victim: Victim, txid: bytes) -> None:
+    with victim.stranger("127.0.0.9") as honest:
+        while txid not in honest.until("inv").fields[1]:
+            pass
+
+
+def test_a_crowd_that_asks_for_the_mempool_and_does_not_read(victim: Victim, pending: bytes) -> None:
+    with ExitStack() as stack:
+        for _ in range(40):
+            stack.enter_context(victim.stranger(named=RECOVERY)).send(message("get_mempool") * 20)
+        newcomer_hears_of(victim, pending)
+        victim.check()
+
+
+@pytest.mark.parametrize("flood", [message("get_mempool"), message("inv_ack", 2**64 - 1)], ids=["mempool", "ack"])
+def test_a_flood_of_the_new_messages_costs_the_connection(victim: Victim, pending: bytes, flood: bytes) -> None:
+    with victim.stranger(named=RECOVERY) as flooder:
+        flooder.send(flood * 400)
+        assert flooder.until("goodbye").fields[0] == "misbehaviour"
+    newcomer_hears_of(victim, pending)
+    victim.check()
+
+
+def test_announcements_that_are_never_delivered(victim: Victim, pending: bytes) -> None:
+    """Each liar overflows its table, for which the node asks only that liar for its mempool."""
+    with ExitStack() as stack:
+        liars = [stack.enter_context(victim.stranger(named=RECOVERY)) for _ in range(8)]
+        for liar, _ in itertools.product(liars, range(6)):
+            liar.say("inv", TRANSACTION, [sha256d(b"%d" % next(_UNIQUE)) for _ in range(1000)])
+        liars[0].until("get_mempool")
+        newcomer_hears_of(victim, pending)
+        victim.check()
+
+
+def test_orphans_of_a_crowd_do_not_push_out_that_of_an_honest_peer(victim: Victim, pending: bytes) -> None:
+    first, second = pay(victim), pay(victim, ahead=1)
+    with ExitStack() as stack:
+        honest = stack.enter_context(victim.stranger("127.0.0.9"))
+        honest.say("txs", [second])
+        for _ in range(20):
+            forger = stack.enter_context(victim.stranger(named=RECOVERY))
+            with suppress(ConnectionError):
+                forger.say("txs", [orphan() for _ in range(400)])
+        forger.until("get_mempool")  # so the node has worked through the orphans
+        honest.say("txs", [first])
+        newcomer_hears_of(victim, sha256d(second))
+        victim.check()

@@ -1,0 +1,141 @@
+"""Bitcoin Core's own command, `bitcoin-cli`, as Debian builds it for Bitcoin Knots, which has it from Core.
+
+Debian's stable release has neither, so the package and its libraries come from the next one, into a directory of their
+own; nothing is installed.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from pychain.wallet.keys import dev_key
+from tests.api.node import ApiNode, address
+from tests.daemon.process import TIMEOUT_S
+from tests.integration.clients.report import Step
+from tests.integration.clients.rpc_programs import judged
+from tests.support.debian import command, unpack
+from tests.support.programs import installed
+
+PACKAGES = (
+    "bitcoin-knots",
+    "libc6",
+    "libevent-core-2.1-7t64",
+    "libevent-extra-2.1-7t64",
+    "libevent-pthreads-2.1-7t64",
+    "libgcc-s1",
+    "libstdc++6",
+)
+
+
+def install(place: Path) -> None:
+    """Unpack the program and its libraries."""
+    unpack(place, "testing", *PACKAGES)
+
+
+def program() -> list[str]:
+    """The command, run with the libraries that it was built for."""
+    return command(installed("debian-bitcoin-cli", [Path(__file__)], install), "usr/bin/bitcoin-cli")
+
+
+class Cli:
+    """Calls to one node. `host`: as it is given to the program."""
+
+    def __init__(self, node: ApiNode, host: str, directory: Path) -> None:
+        port = node.base.rpartition(":")[2]
+        cookie = node.process.datadir / ".cookie"
+        options = [f"-datadir={directory}", f"-rpcconnect={host}", f"-rpcport={port}", f"-rpccookiefile={cookie}"]
+        self._node = node
+        self._command = [*program(), *options]
+
+    def run(self, *arguments: str, given: str = "") -> subprocess.CompletedProcess[str]:
+        command = [*self._command, *arguments]
+        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S, input=given)
+
+    def shown(self, *arguments: str) -> str:
+        """What it prints for an option of its own."""
+        done = self.run(*arguments)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def call(self, area: str, method: str, *params: Any) -> Step:
+        """Call a method; it must get what plain HTTP gets."""
+        done = self.run(method, *(each if isinstance(each, str) else json.dumps(each) for each in params))
+        told: dict[str, Any] = {"area": area, "method": method, "params": list(params)}
+        if done.returncode:
+            assert done.stderr.startswith("error code: "), done.stderr
+            return judged(self._node, told | {"error": int(done.stderr.split()[2])})
+        return judged(self._node, told | {"result": value_of(done.stdout.rstrip("\n"))})
+
+
+def value_of(text: str) -> Any:
+    """The program prints texts as they are, null as nothing, and anything else as JSON."""
+    try:
+        return json.loads(text) if text else None
+    except ValueError:
+        return text
+
+
+def run(node: ApiNode, number: int) -> Iterator[Step]:
+    with (
+        tempfile.TemporaryDirectory() as name,
+        ApiNode(Path(name) / "peer", api_host="::1", connect=[node.process.p2p]) as peer,
+    ):
+        cli = Cli(node, "127.0.0.1", Path(name))
+        tip = node.call("getbestblockhash")
+        transfer = node.transfer(dev_key(number), dev_key(9), 1000, 500)
+        calls: Sequence[tuple[str, str, *tuple[Any, ...]]] = (
+            ("mining", "generatetoaddress", 1, address(dev_key(9))),
+            ("mining", "getmininginfo"),
+            ("mining", "getblocktemplate", {"rules": ["segwit"]}),
+            ("transactions", "testmempoolaccept", [transfer]),
+            ("transactions", "sendrawtransaction", transfer),
+            ("transactions", "getrawmempool"),
+            ("blocks", "getblockcount"),
+            ("blocks", "getblockhash", 1),
+            ("blocks", "getblock", tip, 2),
+            ("blocks", "getblockheader", tip),
+            ("blocks", "getblockchaininfo"),
+            ("network", "getconnectioncount"),
+            ("network", "addnode", "127.0.0.1:1", "add"),
+            ("network", "getaddednodeinfo"),
+            ("network", "addnode", "127.0.0.1:1", "remove"),
+            ("errors", "getblockhash", 10**6),
+            ("errors", "getblock", "00" * 32),
+            ("errors", "getbalance"),
+        )
+        for area, method, *params in calls:
+            yield cli.call(area, method, *params)
+        peer.process.until(lambda: "pingtime" in peer.call("getpeerinfo")[0])
+        yield from own_options(node, cli, Cli(peer, "[::1]", Path(name)))
+
+
+def own_options(node: ApiNode, cli: Cli, at_peer: Cli) -> Iterator[Step]:
+    """What the program makes of several calls, or does itself."""
+    height = node.call("getblockcount")
+    assert f"Blocks: {height}\n" in cli.shown("-getinfo")
+    yield Step("options", "`-getinfo`")
+    rows = [line.split() for line in at_peer.shown("-netinfo", "4").splitlines()]
+    [listed] = [row for row in rows if row[:3] == ["out", "manual", "ipv4"]]
+    assert node.process.p2p in listed
+    yield Step("options", "`-netinfo`")
+    yield Step("options", "`-rpcconnect=[::1]`")
+    assert value_of(cli.shown("-addrinfo"))["addresses_known"]["total"] == len(node.call("getnodeaddresses", 0))
+    yield Step("options", "`-addrinfo`")
+    assert cli.shown("-named", "getblockhash", "height=1").strip() == node.call("getblockhash", 1)
+    yield Step("options", "`-named`")
+    assert cli.run("-stdin", "getblockhash", given="1\n").stdout.strip() == node.call("getblockhash", 1)
+    yield Step("options", "`-stdin`")
+    assert "unknown method 'nothing'" in cli.shown("help", "nothing")
+    refused = cli.run("getblockhash")
+    assert refused.stderr == f"error code: -1\nerror message:\n{node.call('help', 'getblockhash')}\n"
+    yield Step("errors", "a wrong number of parameters shows the help")
+    assert "the node has no wallet" in cli.run("-generate").stderr
+    yield Step("options", "", "`-generate`, since the node has no wallet")
+    wrong = cli.run("-rpcuser=zoe", "-rpcpassword=wrong", "getblockcount")
+    assert "Authorization failed" in wrong.stderr
+    yield Step("access", "a wrong password is refused")

@@ -1,0 +1,176 @@
+"""Eight clients of event streams, each in a program of its own, and a relay that breaks their connections.
+
+A program gets the URL of a stream of tips and prints a line for each thing that it sees: `open`, `tip HEIGHT BLOCKS`,
+`reset`. It reconnects by itself, as its library or its language has it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+import struct
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+from tests.integration.clients.rpc_programs import PROGRAMS, go_command, node_command
+from tests.support.programs import download, installed
+
+EVENTS = PROGRAMS / "events"
+ROOT = Path(__file__).parents[3]
+NEEDS = ("chromium", "chromedriver", "curl", "go", "java", "node", "npm", "setpriv")
+WITH_US = ("setpriv", "--pdeathsig", "TERM")
+"""Ends a program when the test run is killed: it would connect again for ever."""
+READ_BYTES = 64 * 1024
+_RESET = struct.pack("ii", 1, 0)
+"""SO_LINGER: closing resets the connection."""
+
+
+def _python(name: str) -> list[str]:
+    wanted = EVENTS / "requirements.txt"
+
+    def install(place: Path) -> None:
+        download([sys.executable, "-m", "pip", "install", "-q", "--target", str(place), "-r", str(wanted)], EVENTS)
+
+    place = installed("py-events", [wanted], install)
+    return ["env", f"PYTHONPATH={place}", sys.executable, "-S", str(EVENTS / name)]
+
+
+LISTENERS: dict[str, Callable[[], list[str]]] = {
+    "EventSource in Chromium": lambda: [sys.executable, "-m", "tests.integration.clients.browser_events"],
+    "npm's eventsource": lambda: node_command("event_source.mjs"),
+    "httpx-sse": lambda: _python("with_httpx_sse.py"),
+    "requests with sseclient-py": lambda: _python("with_sseclient.py"),
+    "aiohttp": lambda: _python("with_aiohttp.py"),
+    "curl": lambda: ["bash", str(EVENTS / "with_curl.sh")],
+    "go-sse": lambda: go_command("gosse"),
+    "Java's HttpClient": lambda: ["java", str(EVENTS / "Events.java")],
+}
+
+
+class Relay:
+    """Stands between one listener and a node. Once `breaks` is set, it ends each stream after a random number of bytes,
+    that many on average, by a reset or by closing; it may be in the middle of a line."""
+
+    def __init__(self, host: str, port: int, random: Random) -> None:
+        self.breaks = 0
+        self.broken = 0
+        self.heard = asyncio.Event()
+        """The listener has been sent a whole greeting."""
+        self.lets_in = asyncio.Event()
+        """Streams begin only while it is set."""
+        self.lets_in.set()
+        self._node = (host, port)
+        self._random = random
+        self._streams: dict[asyncio.StreamWriter, None] = {}
+        """Connections that carry events. A browser also loads its page here, which is never broken."""
+        self._serving: dict[asyncio.Task[None], None] = {}
+
+    async def start(self) -> str:
+        """Its URL."""
+        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
+        return f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+
+    async def close(self) -> None:
+        self._server.close()
+        for task in self._serving:
+            task.cancel()
+        await asyncio.gather(*self._serving)
+
+    def break_all(self) -> None:
+        """End all streams now."""
+        for writer in list(self._streams):
+            self._break(writer)
+
+    def _break(self, writer: asyncio.StreamWriter) -> None:
+        del self._streams[writer]
+        self.broken += 1
+        if self._random.random() < 0.5:
+            writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+        writer.close()
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        self._serving[task] = None
+        from_node, to_node = await asyncio.open_connection(*self._node)
+        asking = asyncio.create_task(self._ask(reader, writer, to_node))
+        try:
+            await self._answer(from_node, writer)
+        except (OSError, asyncio.CancelledError):
+            pass  # the listener has gone, or the relay closes
+        finally:
+            asking.cancel()
+            writer.close()
+            to_node.close()
+            self._streams.pop(writer, None)
+            del self._serving[task]
+
+    async def _ask(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, to_node: asyncio.StreamWriter
+    ) -> None:
+        while data := await reader.read(READ_BYTES):
+            if b"/events" in data:
+                await self.lets_in.wait()
+                self._streams[writer] = None
+            to_node.write(data)
+        to_node.close()
+
+    async def _answer(self, from_node: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        left: int | None = None
+        while data := await from_node.read(READ_BYTES):
+            if writer not in self._streams:
+                writer.write(data)
+                continue
+            if left is None:
+                left = self._random.randrange(2 * self.breaks) if self.breaks else sys.maxsize
+            writer.write(data[:left])
+            left -= len(data)
+            if left < 0:
+                self._break(writer)
+                return
+            if data.endswith(b"\n\n\r\n"):
+                self.heard.set()
+
+
+class Listener:
+    """A running program, and whether it has seen each block once: `next_height` is what it must see next."""
+
+    def __init__(self, name: str, relay: Relay, height: int) -> None:
+        self.name = name
+        self.relay = relay
+        self.next_height = height + 1
+        self.resets = 0
+        self.opened = 0
+
+    async def run(self) -> None:
+        """Until it is cancelled. AssertionError at the first block that is missing or comes again."""
+        url = f"{await self.relay.start()}/api/v1/events?types=tip"
+        command = await asyncio.to_thread(LISTENERS[self.name])
+        process = await asyncio.create_subprocess_exec(
+            *WITH_US, *command, url, cwd=ROOT, stdout=asyncio.subprocess.PIPE, start_new_session=True
+        )
+        assert process.stdout is not None
+        try:
+            async for line in process.stdout:
+                self._saw(line.decode().split())
+            raise AssertionError(f"{self.name} has ended")
+        finally:
+            os.killpg(process.pid, signal.SIGTERM)
+            await process.wait()
+            await self.relay.close()
+
+    def _saw(self, words: list[str]) -> None:
+        match words:
+            case ["open"]:
+                self.opened += 1
+            case ["reset"]:
+                self.resets += 1
+                self.next_height = 0
+            case ["tip", height, blocks]:
+                first = int(height) - int(blocks) + 1
+                assert self.next_height in (0, first), f"{self.name} saw {first}, {self.next_height} was next"
+                self.next_height = int(height) + 1

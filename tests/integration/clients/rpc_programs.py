@@ -1,0 +1,141 @@
+"""Clients of Bitcoin Core's JSON-RPC: each runs in a small program of its language, in `programs/`.
+
+A program gets host, port, user, password, an address to mine to, and a signed transfer that the node does not have. It
+prints a JSON object per call: `area`, `method`, `params`, and `result`, `error` (a code), `answer` (a whole response),
+`refused` (the words in which a wrong password was refused) or `fails` (what the client cannot do). The same call by
+plain HTTP must give the same.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from pychain.wallet.keys import dev_key
+from tests.api.node import ApiError, ApiNode, address
+from tests.daemon.process import TIMEOUT_S
+from tests.integration.clients.report import Run, Step
+from tests.support.programs import build_go, download, finished, installed
+
+PROGRAMS = Path(__file__).parent / "programs"
+
+CHANGE: dict[str, Callable[[ApiNode, Any], bool]] = {
+    "generatetoaddress": lambda node, hashes: all(
+        node.call("getblockheader", each)["confirmations"] > 0 for each in hashes
+    ),
+    "generateblock": lambda node, block: block["hex"].startswith(node.call("getblockheader", block["hash"], False)),
+    "sendrawtransaction": lambda node, txid: txid in node.call("getrawmempool"),
+    "testmempoolaccept": lambda node, found: [each["allowed"] for each in found] == [True],
+    "getaddednodeinfo": lambda node, added: [each["addednode"] for each in added] == ["127.0.0.1:1"],
+    "listbanned": lambda node, bans: [each["address"] for each in bans] == ["192.0.2.0/24"],
+}
+"""Methods whose result depends on the moment of the call, and what must be true of it."""
+NO_RESULT = ("submitblock", "addnode", "setban", "clearbanned", "ping", "preciousblock")
+MOMENTARY = {"addednodes", "coinbasetxn", "curtime", "maxtime", "longpollid", "timemillis"}
+"""Fields that differ from call to call."""
+
+
+def python(name: str) -> Run:
+    """A program in this interpreter."""
+    return lambda node, number: calls([sys.executable, str(PROGRAMS / name)], node, number)
+
+
+def node_js(name: str) -> Run:
+    """A program in Node.js."""
+    return lambda node, number: calls(node_command(name), node, number)
+
+
+def node_command(name: str) -> list[str]:
+    """With its packages as the lock file pins them."""
+
+    def install(place: Path) -> None:
+        shutil.copytree(PROGRAMS / "node", place, dirs_exist_ok=True)
+        download(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"], place)
+
+    return ["node", str(installed("js-clients", sorted((PROGRAMS / "node").iterdir()), install) / name)]
+
+
+def go(name: str) -> Run:
+    """A program in Go."""
+    return lambda node, number: calls(go_command(name), node, number)
+
+
+def go_command(name: str) -> list[str]:
+    """With its modules as go.sum pins them."""
+
+    def install(place: Path) -> None:
+        build_go(PROGRAMS / name, place / name)
+
+    return [str(installed(f"go-{name}", sorted((PROGRAMS / name).iterdir()), install) / name)]
+
+
+def java(name: str) -> Run:
+    """A program in one file of Java, compiled on the way."""
+    return lambda node, number: calls(["java", str(PROGRAMS / name)], node, number)
+
+
+def calls(command: list[str], node: ApiNode, number: int) -> Iterator[Step]:
+    """Run a program and compare what it got."""
+    user, _, password = (node.process.datadir / ".cookie").read_text().partition(":")
+    host, port = node.base.removeprefix("http://").split(":")
+    transfer = node.transfer(dev_key(number), dev_key(9), 1000, 500)
+    given = [host, port, user, password, address(dev_key(9)), transfer]
+    for line in finished([*command, *given], PROGRAMS, 2 * TIMEOUT_S).splitlines():
+        yield judged(node, json.loads(line))
+
+
+def judged(node: ApiNode, told: dict[str, Any]) -> Step:
+    """One call of a program as a step; an assertion fails where the client got something else than plain HTTP."""
+    method, params = told["method"], told["params"] or []
+    told |= told.pop("answer", {})
+    if told.get("refused"):
+        return Step(told["area"], "a wrong password is refused")
+    if told.get("fails"):
+        assert plain(node, method, params) is not None
+        return Step(told["area"], f"`{method}`", f"`{told['fails']}`")
+    result, error = told.get("result"), told.get("error")
+    if error:
+        code = error["code"] if isinstance(error, dict) else error
+        assert plain(node, method, params) == ApiErrorCode(code), told
+        return Step(told["area"], f"`{method}` ({code})")
+    if method in NO_RESULT:
+        assert result is None, told
+    elif method in CHANGE:
+        assert CHANGE[method](node, result), told
+    else:
+        assert same(result, plain(node, method, params), typed=told.get("typed", False)), told
+    return Step(told["area"], f"`{method}`")
+
+
+class ApiErrorCode(int):
+    """The code of an error, as the outcome of a call."""
+
+
+def plain(node: ApiNode, method: str, params: Any) -> Any:
+    """The outcome of a call by plain HTTP, where clients of Core call."""
+    with closing(node.another()) as caller:
+        caller.path = "/"
+        try:
+            return caller.call(method, **params) if isinstance(params, dict) else caller.call(method, *params)
+        except ApiError as error:
+            return ApiErrorCode(error.code)
+
+
+def same(got: Any, expected: Any, *, typed: bool) -> bool:
+    """Whether a client got what the node answers. A typed client knows some fields and adds others of its own."""
+    if isinstance(got, dict) and isinstance(expected, dict):
+        shared = (got.keys() & expected.keys()) - MOMENTARY
+        whole = typed or got.keys() == expected.keys()
+        return bool(shared) and whole and all(same(got[name], expected[name], typed=typed) for name in shared)
+    if isinstance(got, list) and isinstance(expected, list):
+        return len(got) == len(expected) and all(
+            same(one, other, typed=typed) for one, other in zip(got, expected, strict=True)
+        )
+    if isinstance(got, str) and isinstance(expected, float):  # some clients keep long numbers as text
+        return float(got) == expected
+    return bool(got == expected) or (typed and (got == [expected] or not (got or expected)))

@@ -1,0 +1,85 @@
+"""Event clients of eight makers see every block once, whenever their connections break."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+from urllib.parse import urlsplit
+
+import pytest
+
+from pychain.api.events.ring import KEPT
+from tests.api.node import ApiNode
+from tests.integration.clients.listeners import LISTENERS, NEEDS, Listener, Relay
+from tests.support.programs import INSTALL_TIMEOUT_S
+
+SEED = 1
+LOOK_S = 0.05
+PATIENCE_S = 300.0
+"""Some wait for seconds before they connect again, and each connection may break at once."""
+
+
+async def until(listeners: list[Listener], condition: Callable[[Listener], bool]) -> None:
+    """Wait until it is so for all of them."""
+    for _ in range(int(PATIENCE_S / LOOK_S)):
+        late = [each for each in listeners if not condition(each)]
+        if not late:
+            return
+        await asyncio.sleep(LOOK_S)
+    pytest.fail("; ".join(f"{each.name} waits for block {each.next_height}" for each in late))
+
+
+async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> list[Listener]:
+    """Have all listen while blocks come, and connections break after some bytes; then let all miss more than the node
+    keeps."""
+    url = urlsplit(node.base)
+    random = Random(SEED)
+    relays = [Relay(str(url.hostname), url.port or 0, random) for _ in LISTENERS]
+    height = node.call("getblockcount")
+    listeners = [Listener(name, relay, height) for name, relay in zip(LISTENERS, relays, strict=True)]
+
+    async def mine(count: int) -> None:
+        nonlocal height
+        height += len(await asyncio.to_thread(node.generate, count))
+
+    async with asyncio.TaskGroup() as group:
+        running = [group.create_task(listener.run()) for listener in listeners]
+        await until(listeners, lambda each: each.opened > 0 and each.relay.heard.is_set())
+        for relay in relays:
+            relay.breaks = breaks
+            relay.break_all()  # before the first event
+        for _ in range(blocks):
+            await mine(1)
+            await asyncio.sleep(random.random() * pause_s)
+        await until(listeners, lambda each: each.next_height == height + 1)
+        assert [each.resets for each in listeners] == [0] * len(listeners)
+        for relay in relays:
+            relay.lets_in.clear()
+            relay.break_all()
+        await mine(KEPT["tip"] + 1)
+        for relay in relays:
+            relay.lets_in.set()
+        await until(listeners, lambda each: each.resets > 0)
+        await mine(1)
+        await until(listeners, lambda each: each.next_height == height + 1)
+        for task in running:
+            task.cancel()
+    return listeners
+
+
+@pytest.mark.needs(*NEEDS)
+@pytest.mark.timeout(INSTALL_TIMEOUT_S)
+@pytest.mark.parametrize(
+    ("blocks", "breaks", "pause_s"),
+    [
+        pytest.param(30, 4_000, 0.0, marks=pytest.mark.foreign, id="short"),
+        pytest.param(1_000, 20_000, 0.1, marks=pytest.mark.long, id="whole"),
+    ],
+)
+def test_every_block_is_seen_once(tmp_path: Path, blocks: int, breaks: int, pause_s: float) -> None:
+    with ApiNode(tmp_path / "node") as node:
+        listeners = asyncio.run(listen(node, blocks, breaks, pause_s))
+    for each in listeners:
+        print(f"{each.name}: {each.relay.broken} connections were broken, {each.opened} opened")

@@ -1,0 +1,124 @@
+"""Development networks: buttons on the explorer's own page, and none of their power for any other page."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from selenium.webdriver.support.ui import Select
+
+from pychain.wallet.keys import PrivateKey, dev_key
+from tests.api.node import ApiNode, address
+from tests.integration.explorer.browser import Browser, same_document
+
+
+def press(browser: Browser, text: str) -> None:
+    browser.until(lambda: browser.find(".controls button"))
+    (button,) = [each for each in browser.find(".controls button") if each.text == text]
+    button.click()
+
+
+def test_mining_funding_and_moving_the_clock(node: ApiNode, browser: Browser) -> None:
+    height, customer = node.call("getblockcount"), address(PrivateKey(bytes(32)))
+    browser.open()
+    with same_document(browser):
+        press(browser, "Mine 10")
+        browser.says("Mined 10 blocks.")
+        browser.until(lambda: browser.texts(".tile .value")[0] == str(height + 10))
+        assert browser.texts("#pulse-text") == [str(height + 10)]
+        browser.one(".controls input[name=address]").send_keys(customer)
+        browser.one(".controls input[name=coins]").clear()
+        browser.one(".controls input[name=coins]").send_keys("2.5")
+        press(browser, "Fund")
+        browser.says("Sent 2.5 coins.")
+        assert node.call("getaccount", customer)["balance"] == 250_000_000
+        press(browser, "+1 h")
+        browser.says("The node's clock is 1 h ahead.")
+        press(browser, "Right time")
+        browser.says("The node's clock is right.")
+        Select(browser.one(".controls select")).select_by_value("transaction")
+        browser.says("automatic blocks: for each transfer")
+        assert node.call("dev_automine", "off")["mode"] == "off"
+    assert browser.js("return document.title") == "Overview · node · pychain"
+
+
+def test_dropping_a_transfer(node: ApiNode, browser: Browser) -> None:
+    txid = node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(1), 5, 100))
+    browser.visit(f"/tx/{txid}")
+    press(browser, "Drop it")
+    browser.says("It left the mempool (dropped)")
+    assert node.call("getrawmempool") == []
+
+
+STRANGER = """<main id="main"></main><script>
+const post = (path, method, params, options) => () =>
+  fetch("NODE" + path, {method: "POST", body: JSON.stringify({id: 1, method, params}), ...options});
+const tries = {
+  key: () => fetch("NODE/dev/key"),
+  blindly: post("/dev/rpc", "generatetoaddress", [1, "PAYEE"], {mode: "no-cors"}),
+  rpc: post("/rpc", "dev_automine", ["transaction"], {headers: {"content-type": "application/json"}}),
+};
+(async () => {
+  const told = [];
+  for (const [name, attempt] of Object.entries(tries)) {
+    try { told.push(`${name} ${(await attempt()).type}`); } catch { told.push(`${name} refused`); }
+  }
+  document.title = told.join(", ");
+})();
+</script>"""
+
+
+@pytest.fixture
+def stranger(node: ApiNode) -> Iterator[str]:
+    """A page of another origin on this machine."""
+    page = STRANGER.replace("NODE", node.base).replace("PAYEE", address(dev_key(0))).encode()
+
+    class Site(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.send_header("content-type", "text/html")
+            self.end_headers()
+            self.wfile.write(page)
+
+        def log_message(self, format: str, *arguments: object) -> None:
+            """Nothing."""
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Site) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}/"
+        server.shutdown()
+
+
+def test_a_page_of_another_origin_is_refused(node: ApiNode, chromium: Browser, stranger: str) -> None:
+    """The console has its errors, so the fixture that looks there is not for this one."""
+    height = node.call("getblockcount")
+    chromium.driver.get(stranger)
+    chromium.until(lambda: chromium.driver.title)
+    assert chromium.driver.title == "key refused, blindly opaque, rpc refused"
+    assert node.call("getblockcount") == height
+    assert node.call("dev_automine")["mode"] == "off"
+    chromium.driver.get("about:blank")
+    chromium.forget()
+
+
+HEIGHTS = """return [
+  document.querySelector(".tile .value").textContent,
+  document.querySelector("#pulse-text").textContent,
+  document.querySelector(".heading strong").textContent,
+  document.querySelector("#latest-blocks .height").textContent,
+  document.querySelector(".tree .tip title").textContent.split(/[ ,]/)[1],
+]"""
+
+
+def test_one_height_stands_on_the_page_while_blocks_come(node: ApiNode, browser: Browser) -> None:
+    browser.open()
+    browser.says("Between blocks")
+    node.call("dev_automine", 0.3)
+    seen = {}
+    while len(seen) < 8:
+        heights = browser.js(HEIGHTS)
+        seen[heights[0]] = heights
+    node.call("dev_automine", "off")
+    assert [heights for heights in seen.values() if len(set(heights)) > 1] == []

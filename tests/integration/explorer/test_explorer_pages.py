@@ -1,0 +1,163 @@
+"""What single pages offer: ways on, whole values, codes to scan, and what a node remembers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from selenium.webdriver.common.action_chains import ActionChains
+from selenium.webdriver.common.keys import Keys
+
+from pychain.wallet.keys import dev_key
+from tests.api.node import ApiNode, address
+from tests.api.web import get
+from tests.integration.explorer.browser import PHONE, Browser, same_document
+
+
+def press(browser: Browser, *keys: str) -> None:
+    ActionChains(browser.driver).send_keys(*keys).perform()
+
+
+def facts(browser: Browser) -> dict[str, str]:
+    """Names and values, read in one go since pages change."""
+    found: dict[str, str] = browser.js(
+        "return Object.fromEntries([...document.querySelectorAll('.facts > div')].map(each => "
+        "[each.firstChild.textContent, each.lastChild.textContent]))"
+    )
+    return found
+
+
+def test_arrow_keys_lead_from_block_to_block(node: ApiNode, browser: Browser) -> None:
+    node.generate(3)
+    height = node.call("getblockcount")
+    browser.visit(f"/block/{height - 1}")
+    for key, expected in ((Keys.ARROW_RIGHT, height), (Keys.ARROW_LEFT, height - 1), (Keys.ARROW_LEFT, height - 2)):
+        browser.until(lambda: browser.find(".steps a[rel=prev]"))
+        press(browser, key)
+        browser.until(lambda expected=expected: browser.texts("h1") == [f"Block {expected}"])
+    browser.one("#search input").send_keys("12", Keys.ARROW_LEFT)
+    assert browser.texts("h1") == [f"Block {height - 2}"], "in a field they move the cursor"
+
+
+def test_a_block_s_miner_fees_and_sources(node: ApiNode, browser: Browser) -> None:
+    node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5, 25_000_000), 0)
+    (mined,) = node.generate(1, dev_key(6))
+    browser.visit(f"/block/{mined}")
+    browser.says("coins, fees included")
+    assert browser.texts(".tile .value")[2] == "0.25"
+    assert facts(browser)["Mined by"] == address(dev_key(6))
+    links = browser.js("return [...document.querySelectorAll('.sources a')].map(each => each.getAttribute('href'))")
+    assert get(node.base, f"/{links[0]}").json["hash"] == mined
+    assert get(node.base, f"/{links[1]}").body.hex() == node.call("getblock", mined, 0)
+
+
+def test_a_replaced_transfer_leads_to_the_one_in_its_place(node: ApiNode, browser: Browser) -> None:
+    sequence = node.call("getaccount", address(dev_key(2)))["pending_sequence"]
+    old = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(1), 5, 100))
+    browser.visit(f"/tx/{old}")
+    browser.says("probably in the next block")
+    with same_document(browser):
+        new = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(1), 5, 9_000, sequence=sequence))
+        browser.says("Its sender replaced it")
+        browser.one(".facts a").click()
+        browser.until(lambda: facts(browser).get("Transaction id") == new)
+        node.generate(1)
+        browser.until(lambda: "position 1" in facts(browser).get("Block", ""))
+        node.generate(1)
+        browser.says("2 confirmations")
+
+
+def test_a_search_goes_on_until_something_comes(node: ApiNode, browser: Browser) -> None:
+    height = node.call("getblockcount") + 2
+    browser.open(f"/search?q={height}")
+    browser.says("Nothing found")
+    with same_document(browser):
+        node.generate(1)
+        browser.says("Nothing found")
+        node.generate(1)
+        browser.until(lambda: browser.texts("h1") == [f"Block {height}"])
+
+
+def test_a_search_asks_again_on_enter(node: ApiNode, browser: Browser) -> None:
+    browser.visit("/")
+    asked = "return performance.getEntriesByType('resource').filter(each => each.name.endsWith('/search?q=zz')).length"
+    for times in (1, 2):
+        field = browser.one("#search input")
+        field.clear()
+        field.send_keys("zz", Keys.ENTER)
+        browser.says("Nothing found")
+        browser.until(lambda times=times: browser.js(asked) == times)
+
+
+def test_reorganisations_before_the_page_was_loaded(node: ApiNode, browser: Browser) -> None:
+    (left,) = node.generate(1)
+    node.call("invalidateblock", left)
+    node.generate(2, dev_key(8))
+    browser.open("/forks")
+    browser.says("1 block above")
+    assert browser.find(f".feed a[href='#/block/{left}']")
+
+
+def test_an_account_has_a_code_and_a_rank(node: ApiNode, browser: Browser) -> None:
+    node.generate(1)
+    browser.visit("/accounts")
+    browser.until(lambda: len(browser.find("tbody tr")) >= 10)
+    first = get(node.base, "/api/v1/accounts").json["richest"][0]["address"]
+    assert browser.texts("tbody tr:first-child .long") == [first]
+    browser.one("tbody tr:first-child a").click()
+    code = "const code = document.querySelector('.address img'); return code && code.complete && code.naturalWidth > 0"
+    browser.until(lambda: browser.js(code))
+    assert browser.texts(".address .hex") == [first]
+
+
+def test_a_recipient_sees_what_is_on_its_way(node: ApiNode, browser: Browser) -> None:
+    payee = address(dev_key(8))
+    browser.visit(f"/account/{payee.upper()}")
+    browser.says("nothing waits")
+    with same_document(browser):
+        txid = node.call("sendrawtransaction", node.transfer(dev_key(7), dev_key(8), 150_000_000))
+        browser.says("waiting to be mined")
+        assert "1.5" in browser.texts(".tile .value")
+        assert browser.texts(f"tr[data-key='{txid}'] td[data-label=Block]") == ["waiting"]
+        node.generate(1)
+        browser.says("nothing waits")
+
+
+def test_a_tap_shows_a_whole_hash(node: ApiNode, browser: Browser) -> None:
+    """And an update of the page leaves it whole."""
+    browser.view(PHONE)
+    browser.open("/block/0")
+    hidden = "const head = arguments[0].querySelector('.head'); return head.scrollWidth > head.clientWidth + 1"
+    name = browser.one(".facts div:first-child .long")
+    assert browser.js(hidden, name)
+    name.click()
+    browser.until(lambda: not browser.js(hidden, name))
+    (mined,) = node.generate(1)
+    browser.says(f"{node.call('getblockcount') + 1} confirmations")
+    assert not browser.js(hidden, name)
+    assert browser.overflow <= 0
+    assert mined
+    name.click()
+    browser.until(lambda: browser.js(hidden, name))
+
+
+def test_no_line_crosses_a_chart_s_labels(node: ApiNode, browser: Browser) -> None:
+    node.generate(30)
+    browser.view(PHONE)
+    browser.visit("/charts")
+    browser.until(lambda: len(browser.find(".chart .line")) == 6)
+    overlaps: list[Any] = browser.js(OVERLAPS)
+    assert overlaps == []
+
+
+OVERLAPS = """
+const found = [];
+for (const chart of document.querySelectorAll(".chart svg")) {
+  const line = chart.querySelector(".line").getBBox();
+  for (const text of chart.querySelectorAll("text")) {
+    const label = text.getBBox();
+    const [apart, above] = [label.x + label.width <= line.x, label.y >= line.y + line.height];
+    if (!apart && !above || label.x < 0) found.push(text.textContent);
+  }
+}
+return found;
+"""

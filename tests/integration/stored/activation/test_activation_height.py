@@ -1,0 +1,69 @@
+"""Data directories that 0.2 and 0.3 wrote past the activation height of shared accounts open whole, and go on."""
+
+from __future__ import annotations
+
+import tarfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from pychain.chain.address import encode_address
+from pychain.chain.hashes import hash_hex
+from pychain.testing.chainspec.forge import Forged, forge
+from tests.daemon.process import Daemon
+from tests.integration.stored.activation.make import (
+    ARCHIVE,
+    CHAIN_OF_0_2,
+    CHAIN_OF_0_3,
+    HEIGHT,
+    SHOP,
+    SHOP_BALANCE,
+    SPEC_OF_TODAY,
+)
+from tests.support.upgrades import shared_payment
+
+Start = Callable[[str], Daemon]
+
+
+@pytest.fixture
+def start(tmp_path: Path) -> Iterator[Start]:
+    """Starts a node of today on one of the stored data directories."""
+    with tarfile.open(ARCHIVE) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.3 and older have none
+        archive.extractall(tmp_path)
+    spec = tmp_path / "small.toml"
+    spec.write_text(SPEC_OF_TODAY.toml())
+    with ExitStack() as stack:
+
+        def run(name: str) -> Daemon:
+            (tmp_path / name).chmod(0o700)
+            return stack.enter_context(Daemon(tmp_path / name, network=str(spec), connect_only=True)).wait_ready()
+
+        yield run
+
+
+@pytest.mark.parametrize(("name", "chain"), [("0.2", CHAIN_OF_0_2), ("0.3", CHAIN_OF_0_3), ("cut", CHAIN_OF_0_2)])
+def test_the_chain_is_whole_and_goes_on(start: Start, name: str, chain: list[Forged]) -> None:
+    node = start(name)
+    node.until(lambda: node.rpc("getbestblockhash") == hash_hex(chain[-1].hash))
+    assert node.rpc("getaccount", encode_address(SPEC_OF_TODAY.hrp, SHOP))["balance"] == SHOP_BALANCE
+    assert node.rpc("verifychain", 4, 0)
+    assert "pychain 0.3" not in node.rpc("getblockchaininfo")["warnings"]
+    payments = [] if chain is CHAIN_OF_0_3 else [shared_payment()]
+    assert node.rpc("submitblock", forge(SPEC_OF_TODAY, "next", chain[-1], payments).raw.hex()) is None
+
+
+def test_a_cut_chain_waits_for_the_operator_if_blocks_were_mined_since(start: Start) -> None:
+    node, first = start("cut-and-mined"), hash_hex(CHAIN_OF_0_2[HEIGHT - 1].hash)
+    info = node.rpc("getblockchaininfo")
+    assert info["bestblockhash"] == hash_hex(CHAIN_OF_0_3[HEIGHT + 1].hash)
+    assert "pychain 0.3 disconnected 31 blocks (30 to 60)" in info["warnings"]
+    assert f"reconsiderblock {first}" in info["warnings"]
+    node.rpc("reconsiderblock", first)
+    assert node.rpc("getbestblockhash") == hash_hex(CHAIN_OF_0_2[-1].hash)
+
+
+def test_the_marked_block_that_0_2_stored_as_invalid_is_valid_now(start: Start) -> None:
+    assert start("refused-the-mark").rpc("submitblock", CHAIN_OF_0_3[HEIGHT - 1].raw.hex()) is None

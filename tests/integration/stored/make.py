@@ -1,0 +1,411 @@
+"""Makes a directory of `tests/integration/stored` with an installed release: data of every kind, and what that
+release answers.
+
+    python -m tests.integration.stored.make ENVIRONMENT/bin/pychain tests/integration/stored/VERSION
+
+`files.tar.gz` has all that the release wrote, packed because databases are mostly holes; `answers.json` what it said
+about it. Releases differ in commands: what one does not know is left out.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+from base64 import b64encode
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from http.client import HTTPException
+from pathlib import Path
+from shutil import copytree
+from typing import Any
+from urllib.request import Request, urlopen
+
+TIMEOUT_S = 120
+PASSWORD = "correct horse"
+START = 1_735_689_600
+"""The time of genesis, before any clock on which the tests run."""
+SPEC = f"""\
+name = "office"
+hrp = "opyc"
+spacing_s = 10
+half_life_s = 3600
+max_future_s = 600
+pow_limit = "7fffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff"
+initial_subsidy = 5_000_000_000
+halving_interval = 20
+maturity = 3
+max_block_bytes = 1000000
+
+[retarget]
+rule = "asert"
+
+[fork_choice]
+rule = "most-work"
+
+[genesis]
+time = {START}
+bits = 0x207fffff
+message = "the office's chain"
+
+[node]
+p2p_port = 0
+api_port = 0
+dev = true
+"""
+SETTINGS = """\
+network = "office.toml"
+listen = ["127.0.0.1"]
+min_relay_fee = 1000
+log_level = "debug"
+"""
+UPGRADES = """
+[upgrades]
+shared_accounts = 1
+max_block_bytes = { height = 5000, value = 2000000 }
+"""
+"""For the chain with a multisig account."""
+STAMPED = 250
+"""Files that are stamped at once: enough for version 0.3 to write one shared file of headers."""
+SAVE_A_CHAIN = """
+from pychain.testing import network
+
+with network(1, world="virtual") as net:
+    net[0].wallet(0).send(net[0].wallet(1), 700)
+    net[0].mine(3)
+    net.save("kit.chain")
+    print(net[0].tip.hash)
+"""
+SCHEDULE = """
+nodes = 3
+
+[[at]]
+time = "2s"
+partition = [[0], [1, 2]]
+
+[[at]]
+time = "20s"
+stop = true
+
+[expect]
+converged_within = "5s"
+"""
+"""It fails because the partition never ends, so `sim shrink` writes a smaller schedule."""
+
+
+class Release:
+    """An installed release in a directory of its own, where it keeps everything."""
+
+    def __init__(self, program: Path, home: Path) -> None:
+        self.home = home
+        self._program = program
+        kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))}
+        self._environment = {**kept, "HOME": str(home), "PYCHAIN_PASSWORD": PASSWORD}
+
+    def start(self, *words: str) -> subprocess.Popen[str]:
+        pipe = subprocess.PIPE
+        command = [self._program, *words]
+        return subprocess.Popen(command, cwd=self.home, env=self._environment, stdout=pipe, stderr=pipe, text=True)
+
+    def says(self, *words: str) -> str | None:
+        """What a command prints; None if it fails."""
+        process = self.start(*words)
+        output, errors = process.communicate(timeout=TIMEOUT_S)
+        if process.returncode:
+            print(f"left out: {' '.join(words)}: {errors.strip()}", file=sys.stderr)
+        return None if process.returncode else output
+
+    def do(self, *words: str) -> Any:
+        """What a command that must succeed prints as JSON."""
+        output = self.says(*words, "--json")
+        assert output is not None
+        return json.loads(output or "null")
+
+    def python(self, program: str) -> str:
+        """What a program prints when it runs in the release's environment."""
+        command = [self._program.with_name("python"), "-c", program]
+        return subprocess.check_output(command, cwd=self.home, env=self._environment, text=True, timeout=TIMEOUT_S)
+
+    @contextmanager
+    def node(self, name: str, *words: str) -> Iterator[Node]:
+        """A node on the directory of this name, stopped at the end."""
+        process = self.start("node", "--datadir", name, "--config", "node/pychain.toml", *words)
+        node = Node(self.home / name)
+        try:
+            while not node.is_served_by(process.pid):
+                assert process.poll() is None, process.communicate()
+                time.sleep(0.05)
+            yield node
+            process.send_signal(signal.SIGTERM)
+            process.communicate(timeout=TIMEOUT_S)
+        finally:
+            process.kill()
+
+
+class Node:
+    """The API of the node on a directory."""
+
+    def __init__(self, datadir: Path) -> None:
+        self._datadir = datadir
+
+    def is_served_by(self, pid: int) -> bool:
+        """Whether this process serves it now; a killed one has left its file."""
+        return (self._datadir / "ready.json").exists() and self.ready["pid"] == pid
+
+    @property
+    def ready(self) -> dict[str, Any]:
+        ready: dict[str, Any] = json.loads((self._datadir / "ready.json").read_text())
+        return ready
+
+    def ask(self, method: str, *params: Any) -> Any:
+        call = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).encode()
+        user = b64encode((self._datadir / ".cookie").read_bytes()).decode()
+        headers = {"Content-Type": "application/json", "Authorization": f"Basic {user}"}
+        with urlopen(Request(f"{self.ready['api']}/rpc", call, headers), timeout=TIMEOUT_S) as response:
+            answer = json.load(response)
+        assert "error" not in answer, (method, params, answer)
+        return answer["result"]
+
+    def mine(self, blocks: int, address: str) -> None:
+        """Mine at the chain's pace, by the clock of a development network."""
+        for _ in range(blocks):
+            self.ask("setmocktime", START + 10 * (self.ask("getblockcount") + 1))
+            self.ask("generatetoaddress", 1, address)
+
+
+def write_files(release: Release) -> None:
+    """Wallets, contacts, transfers and a simulation's record: all that needs no node."""
+    here = ("--datadir", "node")
+    release.do("wallet", "create", "--kdf", "interactive", *here)
+    release.do("wallet", "create", "savings", "--account", "nest egg", "--words", "12", "--kdf", "interactive", *here)
+    release.do("wallet", "address", "--new", "rent", *here)
+    release.do("wallet", "import", "funded", "--dev-key", "3", *here)
+    rent, egg = (release.do("wallet", "address", *words, *here)["address"] for words in ACCOUNTS)
+    release.do("wallet", "watch", "elsewhere", egg, "--wallet", "watched", *here)
+    release.says("wallet", "contacts", "add", "landlord", rent, *here)
+    offline = ("--offline", "--sequence", "7", "--fee", "0.001", "--memo", "by post", *here)
+    watched = ("--wallet", "watched", "--account", "elsewhere")
+    release.says("wallet", "send", rent, "1.5", *offline, "--output", "signed.json")
+    release.says("wallet", "send", rent, "2", *offline, *watched, "--output", "unsigned.json")
+    release.says("sim", "run", "partition", "--seed", "3", "--set", "blocks=5", "--trace", "run.trace")
+
+
+def write_chain(release: Release, node: Node) -> None:
+    """Fifty blocks with a reorganisation, payments and stamps; then pending payments, and bans."""
+    here = ("--datadir", "node")
+    own, rent, egg = (release.do("wallet", "address", *words, *here)["address"] for words in ((), *ACCOUNTS))
+
+    def pay(to: str, coins: str, *words: str) -> str:
+        txid: str = release.do("wallet", "send", to, coins, "--fee", "0.0001", *words, *here)["txid"]
+        return txid
+
+    node.mine(20, own)
+    pay(rent, "12.5", "--memo", "Miete f\u00fcr M\u00e4rz")
+    pay(egg, "3")
+    node.mine(4, egg)
+    pay(own, "1.25", "--account", "rent")
+    fork = node.ask("generatetoaddress", 1, rent)[0]
+    node.mine(2, rent)
+    node.ask("invalidateblock", fork)
+    node.mine(5, egg)
+    node.ask("reconsiderblock", fork)
+    for number in range(4):
+        (release.home / f"page{number}.txt").write_text(f"page {number}\n")
+    pages = ("page1.txt", "page2.txt", "page3.txt")
+    stamps = {files: release.do("stamp", *files, "--no-wait", *here)["txid"] for files in (("page0.txt",), pages)}
+    node.mine(50 - node.ask("getblockcount"), own)
+    for files, txid in stamps.items():
+        release.do("stamp", *files, "--txid", txid, *here)
+    pay(egg, "5")
+    pay(rent, "1")
+    pay(own, "0.5", "--wallet", "savings", "--account", "nest egg")
+    for subnet in ("203.0.113.0/24", "2001:db8::1"):
+        node.ask("setban", subnet, "add", 4_102_444_800, True)
+
+
+def questions(node: Node, every: int = 1) -> Iterator[tuple[Any, ...]]:
+    """What the node is asked: all of the chain, also its stale blocks, the accounts, the mempool and the bans.
+
+    every: of the blocks without transfers, only one in so many is included.
+    """
+    yield from (("getblockchaininfo",), ("getchaintips",), ("getchainspec",), ("listbanned",), ("getrawmempool",))
+    hashes = [node.ask("getblockhash", height) for height in range(node.ask("getblockcount") + 1)]
+    stale = [tip["hash"] for tip in node.ask("getchaintips") if tip["status"] not in ("active", "headers-only")]
+    addresses: dict[str, None] = {}
+    for block_hash in (*hashes, *stale):
+        block = node.ask("getblock", block_hash, 2)
+        addresses.update(dict.fromkeys(output for each in block["tx"] for output in (each.get("recipient"),) if output))
+        if len(block["tx"]) > 1 or block["height"] % every == 0:
+            yield ("getblock", block_hash, 2)
+    for address in addresses:
+        yield ("getaccount", address)
+        yield ("getaccounthistory", address, 100)
+    for txid in node.ask("getrawmempool"):
+        yield ("getrawtransaction", txid, True)
+
+
+DEV_ADDRESS = "dpyc14lnfnq3sfzn9h8kxulzsy37mcfjnmu2y0s5z7g4nhqz2j499mcjs84tjsq"
+"""Of the first funded key."""
+ACCOUNTS = (("--account", "rent"), ("--wallet", "savings", "--account", "nest egg"))
+COMMANDS = (
+    "wallet list",
+    "wallet export",
+    "wallet export --wallet savings",
+    "wallet export --account funded",
+    "wallet contacts list",
+    "wallet sign unsigned.json --wallet savings --yes --output -",
+    *(f"verify page{number}.txt --offline" for number in range(4)),
+)
+"""Those that need no node."""
+
+
+def kill_in_the_middle(release: Release) -> dict[str, Any]:
+    """A copy of the node, killed while it mines. Returns the last block that it had told of."""
+    copytree(release.home / "node", release.home / "killed")
+    with release.node("killed") as node:
+        address = release.do("wallet", "address", "--datadir", "killed")["address"]
+        node.mine(5, address)
+        told = {"height": node.ask("getblockcount"), "hash": node.ask("getbestblockhash")}
+        with suppress(OSError, HTTPException), ThreadPoolExecutor() as pool:
+            pool.submit(node.ask, "generatetoaddress", 100_000, address)
+            time.sleep(0.2)
+            os.kill(node.ready["pid"], signal.SIGKILL)
+    return told
+
+
+def make_devnet(release: Release) -> str:
+    """A stopped devnet of two nodes. Returns the tip of both."""
+    place = ("--dir", "devnet", "--network", "dev")
+    release.do("devnet", "up", "-n", "2", "--no-mine", "--transfers", "0", "--detach", *place)
+    one, other = (Node(release.home / "devnet" / name) for name in ("node0", "node1"))
+    one.ask("generatetoaddress", 3, DEV_ADDRESS)
+    tip: str = other.ask("waitforblockheight", 3)["hash"]
+    release.do("devnet", "down", *place)
+    return tip
+
+
+def write_multisig(release: Release) -> dict[str, Any]:
+    """A second chain, in a directory of its own, with the formats that came with 0.3. Returns the release's answers.
+
+    An account of 2 of 2 has one payment in a block, one pending, and one in a file that lacks Bob's signature.
+    """
+    here, bob = ("--datadir", "node"), ("--datadir", "node", "--wallet", "bob")
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "office.toml").write_text(SPEC + UPGRADES)
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS)
+    for name in ("default", "bob"):
+        release.do("wallet", "create", name, "--kdf", "interactive", *here)
+    own, other = (release.do("wallet", "address", *place)["address"] for place in (here, bob))
+    release.do("wallet", "shared", "create", "treasury", own, other, *here)
+    (release.home / "unanswered.json").write_bytes((release.home / "treasury.json").read_bytes())
+    for place in (bob, here):
+        release.do("wallet", "shared", "add", "treasury.json", "--yes", *place)
+    release.do("wallet", "backup", "backup.json", *here)
+
+    def pay(file: str, *, sends: bool = True) -> None:
+        release.do("wallet", "send", other, "2", "--fee", "0.001", "--account", "treasury", "--output", file, *here)
+        if sends:
+            release.do("wallet", "sign", file, "--yes", *bob)
+            release.do("wallet", "broadcast", file, *here)
+
+    with release.node("node") as node:
+        node.mine(5, own)
+        release.do("wallet", "send", "treasury", "20", "--fee", "0.001", *here)
+        node.mine(1, own)
+        pay("mined.json")
+        write_stamps(release, node, own)
+        pay("pending.json")
+        pay("half-signed.json", sends=False)
+        release.do("wallet", "send", other, "1", "--fee", "0.001", *here)
+        return {
+            "time": START + 600,
+            "asked": [[question, node.ask(*question)] for question in questions(node, every=10)],
+            "commands": {words: release.do(*words.split(), *here) for words in MULTISIG_COMMANDS},
+            "node_id": node.ready["node_id"],
+        }
+
+
+MULTISIG_COMMANDS = (
+    "wallet list",
+    "wallet shared show treasury",
+    "wallet shared show treasury --wallet bob",
+    "verify page0.txt --offline",
+    "verify page1.txt --offline",
+)
+
+
+def write_stamps(release: Release, node: Node, miner: str) -> None:
+    """Proofs whose headers are in one shared file. Only two of them are kept."""
+    pages = [f"page{number}.txt" for number in range(STAMPED)]
+    for page in pages:
+        (release.home / page).write_text(f"{page}\n")
+    txid = release.do("stamp", *pages, "--no-wait", "--datadir", "node")["txid"]
+    node.mine(60 - node.ask("getblockcount"), miner)
+    words = ("stamp", *pages, "--txid", txid, "--datadir", "node")
+    if release.says(*words, "--shared-headers") is None:  # 0.3 has no such flag, and decides by the size
+        release.do(*words)
+    for page in pages[2:]:
+        (release.home / page).unlink()
+        (release.home / f"{page}.proof").unlink()
+
+
+def write_tool_files(release: Release) -> str:
+    """A devnet's archive, a fault schedule, and a chain that the test kit saved. Returns the tip of that chain."""
+    release.do("devnet", "export", "devnet.tar.gz", "--dir", "devnet")
+    (release.home / "quake.toml").write_text(SCHEDULE)
+    release.do("sim", "shrink", "quake.toml", "--seed", "1")
+    (release.home / "test_quake.py").unlink()
+    return release.python(SAVE_A_CHAIN).strip()
+
+
+def make(program: Path, target: Path) -> None:
+    """Make the directory."""
+    with tempfile.TemporaryDirectory() as name:
+        release = Release(program, Path(name))
+        (release.home / "office.toml").write_text(SPEC)
+        (release.home / "node").mkdir(mode=0o700)
+        (release.home / "node" / "pychain.toml").write_text(SETTINGS)
+        write_files(release)
+        with release.node("node") as node, release.node("other") as other:
+            write_chain(release, node)
+            node.ask("addnode", other.ready["p2p"], "add")
+            while not node.ask("getconnectioncount"):
+                time.sleep(0.05)
+            answers = {
+                "version": release.says("--version"),
+                "time": START + 500,
+                "asked": [[question, node.ask(*question)] for question in questions(node)],
+                "peer": other.ready["p2p"],
+            }
+        release.do("chain", "export", "chain.dat", "--datadir", "node")
+        answers["commands"] = {words: release.says(*words.split(), "--json", "--datadir", "node") for words in COMMANDS}
+        answers["killed"] = kill_in_the_middle(release)
+        answers["devnet"] = make_devnet(release)
+        if release.says("wallet", "shared", "--help") is not None:
+            answers["kit"] = write_tool_files(release)
+            answers["multisig"] = write_multisig(Release(program, release.home / "multisig"))
+        pack(release.home, target, answers)
+
+
+def pack(home: Path, target: Path, answers: dict[str, Any]) -> None:
+    """Write the two files of a release; none is ever replaced."""
+    target.mkdir()
+    with tarfile.open(target / "files.tar.gz", "w:gz") as archive:
+        archive.add(home, ".", filter=_is_kept)
+    (target / "answers.json").write_text(json.dumps(answers, indent=1, ensure_ascii=False) + "\n")
+
+
+def _is_kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    """Leave out what has served its time: locks, logs and the second node."""
+    gone = entry.name.startswith("./other") or entry.name.endswith((".lock", "lock.mdb", ".log"))
+    return None if gone else entry
+
+
+if __name__ == "__main__":
+    make(Path(sys.argv[1]).absolute(), Path(sys.argv[2]))

@@ -1,0 +1,86 @@
+"""What a newer version wrote is refused by name and left as it is. (Tables of a node: tests/node/test_tables.py; its
+store: tests/daemon/store/test_lmdb_store.py.)"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from pychain.chain.address import encode_address
+from pychain.chain.spec import packaged_spec
+from pychain.daemon.chain_file import write_chain
+from pychain.daemon.store.schema import SCHEMA
+from pychain.testing.chainspec import wire
+from pychain.testing.chainspec.forge import MINER, forge, genesis
+from pychain.testing.chainspec.network import Network
+from pychain.wallet.keys import dev_key
+from tests.cli.run import Shell
+from tests.node.test_tables import TABLES
+from tests.support.document import Document
+from tests.support.puppet import grow
+
+FORMATS = {
+    name: int(version) for name, version, *_ in Document("operations/README.md").rows("Formats", "format", "version")
+}
+PAYEE = encode_address(packaged_spec("dev").hrp, dev_key(5).public_key)
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYCHAIN_PASSWORD", "correct horse")
+    return Shell(capsys, "--datadir", str(tmp_path), "--network", "dev")
+
+
+@pytest.mark.parametrize(
+    ("file", "name", "words"),
+    [
+        ("wallets/default.json", "wallet", "wallet address --new rent"),
+        ("wallets/default.json", "wallet", "wallet password"),
+        ("other.json", "wallet", "wallet restore other.json"),
+        ("contacts.json", "contacts", "wallet contacts add friend ADDRESS"),
+        ("contacts.json", "contacts", "wallet contacts remove friend"),
+        ("transfer.json", "transfer", "wallet sign transfer.json --yes"),
+        ("transfer.json", "transfer", "wallet broadcast transfer.json"),
+        ("other.json.proof", "stamp", "verify other.json.proof other.json.proof"),
+        ("devnet.json", "devnet", "devnet up --dir ."),
+        ("devnet.json", "devnet", "devnet down --dir ."),
+        ("run.trace", "sim-trace", "sim replay run.trace"),
+    ],
+)
+def test_a_file_of_a_newer_version_is_refused_and_kept(
+    shell: Shell, tmp_path: Path, file: str, name: str, words: str
+) -> None:
+    path = tmp_path / file
+    path.parent.mkdir(exist_ok=True)
+    version = FORMATS[f"pychain-{name}"]
+    for number, line in ((version, ": not "), (version + 1, f" written by a newer pychain (format {version + 1})\n")):
+        content = json.dumps({"format": f"pychain-{name}", "version": number, "other": ["fields"]})
+        path.write_text(content + "\n{}\n" if name == "sim-trace" else content)
+        before = path.read_bytes()
+        assert line in shell.fails(1, *words.replace("ADDRESS", PAYEE).split())
+        assert path.read_bytes() == before
+
+
+def test_the_document_names_the_versions_of_store_and_tables() -> None:
+    known = {"store": SCHEMA, **TABLES}
+    assert {name: version for name, version in FORMATS.items() if not name.startswith("pychain-")} == known
+
+
+def test_a_chain_file_is_read_up_to_the_first_block_of_newer_rules(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    """Its framing has no version, and needs none: blocks are refused by themselves."""
+    network = Network()
+    good = grow(network, genesis(network), 2)
+    coinbase = wire.coinbase(3, MINER, network.subsidy(3), bytes(32))
+    newer = forge(network, "type 9", good[-1], transactions=[coinbase, wire.later(9, bytes(300))])
+    with (tmp_path / "chain.dat").open("wb") as file:
+        write_chain(file, network.genesis_hash, [block.raw for block in (*good, newer)])
+    (tmp_path / "network.toml").write_text(network.toml())
+    shell = Shell(capsys, "--datadir", str(tmp_path / "copy"), "--network", str(tmp_path / "network.toml"))
+    assert shell.fails(1, "chain", "import", str(tmp_path / "chain.dat")) == (
+        "pychain: the block after height 2 is refused: needs-newer-version: a transaction has type 9\n"
+    )

@@ -1,0 +1,209 @@
+"""Data of every release opens with this version, says what it said to the release that wrote it, and is gone on with.
+
+`make.py` made the folders. None is ever removed.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.chain.hashes import hash_hex
+from pychain.chain.spec import packaged_spec, parse_spec
+from pychain.daemon.store.lmdb_store import LmdbStore
+from pychain.devnet.archive import export_devnet, import_devnet
+from pychain.sim.record import decode_record
+from pychain.testing import network, run_schedule
+from tests.cli.run import Shell
+from tests.daemon.process import Daemon
+from tests.integration.stored.make import PASSWORD
+
+RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/answers.json"))
+SINCE_0_3 = [release for release in RELEASES if (release / "answers.json").read_text().count('"multisig": {')]
+
+
+class Stored:
+    """The unpacked data of a release."""
+
+    def __init__(self, release: Path, folder: Path) -> None:
+        self.folder = folder
+        self.answers: dict[str, Any] = json.loads((release / "answers.json").read_text())
+        with tarfile.open(release / "files.tar.gz") as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.3 and older have none
+            archive.extractall(folder)
+
+    def node(self, name: str) -> Daemon:
+        """A node of this version on one of its data directories. It dials nobody: others have the old addresses now."""
+        datadir = self.folder / name
+        return Daemon(datadir, network=str(datadir.with_name("office.toml")), connect_only=True)
+
+
+@pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.name)
+def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Stored:
+    return Stored(request.param, tmp_path_factory.mktemp("stored"))
+
+
+@pytest.fixture(params=SINCE_0_3, ids=lambda release: release.name)
+def recent(request: pytest.FixtureRequest, tmp_path: Path) -> Stored:
+    """A fresh copy of the data of a release that has multisig accounts."""
+    return Stored(request.param, tmp_path / "stored")
+
+
+@pytest.fixture
+def multisig(recent: Stored, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Shell:
+    """A shell in the directory of its chain with a multisig account."""
+    monkeypatch.chdir(recent.folder / "multisig")
+    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    return Shell(capsys, "--datadir", "node", "--json")
+
+
+@pytest.fixture
+def shell(stored: Stored, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Shell:
+    monkeypatch.chdir(stored.folder)
+    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    return Shell(capsys, "--datadir", "node", "--json")
+
+
+def differences(old: Any, new: Any, where: str = "") -> Iterator[str]:
+    """Where an answer lacks something of the old one, or says something else. New fields are no difference."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        for name, value in old.items():
+            yield from differences(value, new.get(name, "missing"), f"{where}.{name}")
+    elif isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
+        for number, (one, other) in enumerate(zip(old, new, strict=True)):
+            yield from differences(one, other, f"{where}[{number}]")
+    elif old != new:
+        yield f"{where}: {old!r}, now {new!r}"
+
+
+def mined(method: str, answer: Any) -> Any:
+    """The answer without pending payments, which f4a4d80 had in the history too."""
+    return [each for each in answer if each["confirmations"]] if method == "getaccounthistory" else answer
+
+
+def test_a_node_says_the_same_and_goes_on(stored: Stored, shell: Shell) -> None:
+    answers = stored.answers
+    with stored.node("node") as node, stored.node("killed") as killed:
+        node.wait_ready().rpc("setmocktime", answers["time"])
+        for (method, *params), answer in answers["asked"]:
+            assert list(differences(mined(method, answer), node.rpc(method, *params), method)) == []
+        assert [f"{each['address']}:{each['port']}" for each in node.rpc("getnodeaddresses", 0)] == [answers["peer"]]
+        node.rpc("setmocktime", 0)
+        rent = shell.ok("wallet", "address", "--account", "rent").json["address"]
+        shell.ok("wallet", "send", rent, "1", "--fee", "0.001", "--yes")
+        assert len(node.rpc("getrawmempool")) == 4
+        node.rpc("generatetoaddress", 5, rent)
+        assert node.rpc("getrawmempool") == []
+        assert killed.wait_ready().rpc("getblockhash", answers["killed"]["height"]) == answers["killed"]["hash"]
+        for each in (node, killed):
+            assert each.rpc("verifychain", 4, 0)
+        tip = node.tip
+        node.stop()
+    with stored.node("node").wait_ready() as node:
+        assert node.tip == tip
+
+
+def test_files_say_the_same(stored: Stored, shell: Shell) -> None:
+    for words, answer in stored.answers["commands"].items():
+        if answer is not None:
+            assert list(differences(json.loads(answer), shell.ok(*words.split()).json, words)) == []
+    signed = json.loads((stored.folder / "signed.json").read_text())
+    assert shell.ok("wallet", "sign", "signed.json", "--yes", "--output", "-").json == signed
+
+
+def test_a_chain_file_is_imported(stored: Stored, capsys: pytest.CaptureFixture[str]) -> None:
+    place = ("--datadir", str(stored.folder / "new"), "--network", str(stored.folder / "office.toml"))
+    imported = Shell(capsys, *place, "--json").ok("chain", "import", str(stored.folder / "chain.dat"))
+    assert imported.json["height"] == 50
+
+
+def test_the_record_of_a_simulation_is_read(stored: Stored) -> None:
+    record = decode_record((stored.folder / "run.trace").read_bytes())
+    assert (record.head.scenario, record.head.seed, record.head.parameters["blocks"]) == ("partition", 3, 5)
+    assert len(record.marks) > 2
+
+
+def test_a_devnet_is_kept(stored: Stored, tmp_path: Path) -> None:
+    """It is read, packed, and unpacked elsewhere with the chains of its nodes."""
+    assert export_devnet(stored.folder / "devnet", tmp_path / "devnet.tar.gz") == 2
+    record = import_devnet(tmp_path / "devnet.tar.gz", tmp_path / "other")
+    for node in record.nodes:
+        store = LmdbStore(tmp_path / "other" / node.directory, packaged_spec(record.network).genesis_hash)
+        assert hash_hex(store.tip() or b"") == stored.answers["devnet"]
+        store.close()
+
+
+def test_the_data_of_0_3_has_each_of_its_formats(tmp_path: Path) -> None:
+    """Otherwise the tests here would pass without having opened one of them."""
+    Stored(Path(__file__).with_name("b8ed1ce"), tmp_path)
+    files = [path.read_bytes() for path in tmp_path.rglob("*") if path.suffix in (".json", ".proof", ".trace")]
+    named = re.findall(r'"format": ?"pychain-([\w-]+)",\s*"version": ?(\d)', b"".join(files).decode(errors="replace"))
+    assert {" ".join(each) for each in named} == {
+        *("wallet 2", "wallet 3", "transfer 1", "transfer 2", "shared-account 1", "signed 1"),
+        *("contacts 1", "stamp 1", "devnet 1", "sim-trace 1"),
+    }
+    assert json.loads((tmp_path / "multisig" / "page0.txt.proof").read_text())["headers"] is None
+    spec = parse_spec((tmp_path / "multisig" / "office.toml").read_text())
+    store = LmdbStore(tmp_path / "multisig" / "node", spec.genesis_hash, read_only=True)
+    tables = {name: store.table(name) or b"" for name in ("addresses", "anchors", "bans", "mempool", "own", "upgrades")}
+    store.close()
+    assert all(tables.values())
+    assert tables["mempool"].startswith(b"pychain mempool 1\n")
+    assert tables["own"].startswith(b"pychain own transfers 1\n")
+    assert len(tables["own"]) > 2 * 32 + len(b"pychain own transfers 1\n"), "it has the txids of two pending transfers"
+
+
+def test_a_chain_with_a_multisig_account_says_the_same_and_goes_on(recent: Stored, multisig: Shell) -> None:
+    answers = recent.answers["multisig"]
+    with recent.node("multisig/node").wait_ready() as node:
+        node.rpc("setmocktime", answers["time"])
+        for (method, *params), answer in answers["asked"]:
+            assert list(differences(answer, node.rpc(method, *params), method)) == []
+        assert (node.ready or {})["node_id"] == answers["node_id"], "node.key means the same"
+        pending = node.rpc("getrawmempool")
+        assert len(pending) == 2
+        multisig.ok("wallet", "sign", "half-signed.json", "--yes", "--wallet", "bob")
+        pending.append(multisig.ok("wallet", "broadcast", "half-signed.json").json["txid"])
+        (block,) = node.rpc("generatetoaddress", 1, multisig.ok("wallet", "address").json["address"])
+        assert sorted(node.rpc("getblock", block)["tx"][1:]) == sorted(pending)
+        assert node.rpc("verifychain", 4, 0)
+
+
+def test_files_of_a_multisig_account_say_the_same(recent: Stored, multisig: Shell) -> None:
+    commands = recent.answers["multisig"]["commands"]
+    for words, answer in commands.items():
+        assert list(differences(answer, multisig.ok(*words.split()).json, words)) == []
+    treasury = commands["wallet shared show treasury"]
+    multisig.ok("wallet", "restore", "backup.json", "restored")
+    assert (
+        list(differences(treasury, multisig.ok("wallet", "shared", "show", "treasury", "--wallet", "restored").json))
+        == []
+    )
+    assert multisig.ok("wallet", "shared", "add", "unanswered.json", "--yes").json["address"] == treasury["address"]
+
+
+def test_what_was_signed_for_a_multisig_account_is_remembered(multisig: Shell) -> None:
+    """`signed.json` has the payment with sequence 2, so another payment with this sequence is noticed."""
+    words = ("wallet", "send", "bob/main", "3", "--account", "treasury", "--fee", "0.001", "--offline", "--yes")
+    assert "signed" in multisig(*words, "--sequence", "2", "--output", "second.json").err
+    assert "signed" not in multisig(*words, "--sequence", "3", "--output", "third.json").err
+
+
+def test_the_files_of_tools_are_read(recent: Stored, tmp_path: Path) -> None:
+    """A devnet's archive, a chain that the test kit saved, and a schedule that `sim shrink` wrote."""
+    record = import_devnet(recent.folder / "devnet.tar.gz", tmp_path / "devnet")
+    store = LmdbStore(tmp_path / "devnet" / record.nodes[0].directory, packaged_spec(record.network).genesis_hash)
+    assert hash_hex(store.tip() or b"") == recent.answers["devnet"]
+    store.close()
+    with network(1, world="virtual") as net:
+        net.start_from(recent.folder / "kit.chain")
+        assert net[0].tip.hash == recent.answers["kit"]
+    report = run_schedule(recent.folder / "quake-small.toml", world="virtual")
+    assert len(report.tips) == 2
+    assert report.failures, "its partition still never ends"

@@ -1,0 +1,175 @@
+"""Orphan transfers and early blocks: what is kept, in what order it is evicted, and that the pools stay small."""
+
+from __future__ import annotations
+
+from random import Random
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pychain.chain.header import Header, new_header
+from pychain.chain.transaction import Transfer
+from pychain.ledger.mempool import Policy
+from pychain.ledger.orphans import EarlyBlock, EarlyBlocks, Waiting, WaitingTransfers
+from tests.ledger.pool_model import key, transfer
+
+MAX_PER_PEER = 256
+MAX_PER_SEQUENCE = 4
+MAX_TRANSFERS = 2_000
+MAX_BLOCKS = 64
+FUTURE_S = 100
+NOW = 1_700_000_000
+
+
+# --- transfers
+
+
+def add(room: WaitingTransfers, each: Transfer, peer: int | None, since: int = NOW) -> Waiting | None:
+    return room.add(Waiting(each, peer, Policy.SEQUENCE_GAP, since))
+
+
+def taken(room: WaitingTransfers, sender: bytes, sequence: int) -> list[tuple[Transfer, int | None]]:
+    return [(waiting.transfer, waiting.peer) for waiting in room.pop(sender, sequence)]
+
+
+def test_a_transfer_waits_for_its_turn() -> None:
+    room = WaitingTransfers()
+    early = transfer(key(1), 3, 10)
+    add(room, early, 7)
+    assert early.txid in room.by_txid
+    assert len(room) == 1
+    assert room.senders() == [key(1)]
+    assert taken(room, key(1), 2) == taken(room, key(2), 3) == []
+    assert taken(room, key(1), 3) == [(early, 7)]
+    assert taken(room, key(1), 3) == []
+    assert early.txid not in room.by_txid
+    assert (len(room), room.senders()) == (0, [])
+
+
+def test_a_peer_has_one_place_for_a_sequence() -> None:
+    """And there are few places per sequence, however many peers send forged ones; a second one of a peer is ignored."""
+    room = WaitingTransfers()
+    competing = [transfer(key(1), 3, fee) for fee in range(MAX_PER_SEQUENCE + 2)]
+    add(room, competing[0], 1)
+    add(room, competing[1], 1)
+    add(room, competing[0], 2)
+    for peer, other in enumerate(competing[2:], 2):
+        add(room, other, peer)
+    expected = [(competing[0], 1), (competing[2], 2), (competing[3], 3), (competing[4], 4)]
+    assert len(room) == len(expected) == MAX_PER_SEQUENCE
+    assert taken(room, key(1), 3) == expected
+
+
+def test_our_own_are_bounded_by_the_pool_alone() -> None:
+    room = WaitingTransfers()
+    for number in range(MAX_TRANSFERS + 1):
+        add(room, transfer(key(number), 1, 1), None)
+    assert len(room) == MAX_TRANSFERS
+    assert room.senders()[0] == key(1)
+
+
+def test_a_peer_evicts_its_own_oldest() -> None:
+    room = WaitingTransfers()
+    others = transfer(key(1), 5, 1)
+    add(room, others, 2)
+    flood = [transfer(key(number + 10), 1, 1) for number in range(MAX_PER_PEER + 3)]
+    for each in flood:
+        add(room, each, 1)
+    assert len(room) == MAX_PER_PEER + 1
+    assert others.txid in room.by_txid
+    assert [each.txid in room.by_txid for each in flood[:4]] == [False, False, False, True]
+
+
+def test_the_peer_with_the_most_makes_room_and_is_named() -> None:
+    room = WaitingTransfers()
+    honest = [transfer(key(1), sequence, 1) for sequence in (5, 6)]
+    for each in honest:
+        add(room, each, 1)
+    evicted = [add(room, transfer(key(number + 10), 1, 1), 2 + number % 20) for number in range(2 * MAX_TRANSFERS)]
+    assert len(room) == MAX_TRANSFERS
+    assert all(each.txid in room.by_txid for each in honest)
+    assert {each.peer for each in evicted if each is not None} == set(range(2, 22))
+
+
+def test_transfers_expire() -> None:
+    room = WaitingTransfers()
+    for number in range(3):
+        add(room, transfer(key(number), 1, 1), 1, NOW + number)
+    room.expire(NOW + 1)
+    assert room.senders() == [key(1), key(2)]
+    assert room.has_gap(1)
+    assert not room.has_gap(2)
+
+
+@given(st.integers(0, 2**32))
+def test_waiting_agrees_with_a_list(seed: int) -> None:
+    """Below the bounds of a peer and of the pool, which have their own tests."""
+    random = Random(seed)
+    room = WaitingTransfers()
+    kept: list[tuple[Transfer, int]] = []
+    for mark in range(300):
+        sender, sequence, peer = key(random.randrange(1, 4)), random.randrange(6), random.randrange(6)
+        places = [(other, of) for other, of in kept if (other.sender, other.sequence) == (sender, sequence)]
+        match random.choice(["add", "add", "add", "again", "take", "past"]):
+            case "add":
+                new = transfer(sender, sequence, 1, mark=mark)
+                add(room, new, peer)
+                if len(places) < MAX_PER_SEQUENCE and all(of != peer for _, of in places):
+                    kept.append((new, peer))
+            case "again":
+                for other, _ in places:
+                    add(room, other, peer)
+            case "take":
+                assert taken(room, sender, sequence) == places
+                kept = [each for each in kept if each not in places]
+            case "past":
+                room.pop_up_to(sender, sequence - 1)
+                kept = [(other, of) for other, of in kept if other.sender != sender or other.sequence >= sequence]
+        assert len(room) == len(kept)
+        assert all(other.txid in room.by_txid for other, _ in kept)
+        assert set(room.senders()) == {other.sender for other, _ in kept}
+
+
+# --- blocks
+
+
+def header(time: int, nonce: int = 0) -> Header:
+    return new_header(1, bytes(32), bytes(32), time, 0x207FFFFF, nonce)
+
+
+def early(time: int, nonce: int = 0, raw: bytes | None = None) -> EarlyBlock:
+    return EarlyBlock(header(time, nonce), 1, raw)
+
+
+def test_an_early_block_comes_up_when_its_time_has_come() -> None:
+    room = EarlyBlocks(FUTURE_S)
+    later, sooner = early(NOW + 150), early(NOW + 120)
+    assert room.next_wall_s() is None
+    assert room.set_aside(later, NOW)
+    assert room.set_aside(sooner, NOW)
+    assert room.next_wall_s() == NOW + 20
+    assert room.due(NOW + 19) == []
+    assert room.due(NOW + 20) == [sooner]
+    assert room.next_wall_s() == NOW + 50
+    assert room.set_aside(sooner, NOW)
+    assert room.due(NOW + 500) == [sooner, later]
+    assert len(room) == 0
+
+
+def test_too_far_ahead_is_not_kept() -> None:
+    room = EarlyBlocks(FUTURE_S)
+    assert room.set_aside(early(NOW + 2 * FUTURE_S), NOW)
+    assert not room.set_aside(early(NOW + 2 * FUTURE_S + 1), NOW)
+    assert len(room) == 1
+
+
+def test_a_full_pool_keeps_no_more_but_completes_what_it_has() -> None:
+    room = EarlyBlocks(FUTURE_S)
+    for nonce in range(MAX_BLOCKS):
+        assert room.set_aside(early(NOW + 150, nonce), NOW)
+    assert not room.set_aside(early(NOW + 150, MAX_BLOCKS), NOW)
+    assert room.set_aside(early(NOW + 150, 5, b"body"), NOW)
+    assert room.set_aside(early(NOW + 150, 5), NOW)
+    assert len(room) == MAX_BLOCKS
+    (body,) = [each.raw for each in room.due(NOW + 50) if each.raw is not None]
+    assert body == b"body"

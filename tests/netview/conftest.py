@@ -1,5 +1,0 @@
-"""The browser of the explorer's tests."""
-
-from tests.explorer.conftest import chromium
-
-__all__ = ["chromium"]

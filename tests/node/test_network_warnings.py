@@ -1,0 +1,222 @@
+"""What parts a node from others is told to both sides: peers of older versions, and mining alone.
+
+The bytes of earlier versions were recorded from the programs themselves, on the network of these tests.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.node.config import NodeConfig
+from pychain.node.effects import Dial
+from pychain.node.events import Notice, PeerDown
+from pychain.node.inputs import DialFailed
+from pychain.node.requests import AddPeer, Ban, GetTemplate
+from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.network_warnings import MAX_OLDER, MINES_ALONE
+from pychain.p2p.secure_channel import channels
+from pychain.testing.chainspec.forge import MINER
+from pychain.testing.chainspec.network import Network
+from tests.libp2p.pair import identity
+from tests.support.puppet import Puppet, Stage, message
+
+NETWORK = Network()
+OLD_HELLO = bytes.fromhex(
+    "0000006a019901af2f7079636861696e3a302e312e302fc420019f49e175ac686d29dc8ac1e48f103f608a4d6c6e249f6975b58130185487b8ce"
+    "6b2ceaca00c4200000000000000000000000000000000000000000000000000000000000000002cd980100cf834bae932877c6d5"
+)
+"""The first that it sends, whichever side dialled."""
+OLD_ANSWER = message("goodbye", "protocol_error", "protocol error: a frame of 2097153 bytes, 1 to 4096 are allowed")
+"""What it says to the beginning of a secure channel, and then closes."""
+HELLO_0_2 = bytes.fromhex(
+    "0000006a019901af2f7079636861696e3a302e322e302fc420019f49e175ac686d29dc8ac1e48f103f608a4d6c6e249f6975b58130185487b8ce"
+    "6b2cf9e800c4200000000000000000000000000000000000000000000000000000000000000002cdab7701cf661cf0f710e3a16f"
+)
+"""That of version 0.2, where plain connections are allowed. It ends before the named values."""
+THERE = Endpoint(NetAddress("203.0.113.7", 30700))
+NEWER = "this node runs a newer version, /pychain:"
+
+
+def a_stage(**settings: object) -> Stage:
+    """A node that speaks through secure channels, as all do outside of simulations."""
+    return Stage(
+        NETWORK,
+        config=lambda rulebook: NodeConfig(rulebook, channel=channels(identity(1)), **settings),  # type: ignore[arg-type]
+    )
+
+
+def warnings(stage: Stage) -> list[str]:
+    return stage.node.queries.warnings()
+
+
+def notices(stage: Stage) -> list[str]:
+    return [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"]
+
+
+class OldNode(Puppet):
+    """A node of version 0.1 that was dialled. heard: all bytes that came."""
+
+    heard = b""
+
+    def receive(self, data: bytes) -> None:
+        self.heard += data
+        if data.startswith(b"\0\x20"):
+            self.send(OLD_HELLO + OLD_ANSWER)
+        else:
+            super().receive(data)
+
+
+# --- peers of version 0.1
+
+
+def test_an_older_peer_that_dials_is_told_in_its_own_form() -> None:
+    stage = a_stage()
+    old = stage.puppet("203.0.113.7", ready=False)
+    for byte in OLD_HELLO:
+        old.send(bytes((byte,)))
+    assert [said.name for said in old.said] == ["goodbye"], "a hello would make it a peer for a moment"
+    assert old.farewell is not None
+    assert old.farewell[0] == "old_protocol"
+    assert old.farewell[1].startswith(NEWER)
+    [line] = warnings(stage)
+    assert line == (
+        "peers run an older version, which cannot connect to this one: 203.0.113.7 (/pychain:0.1.0/). Update them"
+    )
+    assert notices(stage) == [line]
+
+
+def test_an_older_peer_that_is_dialled_is_told_on_a_second_connection() -> None:
+    stage = a_stage(connect=(THERE,))
+    assert stage.effects.count(Dial(THERE)) == 1
+    first = stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
+    assert first.closed
+    assert stage.effects.count(Dial(THERE)) == 2
+    second = stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
+    assert second.heard == b"", "it speaks first"
+    second.send(OLD_HELLO)
+    assert [said.name for said in second.said] == ["goodbye"]
+    assert second.farewell is not None
+    assert second.farewell[1].startswith(NEWER)
+    assert stage.effects.count(Dial(THERE)) == 2, "and that was all"
+    assert len(notices(stage)) == len(warnings(stage)) == 1
+    assert "203.0.113.7:30700" in warnings(stage)[0]
+    stage.wait(2)
+    assert stage.effects.count(Dial(THERE)) == 3, "the operator wants this peer: it may be updated by now"
+    third = stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
+    assert third.heard.startswith(b"\0\x20")
+
+
+def test_an_older_peer_is_not_forgotten_before_it_is_updated() -> None:
+    """Addresses that do not answer are, after some hours: then both would be alone."""
+    stage = a_stage()
+    stage.node._parts.addresses.add(THERE.address, stage.now)
+    dials = 0
+    for _ in range(4 * 60):
+        stage.wait(60)
+        if stage.effects.count(Dial(THERE)) > dials:
+            for _ in range(2):
+                stage.connect(OldNode, THERE.address.host, inbound=False, ready=False).send(OLD_HELLO)
+            dials = stage.effects.count(Dial(THERE))
+    assert dials > 100
+    assert [known.address for known in stage.node.queries.addresses()] == [THERE.address]
+
+
+def test_a_second_connection_that_fails_changes_nothing() -> None:
+    stage = a_stage(connect=(THERE,))
+    stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
+    stage.deliver(DialFailed(THERE, "refused"))
+    stage.wait(2)
+    later = stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
+    assert later.heard.startswith(b"\0\x20")
+
+
+def test_an_older_peer_that_is_banned_is_only_told_that() -> None:
+    stage = a_stage()
+    stage.ask(Ban("203.0.113.0/24", 3600))
+    old = stage.puppet("203.0.113.7", ready=False)
+    old.send(OLD_HELLO)
+    assert old.farewell == ("banned", "this host is banned here")
+    assert warnings(stage) == []
+
+
+def test_an_older_peer_of_another_network_is_only_told_that() -> None:
+    stage = a_stage()
+    old = stage.puppet(ready=False)
+    old.send(OLD_HELLO.replace(NETWORK.genesis_hash, bytes(32)))
+    assert old.farewell is not None
+    assert old.farewell[0] == "wrong_network"
+    assert warnings(stage) == []
+
+
+def test_a_hello_of_version_0_2_is_accepted() -> None:
+    stage = Stage(NETWORK)
+    peer = stage.puppet(ready=False)
+    peer.send(HELLO_0_2)
+    assert peer.closed is None
+    assert peer.all("ping")
+
+
+def test_who_speaks_plainly_with_a_newer_version_is_told_the_reason() -> None:
+    stage = a_stage()
+    peer = stage.puppet(ready=False)
+    peer.send(HELLO_0_2)
+    assert peer.farewell == ("protocol_error", "this node speaks only encrypted")
+    assert warnings(stage) == []
+
+
+def test_older_peers_are_forgotten_and_cannot_fill_memory() -> None:
+    stage = a_stage()
+    for number in range(MAX_OLDER + 5):
+        stage.puppet(f"203.0.113.{number}", ready=False).send(OLD_HELLO)
+    assert warnings(stage)[0].count("/pychain:0.1.0/") == MAX_OLDER
+    stage.wait(3601)
+    assert warnings(stage) == []
+
+
+def test_a_silent_stranger_is_not_waited_for_longer_than_before() -> None:
+    stage = a_stage()
+    stranger = stage.puppet(ready=False)
+    stranger.send(b"\0\0")
+    stage.wait(11)
+    assert stranger.closed
+    assert [event.reason for event in stage.events if isinstance(event, PeerDown)] == ["timeout: no hello within 10 s"]
+
+
+# --- mining alone
+
+
+def test_a_node_that_mines_without_the_peers_that_it_knew_warns() -> None:
+    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mine_to=MINER))
+    peer = stage.puppet()
+    stage.wait(100)
+    assert warnings(stage) == []
+    peer.leave()
+    stage.wait(50)
+    assert warnings(stage) == []
+    stage.wait(20)
+    assert warnings(stage) == notices(stage) == [MINES_ALONE]
+    stage.wait(200)
+    assert notices(stage) == [MINES_ALONE], "once"
+    stage.puppet()
+    assert warnings(stage) == []
+
+
+@pytest.mark.parametrize("mines", [True, False])
+def test_a_node_that_knows_peers_and_reaches_none_warns_if_it_mines(mines: bool) -> None:
+    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(THERE,)))
+    if mines:  # by a program outside
+        stage.ask(GetTemplate())
+    stage.wait(70)
+    assert warnings(stage) == [MINES_ALONE] * mines
+    stage.wait(700)
+    assert warnings(stage) == [], "the miner has gone"
+
+
+def test_a_node_that_never_knew_others_may_mine_alone() -> None:
+    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mine_to=MINER))
+    stage.wait(200)
+    assert warnings(stage) == []
+    stage.ask(AddPeer(THERE))
+    stage.wait(70)
+    assert warnings(stage) == [MINES_ALONE]

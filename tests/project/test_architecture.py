@@ -1,0 +1,295 @@
+"""The architecture, enforced: which package may import which, and what the core may never touch (docs/architecture.md).
+
+Everything is read from the source's syntax trees; nothing is imported.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+import sys
+from collections.abc import Collection, Iterator
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from tests.support.syntax import OLDEST_PYTHON, tree_of
+
+ROOT = Path(__file__).parents[2]
+PACKAGE = ROOT / "pychain"
+
+PACKAGES = (
+    "cli", "testing",
+    "devnet", "sim", "daemon",
+    "api", "mining",
+    "node", "p2p", "ledger",
+    "libp2p_host", "libp2p", "stamps", "wallet", "client",
+    "consensus", "chain", "system", "base", "native",
+)  # fmt: skip
+"""All packages, from the top down. A package imports only packages that come after it."""
+
+WITH_IO = (
+    "cli", "testing", "devnet", "daemon", "libp2p_host", "client", "system",
+    "api.http.connection", "api.http.guard", "api.http.limiter", "api.http.render", "api.http.router",
+    "api.http.server", "sim.sweep", "stamps.fetch", "wallet.keystore",
+    "mining.figures", "mining.job", "mining.meter", "mining.pool", "mining.report", "mining.threads",
+)  # fmt: skip
+"""The packages and modules that may use the operating system. All other code is the core."""
+
+BANNED_IN_THE_CORE = {
+    "asyncio",
+    "time",
+    "random",
+    "secrets",
+    "os",
+    "socket",
+    "threading",
+    "lmdb",
+    "concurrent",
+    "multiprocessing",
+    "subprocess",
+    "select",
+    "selectors",
+    "signal",
+    "ssl",
+    "datetime",
+    "uuid",
+    "tempfile",
+    "shutil",
+    "pathlib",
+    "uvloop",
+    "aiohttp",
+    "queue",
+}
+"""Clock, entropy, I/O and threads come to the core as arguments and leave it as effects."""
+
+EXEMPT = {("native/__init__.py", "os"), ("sim/memory.py", "pathlib"), ("wallet/conditions.py", "datetime")}
+"""These read PYCHAIN_KERNEL once, measure the process's own memory, and parse dates. None of that changes a result."""
+
+COMPILED_MODULE = "pychain.native._core"
+
+
+def sources(package: str | None = None) -> Iterator[Path]:
+    base = PACKAGE / package if package else PACKAGE
+    yield from sorted(base.rglob("*.py"))
+
+
+@cache
+def import_statements(path: Path) -> tuple[ast.Import | ast.ImportFrom, ...]:
+    """Those of a file, wherever in it."""
+    return tuple(node for node in ast.walk(tree_of(path)) if isinstance(node, (ast.Import, ast.ImportFrom)))
+
+
+def imports(path: Path) -> Iterator[str]:
+    """Every module that a file imports, in full."""
+    for node in import_statements(path):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        else:
+            assert node.level == 0, f"{path}: imports are absolute"
+            assert node.module
+            yield node.module
+            yield from (f"{node.module}.{alias.name}" for alias in node.names)
+
+
+def packages() -> list[str]:
+    return sorted(path.name for path in PACKAGE.iterdir() if path.is_dir() and any(path.glob("*.py")))
+
+
+def has_io(module: str) -> bool:
+    return any(module == name or module.startswith(f"{name}.") for name in [f"pychain.{each}" for each in WITH_IO])
+
+
+def core_sources() -> list[Path]:
+    return [path for package in PACKAGES for path in sources(package) if not has_io(module_name(path))]
+
+
+def test_every_package_is_in_the_list() -> None:
+    assert packages() == sorted(PACKAGES)
+
+
+@pytest.mark.parametrize("package", PACKAGES)
+def test_a_package_imports_only_packages_below_it(package: str) -> None:
+    """Imports inside functions and imports for type checkers count too."""
+    forbidden = {f"pychain.{each}" for each in PACKAGES[: PACKAGES.index(package)]}
+    wrong = [
+        f"{path.relative_to(ROOT)} imports {module}"
+        for path in sources(package)
+        for module in imports(path)
+        if package_of(module) in forbidden or module.split(".")[0] == "tests"
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_the_architecture_page_lists_the_packages_in_this_order() -> None:
+    page = (ROOT / "docs" / "architecture.md").read_text("utf-8")
+    assert tuple(re.findall(r"^  (\w+)/ ", page, re.MULTILINE)) == PACKAGES
+
+
+def module_name(path: Path) -> str:
+    return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
+
+
+def package_of(module: str) -> str:
+    return ".".join(module.split(".")[:2])
+
+
+def modules_imported(path: Path, known: Collection[str]) -> set[str]:
+    """The modules that a file needs to run, wherever in it they are imported: not what only type checkers import of its
+    own package, since classes that know each other may live side by side."""
+    own, shown = module_name(path), set()
+    for node in ast.walk(tree_of(path)):
+        if isinstance(node, ast.If) and ast.unparse(node.test).endswith("TYPE_CHECKING"):
+            shown.update(each for statement in node.body for each in ast.walk(statement))
+    found = set()
+    for node in import_statements(path):
+        if isinstance(node, ast.Import):
+            names = [alias.name for alias in node.names]
+        else:
+            names = [f"{node.module}.{alias.name}" for alias in node.names]
+            names = [name if name in known else str(node.module) for name in names]
+        found |= {name for name in names if node not in shown or package_of(name) != package_of(own)}
+    return found.intersection(known) - {own}
+
+
+@pytest.mark.parametrize("depth", [2, 3, 9], ids=["packages", "folders", "modules"])
+def test_nothing_imports_itself_in_a_circle(depth: int) -> None:
+    """Neither directly nor through others, and not inside functions either. A folder of a package is one thing, too."""
+    known = {module_name(path): path for path in sources()}
+    left: dict[str, set[str]] = {}
+    for module, path in known.items():
+        unit = ".".join(module.split(".")[:depth])
+        others = {".".join(each.split(".")[:depth]) for each in modules_imported(path, known)}
+        left.setdefault(unit, set()).update(others - {unit})
+    while ends := [unit for unit, imported in left.items() if not imported & left.keys()]:
+        for unit in ends:
+            del left[unit]
+    assert not left, f"in circles, or importing one: {sorted(left)}"
+
+
+def test_the_core_imports_nothing_that_does_io() -> None:
+    wrong = [
+        f"{path.relative_to(ROOT)} imports {module}"
+        for path in core_sources()
+        for module in imports(path)
+        if (module.split(".")[0] in BANNED_IN_THE_CORE or has_io(module))
+        and (str(path.relative_to(PACKAGE)), module.split(".")[0]) not in EXEMPT
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_only_native_imports_the_compiled_module() -> None:
+    wrong = [
+        f"{path.relative_to(ROOT)}"
+        for path in sources()
+        for module in imports(path)
+        if module.startswith(COMPILED_MODULE) and path.parent.name != "native"
+    ]
+    assert not wrong
+
+
+def test_the_core_never_opens_files() -> None:
+    wrong = []
+    for path in core_sources():
+        for node in ast.walk(tree_of(path)):
+            if (
+                isinstance(node, ast.Call)
+                and isinstance(node.func, ast.Name)
+                and node.func.id in {"open", "input", "print"}
+            ):
+                wrong.append(f"{path.relative_to(ROOT)}:{node.lineno} calls {node.func.id}")
+    assert not wrong, "\n".join(wrong)
+
+
+def test_no_set_is_iterated_in_the_core() -> None:
+    """A set's order differs between hash seeds. What can be seen in the syntax: loops over set displays, set calls and
+    set comprehensions, and over names that the file binds to them."""
+    wrong = []
+    for path in core_sources():
+        tree = tree_of(path)
+        names = {
+            target.id
+            for node in ast.walk(tree)
+            if isinstance(node, ast.Assign) and is_set(node.value, frozenset())
+            for target in node.targets
+            if isinstance(target, ast.Name)
+        }
+        for node in ast.walk(tree):
+            loops = [node.iter] if isinstance(node, (ast.For, ast.comprehension)) else []
+            wrong += [f"{path.relative_to(ROOT)}:{loop.lineno}" for loop in loops if is_set(loop, frozenset(names))]
+    assert not wrong, "\n".join(wrong)
+
+
+def is_set(node: ast.expr, names: frozenset[str]) -> bool:
+    if isinstance(node, ast.Name):
+        return node.id in names
+    called = isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in {"set", "frozenset"}
+    return called or isinstance(node, (ast.Set, ast.SetComp))
+
+
+def test_no_module_level_mutable_state_in_the_core() -> None:
+    """Two nodes of one process must never share a table by accident: no empty container is bound at module level."""
+    wrong = []
+    for path in core_sources():
+        if not path.is_relative_to(PACKAGE / "native"):
+            for node in tree_of(path).body:
+                value = node.value if isinstance(node, (ast.Assign, ast.AnnAssign)) else None
+                empty = value is not None and ast.unparse(value) in ("{}", "[]")
+                call = (
+                    isinstance(value, ast.Call)
+                    and isinstance(value.func, ast.Name)
+                    and value.func.id in {"dict", "list", "set"}
+                )
+                if empty or (call and isinstance(value, ast.Call) and not value.args):
+                    wrong.append(f"{path.relative_to(ROOT)}:{node.lineno}")
+    assert not wrong, "\n".join(wrong)
+
+
+def test_every_module_says_what_it_is_for() -> None:
+    silent = [str(path.relative_to(ROOT)) for path in sources() if not ast.get_docstring(tree_of(path))]
+    assert not silent, "\n".join(silent)
+
+
+def code_lines(path: Path) -> set[int]:
+    """Returns the numbers of the lines that have code. Blank lines, comments and docstrings are left out."""
+    lines = path.read_text("utf-8").splitlines()
+    numbers = {number for number, line in enumerate(lines, 1) if line.strip() and not line.lstrip().startswith("#")}
+    for node in ast.walk(tree_of(path)):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            numbers.difference_update(range(node.lineno, node.end_lineno + 1))
+    return numbers
+
+
+def test_files_and_functions_stay_small() -> None:
+    """Only code counts, so that the limits never discourage an explanation."""
+    large = []
+    for path in sources():
+        code = code_lines(path)
+        if len(code) > 700:
+            large.append(f"{path.relative_to(ROOT)}: {len(code)} lines of code")
+        for node in ast.walk(tree_of(path)):
+            if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
+                length = len(code.intersection(range(node.lineno, node.end_lineno + 1)))
+                if length > 70:
+                    large.append(f"{path.relative_to(ROOT)}:{node.lineno} {node.name}: {length} lines of code")
+    assert not large, "\n".join(large)
+
+
+def test_the_project_speaks_of_itself_alone() -> None:
+    """No path of a developer's machine stands in anything that is shipped."""
+    pattern = re.compile(r"(?<![\w.])/(?:work|root|home/\w+)/")
+    wrong = []
+    for folder in ("pychain", "csrc", "docs", "bench", "examples", "tests"):
+        for path in sorted((ROOT / folder).rglob("*")):
+            if path.suffix in {".py", ".c", ".h", ".md", ".toml"} and path != Path(__file__):
+                for number, line in enumerate(path.read_text("utf-8").splitlines(), 1):
+                    if pattern.search(line):
+                        wrong.append(f"{path.relative_to(ROOT)}:{number}")
+    assert not wrong, "\n".join(wrong)
+
+
+def test_the_oldest_python_can_read_it() -> None:
+    """Python 3.11 is promised: nothing newer in the syntax."""
+    assert all(tree_of(path).body for path in sources())
+    assert sys.version_info >= OLDEST_PYTHON

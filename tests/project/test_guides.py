@@ -1,0 +1,364 @@
+"""The guides keep their word: every command that they show is run, in order, against a real node."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Callable, Iterator
+from itertools import chain
+from pathlib import Path
+
+import pytest
+
+from pychain import __version__
+from pychain.api import jsonrpc, site
+from pychain.api.events import broadcast, ring
+from pychain.api.events.views import KINDS
+from pychain.api.http import connection, server
+from pychain.base.rate import Rate
+from pychain.base.time import NS
+from pychain.chain.hashes import hash_hex
+from pychain.chain.spec import MAX_BLOCK_BYTES_LIMIT, packaged_spec
+from pychain.chain.transaction import MAX_MEMO_BYTES, TRANSFER_BYTES
+from pychain.daemon.settings import load_settings
+from pychain.ledger.mempool import MAX_PENDING_PER_ACCOUNT, MempoolLimits, Policy
+from pychain.mining.stratum.server import limits
+from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_INBOUND, MAX_MANUAL, MAX_OUTBOUND
+from tests.support.guide import Guide, blocks_by_hand, commands_by_hand, shell_blocks
+from tests.support.side_by_side import asked, side_by_side
+
+pytestmark = pytest.mark.timeout(600)
+
+Typed = tuple[Guide, str]
+ROOT = Path(__file__).parents[2]
+DOCS = ROOT / "docs"
+
+RUN_HERE = {
+    "CONTRIBUTING.md",
+    "README.md",
+    "docs/explorer.md",
+    "docs/extending.md",
+    "docs/faults.md",
+    "docs/http.md",
+    "docs/libp2p.md",
+    "docs/mining.md",
+    "docs/operations/README.md",
+    "docs/private-network.md",
+    "docs/project.md",
+    "docs/simulation.md",
+    "docs/stamps.md",
+    "docs/testing.md",
+    "docs/tutorial.md",
+    "docs/wallet.md",
+    "examples/research/README.md",
+}
+"""The pages with shell blocks; each has its test below, unless all are in BY_HAND."""
+
+BY_HAND = {
+    "README.md": {
+        "installs and starts what is under test: test_operations.py does the same with a wheel": [
+            "python3 -m venv .venv && .venv/bin/pip install -q . && .venv/bin/pychain devnet up -n 3",
+        ],
+        "this suite itself": [
+            "python3 -m venv .venv && .venv/bin/pip install -q -e '.[test]' && .venv/bin/python -m pytest -n 2",
+        ],
+    },
+    "CONTRIBUTING.md": {
+        "an installation": [
+            "python3 -m venv .venv && .venv/bin/pip install -q -e '.[test]'",
+            ".ci/install-packages",
+        ],
+        "this suite itself": [
+            ".venv/bin/python -m pytest -n 2",
+            ".venv/bin/python -m pytest tests/consensus tests/ledger -x",
+            ".venv/bin/python -m pytest -m foreign -n 2",
+            ".venv/bin/python -m pytest -m long -n 2",
+            ".venv/bin/ruff check .",
+            ".venv/bin/ruff format .",
+            ".venv/bin/mypy",
+        ],
+        "measurements": [
+            ".venv/bin/pychain bench",
+            ".venv/bin/python bench/kernels.py",
+            ".venv/bin/python -m pytest bench/test_headers_bench.py",
+        ],
+    },
+    "docs/mining.md": {
+        "devices, whose part test_stratum_firmware.py plays": [
+            "pychain wallet create --network test",
+            "pychain wallet address --network test",
+            "pychain node --network test --stratum-port 3333 --stratum-host 0.0.0.0",
+        ],
+    },
+    "docs/libp2p.md": {
+        "a program of somebody else: test_foreign_dht.py has one": [
+            "pychain node --bootstrap /ip4/192.0.2.7/tcp/4001/p2p/12D3KooW...",
+        ],
+        "homes behind routers: test_hole_punching.py has them": [
+            "pychain node --relay /ip4/192.0.2.7/tcp/4001/p2p/12D3KooW...",
+            "pychain peers add /ip4/192.0.2.7/tcp/4001/p2p/12D3KooW.../p2p-circuit/p2p/12D3KooX...",
+        ],
+    },
+    "examples/research/README.md": {
+        "minutes of work; test_research.py plays the short form": [
+            "python examples/research/run.py selfish timewarp",
+            "python examples/research/run.py --long --plots plots",
+        ],
+    },
+    "docs/extending.md": {
+        "a build of minutes: test_compiled_modules.py has it": [
+            "PYCHAIN_COMPILED=1 pip install --force-reinstall .",
+        ],
+    },
+    "docs/simulation.md": {
+        "minutes of real time: test_schedule_commands.py has it": [
+            "pychain sim compare earthquake.toml --seeds 1..5",
+        ],
+        "several machines, whose part test_cli_sim_cluster.py plays": [
+            "dask scheduler",
+            "dask worker tcp://10.0.0.1:8786 --nworkers auto --nthreads 1",
+            "pychain sim sweep selfish --seeds 1..400 --set alpha=0.2,0.3,0.4 --scheduler tcp://10.0.0.1:8786",
+        ],
+    },
+    "docs/testing.md": {
+        "a program of somebody else: test_chainspec_over_http.py starts ours": [
+            (
+                "python -m pychain.testing.chainspec --login user:password -- "
+                "./mynode --spec {spec} --rpcport {port} --datadir {datadir}"
+            ),
+            "python -m pychain.testing.chainspec --list --case 'median*'",
+        ],
+    },
+    "docs/tutorial.md": {
+        "an installation": [
+            "python3 -m venv .venv",
+            ".venv/bin/pip install -q .",
+            ". .venv/bin/activate",
+        ],
+    },
+    "docs/project.md": {
+        "installations: test_project.py has them": [
+            "python3 -m venv .venv",
+            ". .venv/bin/activate",
+            "pip install '.[test]'",
+            "pytest",
+            "pytest --pychain-world=virtual",
+            "pip install --find-links wheels pychain-node pytest",
+        ],
+    },
+    "docs/private-network.md": {
+        "other machines": [
+            "pychain wallet create --network ./office.toml",
+            "pychain node --network ./office.toml --mine",
+            "pychain node --network ./office.toml --connect 192.0.2.1",
+        ],
+    },
+    "docs/operations/README.md": {
+        "root, and the machine's systemd": [
+            "sudo python3 -m venv /opt/pychain",
+            "sudo /opt/pychain/bin/pip install .",
+            "sudo install -m 644 docs/operations/pychain.service /etc/systemd/system/",
+            "sudo systemctl daemon-reload",
+            "sudo systemctl enable --now pychain",
+            "journalctl --unit pychain --follow",
+            "sudo /opt/pychain/bin/pychain chain info --datadir /var/lib/pychain",
+            "sudo /opt/pychain/bin/pip install --upgrade .",
+            "sudo systemctl restart pychain",
+        ],
+        "containers": [
+            "docker build --tag pychain .",
+            (
+                "docker run --detach --init --name pychain --publish 30700:30700 --volume pychain:/data "
+                "--read-only --tmpfs /tmp pychain"
+            ),
+            "docker exec pychain pychain chain info",
+            "docker stop -t 100 pychain",
+        ],
+    },
+}
+"""Page -> why no test runs them -> the commands, all of them."""
+
+
+PYTHON = {
+    "README.md": ("test_readme.py",),
+    "docs/architecture.md": ("node/test_run_loop.py",),
+    "docs/consensus.md": ("consensus/test_document.py",),
+    "docs/extending.md": ("test_guides.py",),
+    "docs/libp2p.md": ("libp2p_host/test_page.py",),
+    "docs/project.md": ("test_project.py",),
+    "docs/stamps.md": ("test_guides.py",),
+    "docs/testing.md": ("testing/test_page.py",),
+    "docs/wire.md": ("p2p/test_wire_document.py", "daemon/test_daemon.py"),
+}
+"""The pages with Python blocks, and the tests that type them."""
+
+
+def pages() -> dict[str, Path]:
+    """Every page of the documentation, by its place in the repository."""
+    found = [page for folder in (DOCS, ROOT / "bench", ROOT / "examples") for page in folder.rglob("*.md")]
+    found += ROOT.glob("*.md")
+    return {str(page.relative_to(ROOT)): page for page in sorted(found)}
+
+
+def test_every_page_with_commands_is_run() -> None:
+    assert {name for name, page in pages().items() if shell_blocks(page)} == RUN_HERE
+
+
+def test_every_page_with_python_is_run() -> None:
+    shown = {name for name, page in pages().items() if "```py" in page.read_text("utf-8")}
+    assert shown == set(PYTHON)
+    for name, tests in PYTHON.items():
+        page = Path(name).name
+        assert all(page in (ROOT / "tests" / test).read_text("utf-8") for test in tests), page
+
+
+def test_the_commands_that_no_test_runs_are_these() -> None:
+    shown = {name: sorted(commands_by_hand(page)) for name, page in pages().items() if commands_by_hand(page)}
+    assert shown == {name: sorted(chain.from_iterable(reasons.values())) for name, reasons in BY_HAND.items()}
+
+
+@pytest.mark.parametrize("name", sorted(RUN_HERE))
+def test_no_block_of_commands_is_overlooked(name: str, tmp_path: Path) -> None:
+    """A fence that is none of the three kinds would be run by nobody."""
+    page = ROOT / name
+    assert Guide(page, tmp_path).blocks + blocks_by_hand(page) == shell_blocks(page)
+
+
+def test_the_readme_lists_every_page() -> None:
+    listed = {
+        (ROOT / link).resolve() for link in re.findall(r"\]\(([^)#:]+)\)", (ROOT / "README.md").read_text("utf-8"))
+    }
+    assert set(DOCS.rglob("*.md")) <= listed
+
+
+TYPED = {
+    "CONTRIBUTING.md": (),
+    "README.md": ("sent 25",),
+    "docs/explorer.md": (),
+    "docs/extending.md": ("\nidentical\n",),
+    "docs/faults.md": (
+        "apart: node0 node1 | node2 node3",
+        "lag: 800 ms each way on node0-node1",
+        "killed",
+        "submitted  100 in",
+    ),
+    "docs/http.md": ('"network":"dev"', "pychain_block_height 6.0", "event: tip"),
+    "docs/mining.md": ('"event":"end"', '"user": "'),
+    "docs/operations/README.md": ("the chain ends at height ",),
+    "docs/private-network.md": ("2 nodes stopped",),
+    "docs/simulation.md": ("\nidentical\n",),
+    "docs/stamps.md": ("headers from genesis on, no node asked", "the proof is of another file"),
+    "docs/tutorial.md": ("valid-fork", "all 3 nodes agree", "headers from genesis on, no node asked"),
+    "docs/wallet.md": ("invoice 17",),
+}
+"""The pages that are typed, and what must then be on the screen."""
+SIMULATED = ("docs/extending.md", "docs/simulation.md")
+"""Half a minute of simulations each."""
+
+
+@pytest.fixture(scope="module")
+def typed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Typed]]:
+    """A page and what was shown when it was typed."""
+    guides = {name: Guide(ROOT / name, tmp_path_factory.mktemp("clone")) for name in asked(request, "page")}
+    for guide in guides.values():
+        guide.install()
+    with side_by_side(guides, lambda name: guides[name].type()) as shown:
+        yield lambda name: (guides[name], shown(name))
+
+
+@pytest.mark.parametrize(
+    "page", [pytest.param(page, marks=pytest.mark.wide) if page in SIMULATED else page for page in TYPED]
+)
+def test_a_page_holds_when_it_is_typed(page: str, typed: Callable[[str], Typed]) -> None:
+    _, shown = typed(page)
+    assert [text for text in TYPED[page] if text not in shown] == []
+    assert "Traceback" not in shown
+
+
+def snippets(page: str) -> list[str]:
+    """The Python blocks of a page."""
+    return re.findall(r"```python\n(.*?)```", (ROOT / page).read_text("utf-8"), re.DOTALL)
+
+
+@pytest.mark.parametrize("page", ["docs/stamps.md"])
+def test_a_stamp_is_checked_without_the_package(page: str, typed: Callable[[str], Typed]) -> None:
+    (example,), (guide, _) = snippets(page), typed(page)
+    genesis = hash_hex(packaged_spec("dev").genesis_hash)
+    for file in ("contract.txt", "page2.txt"):
+        assert re.match(r"in block \d+ of \d+, under \d+ hashes of work", guide.python(example, file, genesis))
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("page", ["docs/extending.md"])
+def test_networks_are_simulated_from_a_program(page: str, typed: Callable[[str], Typed]) -> None:
+    (scenario, discovery), (guide, _) = snippets(page), typed(page)
+    assert re.match(r"[0-9.]+ [0-9a-f]{64}\n", guide.python(scenario))
+    assert guide.python(discovery) == ""
+
+
+@pytest.mark.foreign
+@pytest.mark.needs("promtool")
+def test_prometheus_takes_the_operator_s_configuration(tmp_path: Path) -> None:
+    text = (DOCS / "operations" / "README.md").read_text("utf-8")
+    configuration, rules = re.findall(r"^```yaml\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    (tmp_path / "prometheus.yml").write_text(configuration)
+    (tmp_path / "pychain.rules.yml").write_text(rules)
+    done = subprocess.run(
+        ["promtool", "check", "config", "prometheus.yml"], cwd=tmp_path, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "3 rules found" in done.stdout
+
+
+def test_the_operator_s_settings_are_settings(tmp_path: Path) -> None:
+    page = (DOCS / "operations" / "README.md").read_text("utf-8")
+    config = tmp_path / "pychain.toml"
+    config.write_text("".join(re.findall(r"```toml\n(.*?)```", page, re.DOTALL)))
+    options = load_settings(environ={}, config=config).options
+    assert options.log_format == "json"
+    assert options.blocknotify is not None
+
+
+def test_the_http_guide_s_limits_are_those_in_force() -> None:
+    text = (DOCS / "http.md").read_text("utf-8")
+    for bound in (server.MAX_CONNECTIONS, broadcast.MAX_LISTENERS, jsonrpc.MAX_BATCH_CALLS):
+        assert f"{bound:,}" in text
+    assert f"{connection.MAX_HEAD_BYTES // 1024} KiB" in text
+    assert f"{site.MIN_BODY_BYTES // 2**20} MiB" in text
+    assert f"{jsonrpc.MAX_BATCH_ANSWER_BYTES // 10**6} MB" in text
+    assert f"{server.REQUEST_TIMEOUT_S} s; an idle connection stays for {server.KEEP_ALIVE_S} s" in text
+    kept = [f"{ring.KEPT[kind]:,}" for kind in KINDS]
+    assert "last {} tips, {} reorganisations, {} transfers and {} peers".format(*kept) in " ".join(text.split())
+
+
+def test_the_mining_guide_s_limits_are_those_in_force() -> None:
+    rows = re.findall(r"^\| `([A-Z_]+)` \| (\d+)", (DOCS / "mining.md").read_text("utf-8"), re.MULTILINE)
+    assert len(rows) >= 9
+    for name, number in rows:
+        limit = getattr(limits, name)
+        if name.endswith("_NS"):
+            limit //= NS
+        elif isinstance(limit, Rate):
+            limit = limit.tokens * NS // limit.period_ns
+        assert limit == int(number), name
+
+
+def test_the_page_of_limits_has_those_in_force() -> None:
+    page = (DOCS / "limits.md").read_text("utf-8")
+    main = packaged_spec("main")
+    limits = {
+        f"| transfer | {TRANSFER_BYTES} bytes and a memo of up to {MAX_MEMO_BYTES} |",
+        f"| {main.max_block_bytes:,} bytes on `main` | a chain spec may set up to {MAX_BLOCK_BYTES_LIMIT:,} |",
+        f"| waiting transfers of an account | {MAX_PENDING_PER_ACCOUNT} |",
+        f"| mempool | {MempoolLimits().max_bytes:,} bytes",
+        f"| a transfer waits | {MempoolLimits().expiry_s // 3600} hours |",
+        f"| relay fee | {MempoolLimits().relay_fee:,} base units",
+        f"| peers | {MAX_INBOUND} inbound, {MAX_OUTBOUND} and {MAX_BLOCKS_ONLY} outbound, {MAX_MANUAL} manual |",
+    }
+    assert {each for each in limits if each not in page} == set()
+    assert re.findall(r"^\| `([a-z-]+)` \|", page, re.MULTILINE) == [policy.value for policy in Policy]
+
+
+def test_every_citation_names_this_version() -> None:
+    assert f"version: {__version__}\n" in (ROOT / "CITATION.cff").read_text("utf-8")
+    assert f"version = {{{__version__}}}" in (DOCS / "simulation.md").read_text("utf-8")

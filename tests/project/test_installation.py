@@ -1,0 +1,110 @@
+"""Installation: what it refuses, which versions it allows, and the scripts with which continuous integration checks."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+
+from pychain.devnet.identity import identify
+
+ROOT = Path(__file__).parents[2]
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+RUN_SETUP = "import runpy; runpy.run_path('setup.py')"
+INTEL_MAC = {"sys_platform": "darwin", "platform_machine": "x86_64"}
+
+
+@pytest.mark.parametrize(
+    ("program", "expected"),
+    [
+        (f"sys.version_info = (3, 9, 18); {RUN_SETUP}", "pychain needs Python 3.11 or newer; this is Python 3.9."),
+        (f"sys.platform = 'win32'; {RUN_SETUP}", "Install it in WSL 2"),
+        ("sys.platform = 'win32'; from pychain.cli import begin; begin()", "Install it in WSL 2"),
+    ],
+    ids=["old Python", "setup on Windows", "command on Windows"],
+)
+def test_an_unsupported_system_is_refused_in_one_line(program: str, expected: str) -> None:
+    program = f"import sys; sys.modules['fcntl'] = sys.modules['tomllib'] = None; {program}"
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
+    (line,) = done.stderr.splitlines()
+    assert expected in line
+    assert done.returncode == 1
+
+
+def is_allowed(name: str, version: str, system: dict[str, str] | None = None) -> bool:
+    return all(
+        version in requirement.specifier
+        for requirement in map(Requirement, PROJECT["dependencies"])
+        if requirement.name == name and (requirement.marker is None or requirement.marker.evaluate(system))
+    )
+
+
+@pytest.mark.parametrize(
+    "broken",
+    [
+        "click 8.3.3",
+        "rich 13.6.0",
+        "httptools 0.6.2",
+        "lmdb 2.1.0",
+        "lmdb 2.2.0",
+        "lmdb 2.2.1",
+        "msgspec 0.22.0",
+        "python-socks 2.5.1",
+    ],
+)
+def test_versions_that_break_the_product_are_excluded(broken: str) -> None:
+    name, version = broken.split()
+    assert not is_allowed(name, version)
+
+
+def test_an_intel_mac_gets_a_cryptography_that_has_a_wheel() -> None:
+    assert is_allowed("cryptography", "48.0.1", INTEL_MAC)
+    assert not is_allowed("cryptography", "49.0.0", INTEL_MAC)
+    assert is_allowed("cryptography", "49.0.0", INTEL_MAC | {"platform_machine": "arm64"})
+
+
+def test_every_dependency_is_pinned_to_its_lower_bound() -> None:
+    printed = subprocess.check_output([sys.executable, ROOT / ".ci" / "lowest_versions.py"], text=True)
+    pins = {pin.name: str(pin.specifier) for pin in map(Requirement, printed.splitlines())}
+    for requirement in map(Requirement, PROJECT["dependencies"]):
+        assert pins[requirement.name].replace("==", ">=") in map(str, requirement.specifier)
+
+
+def run_ci(clone: Path, lowest: str, wide: str, **environment: str) -> subprocess.CompletedProcess[str]:
+    """Run two stages of `.ci/run` in a directory where these shell scripts replace the stages' programs."""
+    shutil.copytree(ROOT / ".ci", clone / ".ci")
+    (clone / ".venv" / "bin").mkdir(parents=True)
+    for name, script in {".ci/lowest": lowest, ".venv/bin/python": wide}.items():
+        (clone / name).write_text(f"#!/bin/sh\n{script}\n")
+        (clone / name).chmod(0o755)
+    command = [clone / ".ci" / "run", "lowest", "wide"]
+    return subprocess.run(command, env=os.environ | environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.linux("the `timeout` command")
+@pytest.mark.parametrize(
+    ("lowest", "wide", "code", "last_line"),
+    [
+        ("true", "true", 0, "Stage wide ended"),
+        ("false", "true", 1, "FAILED: lowest"),
+        ("true", "false", 1, "FAILED: wide"),
+    ],
+)
+def test_each_stage_can_fail_the_run(tmp_path: Path, lowest: str, wide: str, code: int, last_line: str) -> None:
+    done = run_ci(tmp_path, lowest, wide)
+    assert done.returncode == code
+    assert done.stdout.splitlines()[-1].startswith(last_line)
+
+
+@pytest.mark.linux("the list of processes in /proc")
+def test_a_stage_that_hangs_fails_the_run_and_is_killed(tmp_path: Path) -> None:
+    done = run_ci(tmp_path, "sleep 600 & echo $! > pid; wait", "true", CI_LIMIT_S="3")
+    assert done.returncode == 1
+    assert "Stage lowest ran out of time." in done.stdout
+    assert identify(int((tmp_path / "pid").read_text())) is None

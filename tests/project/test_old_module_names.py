@@ -1,0 +1,64 @@
+"""Every module path of every release still imports (`pychain/moved.py`), and type checkers find the promised names."""
+
+import pickle
+import subprocess
+import sys
+from importlib import import_module
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+from pychain.moved import MOVED
+from tests.surface import DOORS, SINGLE_NAMES
+
+RELEASED_MODULES = Path(__file__).with_name("released_modules.txt")
+"""The modules of all releases, one on each line. A release adds its own."""
+
+IMPORT_ALL = """
+import collections, importlib, sys
+for name in sys.stdin.read().split():
+    importlib.import_module(name)
+files = {id(module): vars(module).get("__file__") for name, module in sys.modules.items() if name.startswith("pychain")}
+twice = [file for file, count in collections.Counter(files.values()).items() if file and count > 1]
+assert not twice, twice
+"""
+
+
+def test_every_released_module_imports_without_a_warning_and_none_is_loaded_twice():
+    command = [sys.executable, "-W", "error", "-c", IMPORT_ALL]
+    done = subprocess.run(command, input=RELEASED_MODULES.read_text(), capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_every_row_leads_to_a_module():
+    assert [new for new in MOVED.values() if find_spec(f"pychain.{new}") is None] == []
+
+
+def test_an_old_name_gives_the_same_objects():
+    from pychain.daemon.keystore.files import Keystore
+    from pychain.keystore import Keystore as FromPackage
+
+    from pychain.sim import memory_store
+
+    assert Keystore is FromPackage is import_module("pychain.wallet.keystore").Keystore
+    assert memory_store is import_module("pychain.ledger.memory_store")
+    assert pickle.loads(b"cpychain.keystore.files\nKeystore\n.") is Keystore
+
+
+@pytest.mark.parametrize("name", ["pychain.nothing", "pychain.store.nothing", "pychain.netview.nothing"])
+def test_a_name_that_never_existed_is_not_found(name):
+    with pytest.raises(ModuleNotFoundError, match=name):
+        import_module(name)
+
+
+@pytest.mark.wide
+def test_a_program_that_imports_every_promised_name_passes_mypy(tmp_path):
+    names = [(package, name) for package in DOORS for name in import_module(f"pychain.{package}").__all__]
+    names += [name.rpartition(".")[::2] for name in SINGLE_NAMES]
+    lines = [f"from pychain.{module} import {name} as name_{n}" for n, (module, name) in enumerate(names)]
+    (tmp_path / "program.py").write_text("\n".join(lines))
+    options = ["--strict", "--follow-imports=silent", f"--cache-dir={tmp_path}", str(tmp_path / "program.py")]
+    command = [sys.executable, "-m", "mypy", *options]
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout

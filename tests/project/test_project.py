@@ -1,0 +1,64 @@
+"""Projects elsewhere depend on pychain as docs/project.md says: in a clean environment, by what their files name."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import threading
+from collections.abc import Iterator
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(900)]
+
+ROOT = Path(__file__).parents[2]
+PAGE = (ROOT / "docs" / "project.md").read_text("utf-8")
+PATIENCE_S = 800
+
+
+def typed(commands: str, directory: Path) -> str:
+    """What a reader sees who has an empty home and no environment."""
+    path = [folder for folder in os.environ["PATH"].split(":") if not Path(folder, "pychain").exists()]
+    kept = {
+        name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "PYTEST_", "VIRTUAL"))
+    }
+    words = ["bash", "-euxc", commands]
+    environment = {**kept, "HOME": str(directory), "PATH": ":".join(path)}
+    done = subprocess.run(
+        words, cwd=directory, env=environment, capture_output=True, text=True, check=False, timeout=PATIENCE_S
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.fixture
+def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """The repository on a web server of its own."""
+    directory = tmp_path_factory.mktemp("served")
+    subprocess.run(["git", "clone", "-q", "--bare", ROOT, directory / "pychain"], check=True)
+    subprocess.run(["git", "update-server-info"], cwd=directory / "pychain", check=True)
+    handler = partial(SimpleHTTPRequestHandler, directory=str(directory))
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}/pychain"
+        server.shutdown()
+
+
+def test_a_project_that_names_the_repository(address: str, tmp_path: Path) -> None:
+    for name, text in re.findall(r"^```\w+ file=(\S+)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL):
+        (tmp_path / name).write_text(text.replace("https://git.example/pychain", address))
+    commands, _ = re.findall(r"^```sh by-hand\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+    assert typed(commands, tmp_path).count("1 passed") == 2
+
+
+def test_the_example_that_is_a_project_of_its_own(tmp_path: Path) -> None:
+    clone = tmp_path / "pychain"
+    subprocess.run(["git", "clone", "-q", ROOT, clone], check=True)
+    shutil.copytree(ROOT / "examples" / "exchange", clone / "examples" / "exchange", dirs_exist_ok=True)
+    commands = "python3 -m venv .venv\n. .venv/bin/activate\npip install -r requirements.txt\npytest"
+    assert "17 passed" in typed(commands, clone / "examples" / "exchange")

@@ -1,0 +1,45 @@
+"""The README is tested: its figures, its Python, its links, and that continuous integration runs its test command."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from tests.testing.runtimes import run_pytest
+
+ROOT = Path(__file__).parents[2]
+README = (ROOT / "README.md").read_text("utf-8")
+
+
+def test_its_test_with_nodes_passes(tmp_path: Path) -> None:
+    (example,) = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+    (tmp_path / "test_shop.py").write_text(example)
+    done = run_pytest(tmp_path, "test_shop.py", "--pychain-world=virtual")
+    assert done.returncode == 0, done.stdout
+
+
+def test_its_figures_are_those_of_the_pages_that_measure_them() -> None:
+    rows = re.findall(r"^\| (\w.*) \| (.*\d.*) \| \[.*\]\((.*)\) \|$", README, re.MULTILINE)
+    assert len(rows) == 6
+    for what, figures, page in rows:
+        text = (ROOT / page).read_text("utf-8")
+        assert [each for each in re.findall(r"\d[\d.,]*\d", figures) if each not in text] == [], what
+
+
+def test_its_links_lead_somewhere() -> None:
+    pages = [*ROOT.glob("*.md"), *(page for name in ("docs", "examples") for page in (ROOT / name).rglob("*.md"))]
+    documents = {path: path.read_text("utf-8") for path in sorted(pages)}
+    dead = [
+        f"{path.relative_to(ROOT)}: {target}"
+        for path, text in documents.items()
+        for target in re.findall(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)", text)
+        if not (path.parent / target).exists()
+    ]
+    assert not dead, "\n".join(dead)
+
+
+def test_continuous_integration_runs_its_test_command() -> None:
+    """`.ci/run` takes the command from the README, so there is exactly one to take."""
+    (command,) = re.findall(r"<!-- test command -->\n```sh\n(.+)\n```", README)
+    assert "pytest" in command
+    assert "README.md" in (ROOT / ".ci" / "run").read_text("utf-8")

@@ -1,0 +1,236 @@
+"""docs/promises.md is kept: nothing public is gone or changed, and what old documents imported still imports."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from pychain.cli.main import cli
+from pychain.client import Client
+from tests.surface import (
+    DOORS,
+    GIVEN,
+    HELP_BROKEN,
+    HELP_NEW,
+    INTERNAL,
+    Surface,
+    broken,
+    recorded,
+    report,
+    surface,
+    unrecorded,
+    updated,
+    with_line,
+)
+
+ROOT = Path(__file__).parents[2]
+PAGE = (ROOT / "docs" / "promises.md").read_text("utf-8")
+
+RELEASED = """
+pychain: native testing
+pychain.base.errors: DecodeError
+pychain.base.rate: TokenBucket
+pychain.base.registry: Plugin
+pychain.base.time: NS Now
+pychain.chain.address: encode_address
+pychain.chain.block: Block decode_block new_block
+pychain.chain.hashes: hash_hex parse_hash_hex
+pychain.chain.header: Header new_header
+pychain.chain.spec: ChainSpec packaged_spec
+pychain.chain.target: bits_from_target target_from_bits work_from_bits
+pychain.chain.transaction: signed_message
+pychain.client: Client Endpoint endpoint_of
+pychain.consensus.branch: Branch
+pychain.consensus.fork_choice: ForkChoiceRule
+pychain.consensus.retarget: RETARGET_RULES RetargetRule
+pychain.consensus.rulebook: Rulebook
+pychain.consensus.semantic: verify_blocks
+pychain.consensus.structure: parse_transaction parse_transfer
+pychain.devnet.keys: node_address
+pychain.devnet.network: Devnet Plan
+pychain.ledger.memory_store: MemoryStore
+pychain.libp2p.connection: Connected Connection StreamReady
+pychain.libp2p.identify: About
+pychain.libp2p.identity: Identity
+pychain.libp2p.limits: MAX_INBOUND_STREAMS MAX_OUTBOUND_STREAMS OVERHEAD_RATE
+pychain.libp2p.yamux: Ended Received Reset
+pychain.netview.simulated: record
+pychain.node.config: NodeConfig
+pychain.node.effects: Commit Effect Publish StartMining Stopped VerifyBlocks
+pychain.node.events: Event NewTip
+pychain.node.inputs: BlockMined BlocksVerified CommitDone Input Start Stop Tick
+pychain.node.node: Node
+pychain.node.requests: SetMining SubmitTransfer
+pychain.p2p.limits: MAX_OUTBOUND
+pychain.p2p.messages: Fields Headers
+pychain.sim.api: HostApi
+pychain.sim.conditions: Conditions
+pychain.sim.disk: DiskFaults
+pychain.sim.entropy: SeededEntropy
+pychain.sim.host: Host
+pychain.sim.participants: Delayed Participant Withholding
+pychain.sim.participants.strategy: Strategy selfish stubborn
+pychain.sim.play: Value play
+pychain.sim.revenue: best_strategy revenue
+pychain.sim.scenario: Parameters Scenario
+pychain.sim.scenarios: SCENARIOS scenario_named
+pychain.sim.scenarios.doublespend: expected_success
+pychain.sim.scenarios.selfish: expected_revenue
+pychain.sim.stage: GENESIS_WORK spec_of
+pychain.sim.topologies: Topology
+pychain.sim.world: World
+pychain.stamps.branch: branch_of
+pychain.stamps.check: check_offline
+pychain.stamps.errors: StampError
+pychain.stamps.memo: Kind Stamp encode_memo
+pychain.stamps.proof: Proof decode_proof encode_proof
+pychain.system.entropy: SystemEntropy
+pychain.testing.chainspec.story: ChainDriver play
+pychain.testing.consumer: Consumer
+pychain.testing.forge: forge
+pychain.testing.puppet: puppet
+pychain.wallet.derivation: account_key
+pychain.wallet.keys: PrivateKey dev_key
+pychain.wallet.mnemonic: parse_mnemonic seed_of
+pychain.wallet.payment: Payment fee_for sign_transfer
+"""
+"""What README, documents and examples of released versions imported or pointed to. The list only grows."""
+
+
+@pytest.fixture(scope="module")
+def now() -> Surface:
+    return surface()
+
+
+def test_nothing_public_is_gone_or_changed(now: Surface) -> None:
+    found = broken(recorded(), now)
+    assert not found, f"\n{report(found, HELP_BROKEN)}"
+
+
+def test_everything_new_is_recorded_or_internal(now: Surface) -> None:
+    found = unrecorded(recorded(), now)
+    assert not found, f"\n{report(found, HELP_NEW)}"
+
+
+def test_the_record_has_every_name_of_the_page() -> None:
+    public = {name for name, facts in recorded().items() if facts != INTERNAL}
+    table = re.findall(r"^\| `(pychain\.\w+)` \|.*\|(.*)\|$", PAGE, re.MULTILINE)
+    assert sorted(package for package, _ in table) == [f"pychain.{door}" for door in DOORS]
+    promised = {f"{package}.{name}" for package, names in table for name in re.findall(r"`(\w+)`", names)}
+    promised |= set(re.findall(r"`(pychain\.\w+\.[\w.]+)`", PAGE))
+    promised |= {f"pychain.ledger.Ledger.{name}" for name in ("submit", "turn", "take", "wants_turn", "tip")}
+    promised |= {"pychain.native.sha256d", "pytest fixture pychain_network", "chain spec upgrades.shared_accounts"}
+    assert promised - public == set()
+    assert [name for name in GIVEN.split() if f"`pychain.{name}`" not in PAGE] == []
+
+
+def test_a_new_member_is_noticed_and_a_new_help_text_is_not(now: Surface, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Client, "retry", lambda self: None, raising=False)
+    monkeypatch.setattr(Client, "RETRIES", 3, raising=False)
+    monkeypatch.setattr(cli, "help", "Other words.")
+    monkeypatch.setattr(cli.params[0], "help", "Other words.")
+    later, new = surface(), ["pychain.client.Client.RETRIES", "pychain.client.Client.retry"]
+    assert not broken(now, later)
+    assert list(unrecorded(now, later)) == new
+    record = updated(now, later, internal=new[:1])
+    assert not unrecorded(record, later)
+    assert list(broken(record, now)) == new[1:], "an internal member may go, a public one may not"
+    assert updated(record, later) == record
+
+
+@pytest.mark.parametrize("name", ["pychain.client.Client.call", "pychain.client.Client", "pychain node", "unknown"])
+def test_what_is_public_cannot_be_made_internal(now: Surface, name: str) -> None:
+    with pytest.raises(ValueError, match="not a new member"):
+        updated(now, now, internal=[name])
+
+
+def test_more_is_no_break_but_another_default_or_type_is() -> None:
+    before = {"flag": ["integer", "default 3"], "call": ["1 count: int = 1"]}
+    more = {**before, "call": ["1 count: int = 1", "2 before: str = ''"], "new": []}
+    assert not broken(before, more)
+    assert list(unrecorded(before, more)) == ["call", "new"]
+    for changed in (
+        {"call": before["call"]},
+        {**before, "flag": ["integer", "default 4"]},
+        {**before, "flag": ["text", "default 3"]},
+        {**before, "call": ["1 count: int = 1", "needs 2 before: str"]},
+    ):
+        assert len(broken(before, changed)) == 1
+
+
+def test_a_line_for_the_changelog_comes_into_its_newest_section() -> None:
+    text = "# Changelog\n\n## [Unreleased]\n\n### New\n\n- One.\n\n## [0.1.0]\n\n### For programs\n\n- Old.\n"
+    once = with_line(text, "Two.")
+    assert once == text.replace("### New", "### For programs\n\n- Two.\n\n### New")
+    assert with_line(once, "Three.") == once.replace("- Two.", "- Three.\n- Two.")
+
+
+def test_what_documents_of_released_versions_imported_still_imports() -> None:
+    places = dict(line.split(": ") for line in RELEASED.split("\n") if line)
+    for module, names in places.items():
+        for name in names.split():
+            exec(f"from {module} import {name}", {})
+
+
+@pytest.mark.parametrize("door", DOORS)
+def test_a_door_gives_the_names_that_it_shows_to_type_checkers(door: str) -> None:
+    package = import_module(f"pychain.{door}")
+    (seen,) = [
+        node for node in ast.parse(Path(str(package.__file__)).read_text("utf-8")).body if isinstance(node, ast.If)
+    ]
+    shown = {each.name: node.module for node in seen.body if isinstance(node, ast.ImportFrom) for each in node.names}
+    assert sorted(package.__all__) == sorted(shown)
+    assert set(package.__all__) <= set(dir(package))
+    for name, module in shown.items():
+        assert getattr(package, name) is getattr(import_module(str(module)), name)
+        assert f"`{name}`" in PAGE, f"docs/promises.md does not name {name}"
+    with pytest.raises(AttributeError, match="has no attribute 'nothing'"):
+        _ = package.nothing
+
+
+def test_doors_load_nothing_before_it_is_used() -> None:
+    program = f"import sys; import {', '.join(f'pychain.{door}' for door in DOORS)}; "
+    program += "import json; print(json.dumps([name for name in sys.modules if name.startswith('pychain.')]))"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
+    assert sorted(json.loads(done.stdout)) == [f"pychain.{door}" for door in DOORS]
+
+
+def imports_shown() -> Iterator[tuple[str, str, str]]:
+    """Document, module and name of each import from pychain in README, documents and examples."""
+    files = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.py")]
+    files += (ROOT / "examples").rglob("*.ipynb")
+    for path in files:
+        text = path.read_text("utf-8")
+        for module, several, one in re.findall(r"from (pychain[\w.]*) import (?:\(([^)]*)\)|([\w, ]+))", text):
+            for name in re.findall(r"\w+", several or one):
+                yield path.name, module, name
+
+
+def test_documents_and_examples_import_what_is_promised() -> None:
+    doors = {f"pychain.{door}": import_module(f"pychain.{door}").__all__ for door in DOORS}
+    shown = list(imports_shown())
+    assert len(shown) > 100
+    wrong = [each for each in shown if each[2] not in doors.get(each[1], ()) and f"`{each[1]}.{each[2]}`" not in PAGE]
+    assert not wrong
+
+
+@pytest.mark.parametrize("package", ["client", "devnet", "node", "sim", "testing", "wallet"])
+def test_modules_of_a_package_are_its_attributes(package: str) -> None:
+    """Programs that import a package alone reach its modules, too, as when it loaded them at once."""
+    code = f"""
+import pkgutil, sys, pychain.{package} as package
+assert len([name for name in sys.modules if name.startswith(package.__name__)]) < 3, "nothing is loaded yet"
+names = [each.name for each in pkgutil.iter_modules(package.__path__) if each.name != "plugin"]
+assert names
+assert [name for name in names if not hasattr(package, name)] == []
+assert not hasattr(package, "nothing_of_this_name")
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)

@@ -1,0 +1,112 @@
+"""CSV files as spreadsheets save them: each is read correctly, or refused with the line and the reason."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.base.entropy import Random
+from pychain.base.errors import ConfigError
+from pychain.sim.hashrate_profiles import HASH_TRACES
+from pychain.sim.regions import Geography
+from pychain.sim.registries import REGISTRIES
+from pychain.system.plugins import load_again, load_one, load_plugins
+
+
+def read(tmp_path: Path, text: str) -> Any:
+    (tmp_path / "table.csv").write_bytes(text.encode())
+    return load_plugins([str(tmp_path / "table.csv")], *REGISTRIES)[0].value
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "second,factor\n1200,0.5\n",
+        "Factor, Second\r0.5, 1200\r",
+        "second;factor\n1.200;0,5\n",
+        "second;factor\n1.200,00;50 %\n",
+        "second\tfactor\n1,200\t0.5\n",
+        'second,factor\n"1,200",0.5\n',
+        'second,factor\n1.200,"0,5"\n',
+        "second;factor\n1\u202f200;,5\n",
+        "second;factor\n1'200;5E-01\n",
+        "second,factor\n\uff11\uff12\uff10\uff10,0.5\u00a0\n",
+        '\ufeffsep=;\r\n"second";"factor";\r\n"1200";"0,5";\r\n;;\r\n',
+        "Hash rates of 2026,\n,\nsecond,factor\n1200,0.5\n",
+        "# second,factor\n1.2e+03,0.5\n",
+        ",second,note,factor\n0,1200,an outage,0.5\n",
+    ],
+)
+def test_a_trace_is_read_however_it_was_saved(text: str, tmp_path: Path) -> None:
+    assert read(tmp_path, text).steps == [(1200, 0.5)]
+
+
+@pytest.mark.parametrize("text", ["second,factor\n1,1.125\n", "second;factor\n1;1,125\n", "second\tfactor\n1.0\t1.125"])
+def test_three_decimals_are_read_where_the_mark_is_clear(text: str, tmp_path: Path) -> None:
+    assert read(tmp_path, text).steps == [(1, 1.125)]
+
+
+@pytest.mark.parametrize("rows", ["40,5\n59,5", '"40,5"\n"59,5"', "40.5%\n59.5%", "40,5 %\n59,5 %"])
+def test_a_single_column_has_decimal_commas_and_percentages(rows: str, tmp_path: Path) -> None:
+    assert read(tmp_path, f"Hash share\n{rows}").shares(2) == [40.5, 59.5]
+
+
+def test_columns_are_found_by_name(tmp_path: Path) -> None:
+    assert read(tmp_path, "Dialled,Dials\n0,1\n1,2\n").links(3, Random(0)) == [[], [0], [1]]
+    regions = read(tmp_path, "name,ms_to_1,ms_to_0,down_mbit,up_mbit,share\nA,90,12,50,20,75%\nB,30,90,20,5,25%\n")
+    assert (regions.round_trip_ms, regions.up_mbit, regions.share) == (((12, 90), (90, 30)), (20, 5), (7500, 2500))
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        ("second;factor\n1.200;3\n", ":2: column 'second': '1.200' may mean 1200 or 1.2: write 1200 or 1.2"),
+        ("second,factor\n1.200,3\n", "'1.200' may mean"),
+        ("second;factor\n1.234;3\n", "write 1234 or 1.2340"),
+        ("second\tfactor\n1,000\t3\n", "'1,000' may mean 1000 or 1"),
+        ("second;factor\n1;0.5\n2;0,5\n1.200;3\n", ":4: column 'second': '1.200' may mean"),
+        ("second,factor\n1,0,5\n", ":2: '5' is in column 3, which has no name"),
+        ("second,factor,\n1,0,5\n", ":2: '5' is in column 3, which has no name"),
+        ("second,factor\n1\n", ":2: column 'factor': the cell is empty"),
+        ("second,factor\n10\u00b2,1\n", "U+00B2 (superscript two)"),
+        ("second,factor\n1.2.3,1\n", "'1.2.3' is not a number"),
+        ("second,factor\n1,nan\n", "'nan' is not a number"),
+        ("second,factor\n1,1e999\n", "'1e999' is too large"),
+        ("second,factor\n5%,1\n", "'5%' is a percentage"),
+        ("second,factor,second\n1,1,1\n", "there are two columns 'second'"),
+        ("second,factor\n", "the table has no rows"),
+        ("second,factor\n1795132800,2\n", "second 1795132800 looks like a Unix time"),
+        ("second,factor\n9,2\n5,2\n", "5 comes after 9"),
+        ("1,2\nsecond,factor\n3,4\n", "not '1,2'"),
+        ("from,to\n1,0\n", "not 'from,to'"),
+        ("", "the file is empty"),
+        ("hash_share\n40%\n30\n", ":3: column 'hash_share': some of its numbers are percentages"),
+        ("pool,hash_share\nA,60\nB,40\nTotal,100\n", ":4: this row is a total"),
+        ("dials,dialled\n2,1\n3,1\n", "node 0 has no link"),
+        ("dials,dialled\n1,0\n1e15,1\n", "node 2 has no link"),
+        ("dials,dialled\n1,0\n3,2\n", "no links lead from node 0 to node 2"),
+        ("dials,dialled\n1,0\n2,2\n", "node 2 has no link"),
+    ],
+)
+def test_a_table_that_could_be_misread_is_refused(text: str, says: str, tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=re.escape(says)):
+        read(tmp_path, text)
+
+
+def test_a_file_with_the_columns_of_two_kinds_needs_its_kind(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="give each table its own file"):
+        read(tmp_path, "second,factor,hash_share\n1,2,3\n")
+    origin = load_one(str(tmp_path / "table.csv"), HASH_TRACES).origin
+    assert origin is not None
+    assert load_again(origin, *REGISTRIES).origin == origin
+
+
+def test_many_regions_cost_only_the_links_in_use(tmp_path: Path) -> None:
+    header = "share,up_mbit,down_mbit," + ",".join(f"ms_to_{number}" for number in range(50))
+    rows = ["1,1,1," + ",".join(str(one + other) for other in range(50)) for one in range(50)]
+    geography = Geography(read(tmp_path, "\n".join([header, *rows])), seed=1)
+    assert geography.link("a", "b") is geography.link("b", "a")
+    assert len(geography._links) == 1

@@ -1,0 +1,115 @@
+"""The alternate screen on a real terminal: it is left however the program ends."""
+
+from __future__ import annotations
+
+import shlex
+import signal
+import sys
+import time
+
+import pytest
+from rich.text import Text
+
+from pychain.system.terminal import is_drawable
+from pychain.system.terminal.layout import Section
+from pychain.system.terminal.screen import Screen
+from tests.cli.terminal import Terminal
+
+ENTERED, LEFT = "\x1b[?1049h", "\x1b[?25h\x1b[?1049l"
+CTRL_C, CTRL_S, CTRL_Z = "\x03", "\x13", "\x1a"
+PROGRAM = [sys.executable, "-m", __name__]
+INTERRUPTED = f"""
+import os
+from {__name__} import main
+
+def write(terminal, data, write=os.write):
+    count = write(terminal, data)
+    if data.startswith(b"\\x1b[?1049h"):
+        raise KeyboardInterrupt
+    return count
+
+os.write = write
+main()
+"""
+"""The program, with Ctrl-C at the moment at which its first frame is written."""
+
+
+def main() -> None:
+    """The program of these tests: shows how large it is, and breaks if it is too small."""
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under nohup
+    with Screen(lambda columns, rows: [Section(0, Text(f"{columns} by {rows}"))]) as screen:
+        while True:
+            screen.draw()
+            time.sleep(0.01)
+
+
+def test_it_follows_the_size_and_comes_back_after_ctrl_z() -> None:
+    with Terminal("--norc", "-i", program=["bash"]) as terminal:
+        terminal.type(shlex.join(PROGRAM))
+        terminal.wait_for(ENTERED)
+        terminal.wait_for("80 by 24")
+        terminal.resize(40, 10)
+        terminal.wait_for("40 by 10")
+        terminal.press(CTRL_Z)
+        terminal.wait_for(LEFT)
+        terminal.wait_for("Stopped")
+        terminal.type("bg")
+        terminal.type("echo still $((40 + 2))")
+        between = terminal.wait_for("still 42")
+        assert ENTERED not in between, "the shell has the terminal"
+        terminal.type("fg")
+        terminal.wait_for(ENTERED)
+        terminal.wait_for("40 by 10")
+        terminal.press(CTRL_C)
+        terminal.wait_for(LEFT)
+        terminal.wait_for("KeyboardInterrupt")
+        terminal.type("exit")
+        terminal.end()
+
+
+def test_a_terminal_that_does_not_know_its_size_is_taken_for_a_usual_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("COLUMNS", "LINES"):
+        monkeypatch.delenv(name, raising=False)
+    with Terminal(program=PROGRAM) as terminal:
+        terminal.wait_for("80 by 24")
+        terminal.resize(1, 1)
+        terminal.wait_for("8 by 1")
+        terminal.resize(0, 0)
+        terminal.wait_for("80 by 24")
+
+
+@pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM])
+def test_it_is_left_when_a_signal_ends_the_program(number: signal.Signals) -> None:
+    with Terminal(program=PROGRAM) as terminal:
+        terminal.wait_for(ENTERED)
+        terminal.send(number)
+        assert terminal.end() == -number
+        assert terminal.seen.endswith(LEFT)
+
+
+def test_it_is_left_when_ctrl_c_comes_with_the_first_frame() -> None:
+    with Terminal(program=[sys.executable, "-c", INTERRUPTED]) as terminal:
+        terminal.wait_for(ENTERED)
+        terminal.wait_for(LEFT)
+        assert terminal.end() == -signal.SIGINT
+
+
+def test_a_terminal_that_takes_no_output_stops_nobody() -> None:
+    with Terminal(program=PROGRAM) as terminal:
+        terminal.wait_for(ENTERED)
+        terminal.press(CTRL_S)
+        terminal.send(signal.SIGTERM)
+        assert terminal.end() == -signal.SIGTERM
+
+
+def test_only_terminals_that_can_draw_show_a_view(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    for term, drawable in [("xterm", True), ("dumb", False)]:
+        monkeypatch.setenv("TERM", term)
+        assert is_drawable() == drawable
+    monkeypatch.delenv("TERM")
+    assert not is_drawable()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,5 @@
+"""The browser of the explorer's tests."""
+
+from tests.integration.explorer.conftest import chromium
+
+__all__ = ["chromium"]

@@ -1,0 +1,30 @@
+"""Short recordings to look at."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+import msgspec
+
+from pychain.sim.play import Report
+from pychain.sim.scenarios import SCENARIOS
+from pychain.testing.netview.recording import Recording
+from pychain.testing.netview.simulated import record
+
+
+class Recorded(NamedTuple):
+    """A run, its recording, and that as the page gets it."""
+
+    report: Report
+    recording: Recording
+    news: Any
+
+    def of_kind(self, kind: str) -> list[list[Any]]:
+        """The happenings of a kind, without its name."""
+        return [fields for found, *fields in self.news["happenings"] if found == kind]
+
+
+def recorded(scenario: str, seed: int = 1, **given: int) -> Recorded:
+    """A scenario, played and recorded."""
+    report, recording = record(SCENARIOS.named(scenario), seed, given)
+    return Recorded(report, recording, msgspec.json.decode(recording.since(0)))

@@ -1,0 +1,59 @@
+"""The example notebook, cell by cell in a running event loop as Jupyter does it, and what recordings are in one."""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import inspect
+import json
+from pathlib import Path
+from typing import Any
+
+import pandas
+
+from tests.testing.netview.recorded import recorded
+
+NOTEBOOK = Path(__file__).parents[3] / "examples" / "forks.ipynb"
+
+
+async def shown(cells: list[str]) -> list[Any]:
+    """The value of each cell's last line."""
+    names: dict[str, Any] = {}
+    values = []
+    for cell in cells:
+        tree = ast.parse(cell)
+        last = tree.body[-1]
+        assert isinstance(last, ast.Expr), "each cell shows something"
+        tree.body[-1] = ast.copy_location(ast.Assign([ast.Name("_", ast.Store())], last.value), last)
+        code = compile(ast.fix_missing_locations(tree), "cell", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+        waiting = eval(code, names)
+        if inspect.isawaitable(waiting):
+            await waiting
+        values.append(names["_"])
+    return values
+
+
+def test_the_example_notebook() -> None:
+    notebook = json.loads(NOTEBOOK.read_text("utf-8"))
+    cells = ["".join(cell["source"]) for cell in notebook["cells"] if cell["cell_type"] == "code"]
+    figures, recording, text, tips = asyncio.run(shown(cells))
+    assert figures.taken_back > 0
+    assert "<iframe srcdoc=" in recording._repr_html_()
+    assert "messages told a node of a block" in text
+    assert tips[0].height == 2
+    assert tips[0] == tips[1]
+
+
+def test_a_recording_is_a_time_series() -> None:
+    recording = recorded("partition", blocks=3, transfers=0).recording
+    tips = recording.rows("tip")
+    assert tips[-1].keys() == {"at", "node", "height", "left"}
+    assert {row["node"] for row in tips} == {f"n{index}" for index in range(6)}
+    assert [row["at"] for row in tips] == sorted(row["at"] for row in tips)
+    assert repr(recording).startswith("<Recording of partition, ")
+
+
+def test_data_frames() -> None:
+    frame = recorded("partition", blocks=3, transfers=0).recording.frame("tip")
+    assert isinstance(frame, pandas.DataFrame)
+    assert frame["height"].max() >= 3

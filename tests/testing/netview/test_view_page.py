@@ -1,0 +1,122 @@
+"""The page, in a real browser: as a single file, and live."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.request import url2pathname
+
+import pytest
+
+from pychain.testing.loop import LoopThread
+from pychain.testing.netview.document import document
+from pychain.testing.netview.recording import LinkChanged, NodeAdded, Recording, TipChanged
+from pychain.testing.netview.site import ViewSite
+from tests.integration.explorer.browser import DESKTOP, PHONE, Browser
+from tests.testing.netview.recorded import Recorded, recorded
+
+MOVE = "const time = document.getElementById('time'); time.value = arguments[0] * time.max;"
+SCRUB = MOVE + "time.dispatchEvent(new Event('input'))"
+CLICK_TIP = """
+    const tree = document.getElementById('tree');
+    const place = tree.getBoundingClientRect();
+    tree.dispatchEvent(new MouseEvent('click', {clientX: place.right - 26, clientY: place.top + 34, bubbles: true}));
+"""
+
+
+@pytest.fixture(scope="module")
+def run() -> Recorded:
+    """A partition that heals."""
+    return recorded("partition", seed=7, blocks=20, transfers=0)
+
+
+@pytest.fixture(scope="module")
+def page(run: Recorded, tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The same as one file."""
+    file = tmp_path_factory.mktemp("view") / "partition.html"
+    file.write_bytes(document(run.recording.since(0)))
+    return file.as_uri()
+
+
+@pytest.fixture
+def browser(chromium: Browser) -> Iterator[Browser]:
+    """A desktop. Fails if the page asked for anything but itself, or the console has errors."""
+    chromium.view(DESKTOP)
+    chromium.complaints()
+    chromium.requests()
+    yield chromium
+    assert chromium.complaints() == []
+
+
+def test_one_file_shows_a_whole_run(browser: Browser, page: str) -> None:
+    browser.driver.get(page)
+    browser.js(SCRUB, 0.5)
+    browser.says("Who is on which tip")
+    assert len(browser.find(".branches li")) == 2
+    browser.js(SCRUB, 1)
+    browser.says("All nodes agree")
+    browser.js(CLICK_TIP)
+    browser.says("all after")
+    assert len(browser.find(".way li")) == 5
+    browser.one("#close").click()
+    browser.says("All nodes agree")
+    assert [url for url in browser.requests() if not url.startswith(("data:", "about:"))] == [page]
+
+
+def test_steps_from_block_to_block_and_to_the_next_fork(browser: Browser, page: str, run: Recorded) -> None:
+    def comes_to(time_s: float) -> None:
+        browser.until(lambda: float(browser.js("return document.getElementById('time').value")) == time_s)
+
+    blocks = run.of_kind("block")
+    tip = run.of_kind("tip")[-1][2]
+    chain = {blocks[tip][1]}
+    for _, block_hash, _, parent, _ in reversed(blocks):
+        if block_hash in chain:
+            chain.add(parent)
+    browser.driver.get(page)
+    browser.one("#step").click()  # it stops playing
+    browser.js(SCRUB, 0)
+    found_s = [at_s for at_s, *_ in blocks if at_s]
+    for time_s in found_s[:3]:
+        browser.one("#step").click()
+        comes_to(time_s)
+    browser.one("#back").click()
+    comes_to(found_s[1])
+    browser.one("#fork").click()
+    comes_to(next(at_s for at_s, block_hash, *_ in blocks if at_s > found_s[1] and block_hash not in chain))
+
+
+def test_a_phone_shows_it_too(browser: Browser, page: str) -> None:
+    browser.view(PHONE)
+    browser.driver.get(page)
+    browser.js(SCRUB, 0.5)
+    browser.says("Who is on which tip")
+    assert browser.overflow == 0
+
+
+def test_a_live_network_is_followed(browser: Browser) -> None:
+    recording = Recording("live", live=True)
+    for number in range(3):
+        recording.add(NodeAdded(0, f"node{number}", "http://127.0.0.1:1/"))
+    recording.add(LinkChanged(0, 0, 1, "open"))
+    loop, site = LoopThread(), ViewSite(recording)
+    loop.run(site.start())
+    try:
+        browser.driver.get(site.url)
+        browser.says("No blocks yet")
+        for node in range(3):
+            recording.add(TipChanged(1, node, recording.block(1, "aa", 1, "00"), 0))
+        recording.add(LinkChanged(3, 0, 1, "cut"))
+        browser.says("All nodes agree")
+        browser.says("node0, node1, node2")
+        browser.driver.get("about:blank")
+    finally:
+        loop.run(site.close())
+        loop.close()
+
+
+def test_the_file_names_nothing_outside(page: str) -> None:
+    text = Path(url2pathname(page.removeprefix("file://"))).read_text("utf-8")
+    assert "import {" not in text
+    assert 'src="' not in text
+    assert text.count("</script>") == 3

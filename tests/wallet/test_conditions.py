@@ -1,0 +1,128 @@
+"""A condition means what was typed, or is refused."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pychain.chain.condition import Condition, Lock, Way, payable_condition
+from pychain.wallet.conditions import condition_text, read_condition
+from pychain.wallet.errors import WalletError
+from pychain.wallet.keys import dev_key
+
+KEYS = {name: dev_key(number).public_key for number, name in enumerate(("a", "b", "c", "d", "or", "two words"))}
+NAMES = {key: name for name, key in KEYS.items()}
+A, B, C, D = (KEYS[name] for name in "abcd")
+HASH = "ab" * 32
+HEIGHT = int(Lock.HEIGHT)
+
+
+def read(text: str) -> Condition:
+    def key_of(name: str) -> bytes:
+        if name not in KEYS:
+            raise WalletError(f"nobody is called {name}")
+        return KEYS[name]
+
+    return read_condition(text, key_of)
+
+
+@pytest.mark.parametrize(
+    ("text", "ways"),
+    [
+        ("2 of a, b, c", [Way(2, (A, B, C))]),
+        ("2 of a, b and c", [Way(2, (A, B, C))]),
+        ("2 OF a, b, AND c", [Way(2, (A, B, C))]),
+        ("2 of (a, b, c) or d", [Way(2, (A, B, C)), Way(1, (D,))]),
+        ("2 of a, b, c or (d after block 9)", [Way(2, (A, B, C)), Way(1, (D,), HEIGHT, 9)]),
+        ("a or b or c", [Way(1, (A,)), Way(1, (B,)), Way(1, (C,))]),
+        ("a and b or c and d", [Way(2, (A, B)), Way(2, (C, D))]),
+        ("a after block 9 or b", [Way(1, (A,), HEIGHT, 9), Way(1, (B,))]),
+        ("(a or b) after block 9", [Way(1, (A,), HEIGHT, 9), Way(1, (B,), HEIGHT, 9)]),
+        ("a and (b or c)", [Way(2, (A, B)), Way(2, (A, C))]),
+        ("a and (2 of b, c, d)", [Way(3, (A, B, C)), Way(3, (A, B, D)), Way(3, (A, C, D))]),
+        (f"a with {HASH} after block 9", [Way(1, (A,), HEIGHT, 9, bytes.fromhex(HASH))]),
+        ("a after 1970-01-02T01:00+01:00", [Way(1, (A,), int(Lock.TIME), 86_400)]),
+    ],
+)
+def test_a_text_has_one_meaning(text: str, ways: list[Way]) -> None:
+    assert read(text) == payable_condition(ways)
+
+
+@pytest.mark.parametrize(
+    ("text", "readings"),
+    [
+        ("2 of a, b or c", ["2 of a, b, c", "(2 of a, b) or c"]),
+        ("2 of a, b, or c", ["2 of a, b, c", "(2 of a, b) or c"]),
+        ("2 of a, b or (c)", None),
+        ("2 of a, b, c or d after block 9", ["2 of a, b, c, d after block 9", "(2 of a, b, c) or d after block 9"]),
+        ("a and b or c", ["(a and b) or c", "a and (b or c)"]),
+        ("a or b and c", ["a or (b and c)", "(a or b) and c"]),
+        ("a or b after block 9", ["a or (b after block 9)", "(a or b) after block 9"]),
+        (f"a or b with {HASH}", [f"a or (b with {HASH})", f"(a or b) with {HASH}"]),
+    ],
+)
+def test_an_ambiguous_text_is_refused_with_both_readings(text: str, readings: list[str] | None) -> None:
+    with pytest.raises(WalletError, match="ambiguous") as refused:
+        read(text)
+    if readings is not None:
+        assert re.findall("'([^']+)'", str(refused.value)) == readings
+        assert read(readings[0]) != read(readings[1])
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("", "ends where a name should be"),
+        ("a or", "ends where a name should be"),
+        ("a b", "not expected there"),
+        ("a, b", "not expected there"),
+        ("(a or b", "a bracket is not closed"),
+        ('a or "b', "quotation mark is not closed"),
+        ('a or ""', "empty name"),
+        ("3 of a, b", "3 of 2 cannot sign"),
+        ("0 of a, b", "0 of 2 cannot sign"),
+        ("2 of a and b and c", "'and' ends a list"),
+        ("a and a", "stands twice"),
+        ("a after 5000", "is no date: write"),
+        ("a after 2027-06-01+02:00", "is no date: write"),
+        ("a after 2027-06-01 12:00", "not expected there"),
+        ("a after block soon", "no height"),
+        ("a after block 5,000", "not expected there"),
+        ("a after block " + "9" * 5000, "no height"),
+        ("(a after block 1) after block 2", "only one timelock"),
+        ("a with love", "is no SHA-256"),
+        ("a after 1969-01-01", "out of range"),
+        ("(" * 2000 + "a" + ")" * 2000, "too long"),
+        (" or ".join("a" * 9), "at most 8 spending paths"),
+    ],
+    ids=lambda text: text[:30],
+)
+def test_an_invalid_text_is_refused(text: str, why: str) -> None:
+    with pytest.raises(WalletError, match=why):
+        read(text)
+
+
+@st.composite
+def ways(draw: st.DrawFn) -> Way:
+    keys = draw(st.lists(st.sampled_from(list(NAMES)), min_size=1, max_size=4, unique=True))
+    lock = draw(st.sampled_from(Lock))
+    until = draw(st.integers(0, 2**32 - 1)) if lock else 0
+    return Way(draw(st.integers(1, len(keys))), tuple(keys), int(lock), until, draw(st.sampled_from([b"", A])))
+
+
+@given(st.lists(ways(), min_size=1, max_size=4))
+def test_a_printed_condition_reads_as_the_same(drawn: list[Way]) -> None:
+    condition = payable_condition(drawn)
+    assert read(condition_text(condition, NAMES.__getitem__)) == condition
+
+
+@given(st.lists(st.sampled_from([*"abcd(),2", "or", "and", "of", "after block 9", '""', "with"]), max_size=14))
+def test_any_words_are_read_or_refused_in_one_line(words: list[str]) -> None:
+    try:
+        condition = read(" ".join(words))
+    except WalletError:
+        return
+    assert {NAMES[key] for key in condition.keys} == set(words) & set("abcd"), "no member is dropped"
