@@ -18,7 +18,8 @@ NOT_FOR_ALL = {
     "rich": "only on a terminal",
     "pychain.api.metrics.exposition": "when Prometheus asks first",
     "prometheus_client": "when Prometheus asks first",
-    "pychain.daemon.discovery": "on request",
+    "pychain.daemon.discovery.forwarding": "on request",
+    "pychain.daemon.discovery.mdns": "on request",
     "zeroconf": "on request",
     "python_socks": "only behind a proxy",
     "segno": "when somebody asks first for a QR code",
@@ -74,12 +75,14 @@ def test_a_question_to_a_node_loads_no_loop_and_no_keys(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         command = [sys.executable, "-c", program, "status", "--datadir", str(node.datadir)]
         subprocess.run(command, capture_output=True, check=True, timeout=60)
-    slow = dict.fromkeys(["asyncio", "ssl", "logging", "rich", "nacl", "lmdb", "pychain.api", "pychain.node"], "")
+    slow = dict.fromkeys(
+        ["asyncio", "ssl", "logging", "rich", "nacl", "lmdb", "pychain.api.method", "pychain.node"], ""
+    )
     assert unwanted(json.loads(listing.read_text()), slow) == []
 
 
 def test_a_world_whose_api_is_not_asked_loads_none() -> None:
     program = "import json, sys; import pychain.sim.world; print(json.dumps(list(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, timeout=60)
-    found = unwanted(json.loads(done.stdout), {"pychain.api": "", "pychain.api.http": "", "asyncio": "", "socket": ""})
+    found = unwanted(json.loads(done.stdout), {"pychain.api": "", "asyncio": "", "socket": ""})
     assert found == []

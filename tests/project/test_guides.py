@@ -180,13 +180,13 @@ BY_HAND = {
 
 
 PYTHON = {
-    "README.md": ("test_readme.py",),
+    "README.md": ("project/test_readme.py",),
     "docs/architecture.md": ("node/test_run_loop.py",),
     "docs/consensus.md": ("consensus/test_document.py",),
-    "docs/extending.md": ("test_guides.py",),
+    "docs/extending.md": ("project/test_guides.py",),
     "docs/libp2p.md": ("libp2p_host/test_page.py",),
-    "docs/project.md": ("test_project.py",),
-    "docs/stamps.md": ("test_guides.py",),
+    "docs/project.md": ("project/test_project.py",),
+    "docs/stamps.md": ("project/test_guides.py",),
     "docs/testing.md": ("testing/test_page.py",),
     "docs/wire.md": ("p2p/test_wire_document.py", "daemon/test_daemon.py"),
 }
