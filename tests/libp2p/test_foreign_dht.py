@@ -19,6 +19,7 @@ from tests.libp2p.foreign import DISCOVERING, GO, Foreign, Stack, case
 from tests.support.programs import INSTALL_TIMEOUT_S
 
 THEIRS, OURS = b"provided by them", b"provided by us"
+ATTEMPTS, RETRY_S = 60, 0.5
 
 pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
 
@@ -26,6 +27,22 @@ pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
 async def asked(program: Foreign, answer: str, *words: object) -> list[str]:
     """Give a program a command whose answer needs ours."""
     return await asyncio.to_thread(program.ask, answer, *words)
+
+
+async def addresses_found(program: Foreign, peer: object) -> list[str]:
+    """Let a program search for a peer until it finds it.
+
+    A first search may fail, because a program that has just started can announce its DHT protocol late, and because it
+    adds a peer to its routing table only after a probe.
+    """
+    for _ in range(ATTEMPTS - 1):
+        try:
+            return await asked(program, "found", "find", peer)
+        except AssertionError as error:
+            if "not found" not in str(error).lower():
+                raise
+        await asyncio.sleep(RETRY_S)
+    return await asked(program, "found", "find", peer)
 
 
 @pytest.fixture(params=[case(stack) for stack in DISCOVERING])
@@ -45,7 +62,7 @@ def test_peers_and_providers_are_found(two: tuple[Foreign, Foreign]) -> None:
             dht = Dht(host, PROTOCOL)
             await host.listen()
             first, second = await host.connect(one.address), await host.connect(other.address)
-            assert str(where) in await asked(one, "found", "find", second)  # they know us alone, and find each other
+            assert str(where) in await addresses_found(one, second)  # they know us alone, and find each other
             dht.provide(OURS)
             while host.peer_id not in await asked(one, "providers", "providers", key_of(OURS).hex()):
                 pass
@@ -56,8 +73,11 @@ def test_peers_and_providers_are_found(two: tuple[Foreign, Foreign]) -> None:
         async with Host() as stranger:
             dht = Dht(stranger, PROTOCOL)
             await stranger.connect(one.address)
-            (found,) = await dht.find_peer(second)
-            assert where in found.addresses
+            for _ in range(ATTEMPTS):
+                if found := await dht.find_peer(second):
+                    break
+                await asyncio.sleep(RETRY_S)
+            assert [where in contact.addresses for contact in found] == [True]
 
     asyncio.run(meet())
 
