@@ -146,12 +146,13 @@ FIELD_PROCEDURE void fe_power_p58(fe *r, const fe *x, int ways)
  * u = y^2 - 1 and v = d y^2 + 1 has the candidate root u v^3 (u v^7)^((p - 5) / 8) (RFC 8032, 5.1.3). */
 FIELD_FUNCTION void decompress(affine *out, lanes *valid, const fe *y, const lanes *sign, int ways)
 {
-    fe u[WAYS], v[WAYS], uv3[WAYS], root[WAYS], power[WAYS];
+    fe y2[WAYS], u[WAYS], v[WAYS], uv3[WAYS], root[WAYS], power[WAYS];
 
     EACH_WAY {
         const wide yy = fe_square(y[w]);
+        y2[w] = fe_carry(yy);
         u[w] = fe_carry(wide_sub(yy, fe_widen(fe_small(1))));
-        v[w] = fe_carry(wide_add(fe_mul(fe_carry(yy), fe_constant(CURVE_D)), fe_widen(fe_small(1))));
+        v[w] = fe_carry(wide_add(fe_mul(y2[w], fe_constant(CURVE_D)), fe_widen(fe_small(1))));
         const fe v3 = fe_product(fe_carry(fe_square(v[w])), v[w]);
         uv3[w] = fe_product(u[w], v3);
         power[w] = fe_product(fe_product(uv3[w], v3), v[w]);
@@ -160,7 +161,8 @@ FIELD_FUNCTION void decompress(affine *out, lanes *valid, const fe *y, const lan
     EACH_WAY {
         fe x = fe_product(root[w], uv3[w]);
         const wide vxx = fe_mul(fe_carry(fe_square(x)), v[w]);
-        const lanes right = fe_is_zero(fe_carry(wide_sub(vxx, fe_widen(u[w]))));
+        /* v x^2 = u is tested as v x^2 + 1 = y^2, because u is a difference and too large to be subtracted. */
+        const lanes right = fe_is_zero(fe_carry(wide_sub(wide_add(vxx, fe_widen(fe_small(1))), fe_widen(y2[w]))));
         const lanes turned = fe_is_zero(fe_carry(wide_add(vxx, fe_widen(u[w]))));
 
         x = fe_select(x, fe_product(x, fe_constant(SQRT_OF_MINUS_1)), turned);

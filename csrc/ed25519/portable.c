@@ -75,7 +75,7 @@ int ed25519_is_small(const struct ed25519_point *p)
     for (int i = 0; i < 3; i++)
         r = point_double(&r);
     /* [8]p is in the group of prime order, where no point but the identity has X = 0. */
-    return fe_is_zero(fe_carry(wide_sub(r.sum, r.diff)));
+    return fe_is_zero(fe_carry(wide_sub(r.sum, fe_canonical(r.diff))));
 }
 
 /* --- Straus's method with sparse digits (1964; the non-adjacent form of width w) */

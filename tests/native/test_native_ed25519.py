@@ -21,7 +21,7 @@ from pychain.native._arguments import Entropy
 from pychain.native.reference import ed25519
 from tests.support.examples import examples, seeds
 
-from .ed25519_vectors import EDGE_POINTS, EDGE_SCALARS, ORDER, TAMING
+from .ed25519_vectors import EDGE_POINTS, EDGE_SCALARS, ORDER, TAMING, P
 from .kernels import ED25519_KERNELS
 from .vectors import RFC_8032, SMALL_ORDER_ENCODINGS
 
@@ -163,6 +163,21 @@ def test_every_edge_of_encodings(kernel: str) -> None:
     assert 0 < sum(answers) < len(answers)
     assert [native.verify(*signed) for signed in batch] == answers
     assert verify_batch(batch) == answers
+
+
+@pytest.mark.parametrize("limb", range(5))
+def test_points_whose_square_of_y_has_a_limb_at_its_edge(kernel: str, limb: int) -> None:
+    """A product can hold such a limb with or without its carry, and both forms must compare as equal."""
+    rng, keys = random.Random(limb), []
+    mask = 2**51 - 1
+    while len(keys) < 100:
+        edge = rng.randrange(-8, 32) & mask
+        square = (rng.getrandbits(255) & ~(mask << 51 * limb) | edge << 51 * limb) % P
+        y = pow(square, (P + 3) // 8, P)
+        key = y.to_bytes(32, "little")
+        if y * y % P == square and ed25519.decompress(key) is not None:
+            keys.append(key)
+    assert [key.hex() for key in keys if not native.is_canonical_large_order(key)] == []
 
 
 def test_s_at_the_order(kernel: str) -> None:
