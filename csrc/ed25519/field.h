@@ -10,7 +10,8 @@
  *     below a + 2^53: 2^53.4 for a product a, 2^53.6 for a sum of two, 7 * 2^51 + 2^15 < 2^53.9 for a sum of a product
  *     doubled and a difference. All of these are elements.
  * The template group.h keeps to these forms: each product, or sum or difference of two, passes fe_carry, which has
- * nothing to do here and is the point where a field with tighter limbs carries.
+ * nothing to do here and is the point where a field with tighter limbs carries. The checked build (checked.h) asserts
+ * these bounds.
  */
 #ifndef PYCHAIN_ED25519_FIELD_H
 #define PYCHAIN_ED25519_FIELD_H
@@ -18,6 +19,7 @@
 #include <stdint.h>
 #include <string.h>
 
+#include "checked.h"
 #include "scalar.h"
 
 #define FIELD_FUNCTION static inline
@@ -26,6 +28,9 @@
 enum { LIMBS = 5, LIMB_BITS = 51, LANES = 1, ALL_LANES = 1 };
 
 static const uint64_t LIMB_MASK = ((uint64_t)1 << LIMB_BITS) - 1;
+
+#define ELEMENT_BOUND TWO_TO(54)
+#define PRODUCT_BOUND (TWO_TO(51) + TWO_TO(13))
 
 typedef struct {
     uint64_t v[LIMBS];
@@ -62,6 +67,7 @@ FIELD_FUNCTION fe fe_small(uint64_t x)
 
 FIELD_FUNCTION fe fe_carry(wide x)
 {
+    CHECK_LIMBS(x, ELEMENT_BOUND);
     return x;
 }
 
@@ -72,6 +78,8 @@ FIELD_FUNCTION wide fe_widen(fe x)
 
 FIELD_FUNCTION wide wide_add(wide a, wide b)
 {
+    CHECK_LIMBS(a, ELEMENT_BOUND);
+    CHECK_LIMBS(b, ELEMENT_BOUND);
     return (wide){{a.v[0] + b.v[0], a.v[1] + b.v[1], a.v[2] + b.v[2], a.v[3] + b.v[3], a.v[4] + b.v[4]}};
 }
 
@@ -79,6 +87,9 @@ FIELD_FUNCTION wide wide_sub(wide a, wide b)
 {
     const uint64_t low = 4 * ((1ULL << LIMB_BITS) - 19), high = 4 * ((1ULL << LIMB_BITS) - 1); /* 4p */
 
+    CHECK_LIMBS(a, TWO_TO(53) + 1); /* so that the result is an element */
+    CHECK_LIMBS(b.v[0], low + 1);
+    CHECK_LIMBS(b, high + 1);
     return (wide){{a.v[0] + low - b.v[0], a.v[1] + high - b.v[1], a.v[2] + high - b.v[2], a.v[3] + high - b.v[3],
                    a.v[4] + high - b.v[4]}};
 }
@@ -98,6 +109,7 @@ FIELD_FUNCTION wide wide_from_columns(uint128 t0, uint128 t1, uint128 t2, uint12
     r.v[2] = (uint64_t)t2 & LIMB_MASK;
     r.v[3] = (uint64_t)t3 & LIMB_MASK;
     r.v[4] = (uint64_t)t4 & LIMB_MASK;
+    CHECK_LIMBS(r, PRODUCT_BOUND);
     return r;
 }
 
@@ -106,6 +118,8 @@ FIELD_FUNCTION wide fe_mul(fe a, fe b)
     const uint64_t b1 = 19 * b.v[1], b2 = 19 * b.v[2], b3 = 19 * b.v[3], b4 = 19 * b.v[4];
     const uint128 a0 = a.v[0], a1 = a.v[1], a2 = a.v[2], a3 = a.v[3], a4 = a.v[4];
 
+    CHECK_LIMBS(a, ELEMENT_BOUND);
+    CHECK_LIMBS(b, ELEMENT_BOUND);
     return wide_from_columns(a0 * b.v[0] + a1 * b4 + a2 * b3 + a3 * b2 + a4 * b1,
                              a0 * b.v[1] + a1 * b.v[0] + a2 * b4 + a3 * b3 + a4 * b2,
                              a0 * b.v[2] + a1 * b.v[1] + a2 * b.v[0] + a3 * b4 + a4 * b3,
@@ -120,6 +134,7 @@ FIELD_FUNCTION wide fe_square(fe a)
     const uint64_t d2n = 38 * a.v[2], d4n = 2 * n4;
     const uint128 a1 = a.v[1], a2 = a.v[2], a3 = a.v[3], a4 = a.v[4];
 
+    CHECK_LIMBS(a, ELEMENT_BOUND);
     return wide_from_columns((uint128)a.v[0] * a.v[0] + a1 * d4n + a3 * d2n, a1 * d0 + a2 * d4n + a3 * n3,
                              a2 * d0 + a1 * a.v[1] + a3 * d4n, a3 * d0 + a2 * d1 + a4 * n4,
                              a4 * d0 + a3 * d1 + a2 * a.v[2]);
@@ -128,6 +143,7 @@ FIELD_FUNCTION wide fe_square(fe a)
 /* The one representative in [0, p), limbs of 51 bits. */
 FIELD_FUNCTION fe fe_canonical(fe a)
 {
+    CHECK_LIMBS(a, ELEMENT_BOUND);
     for (int pass = 0; pass < 2; pass++) { /* the first leaves at most 2^255 + 2^9, so the second leaves < 2^255 */
         for (int i = 0; i + 1 < LIMBS; i++) {
             a.v[i + 1] += a.v[i] >> LIMB_BITS;

@@ -15,6 +15,7 @@
  *   - fe_carry takes any columns: each carry is below 2^13, so the limbs come out below 2^51 + 2^13, limb 0 below
  *     2^51 + 19 * 2^13 < 2^51 + 2^18: an element.
  *   - 2p - a, of an element a, has limbs between 2^52 - 38 - 2^51 - 2^18 > 0 and 2^52 - 2: a factor without a carry.
+ * The checked build (checked.h) asserts these bounds.
  */
 #ifndef PYCHAIN_ED25519_FIELD_IFMA_H
 #define PYCHAIN_ED25519_FIELD_IFMA_H
@@ -23,11 +24,18 @@
 #include <stdint.h>
 #include <string.h>
 
+#include "checked.h"
+
 #define IFMA_TARGET __attribute__((target("avx512f,avx512ifma")))
 #define FIELD_FUNCTION IFMA_TARGET static inline __attribute__((always_inline, unused))
 #define FIELD_PROCEDURE IFMA_TARGET static __attribute__((noinline, unused)) /* too long to inline */
 
 enum { LIMBS = 5, LIMB_BITS = 51, LANES = 8, ALL_LANES = 0xff };
+
+#define FACTOR_BOUND TWO_TO(52)
+#define ELEMENT_BOUND (TWO_TO(51) + TWO_TO(18))
+#define PRODUCT_BOUND (267 * TWO_TO(52))
+#define SUM_BOUND (4 * PRODUCT_BOUND)
 
 typedef __m512i vector;
 typedef struct {
@@ -95,6 +103,8 @@ FIELD_FUNCTION wide wide_sub(wide a, wide b)
 {
     const vector low = SET(((1ULL << LIMB_BITS) - 19) << 12), high = SET(((1ULL << LIMB_BITS) - 1) << 12); /* 2^12 p */
 
+    CHECK_LIMBS(a, SUM_BOUND);
+    CHECK_LIMBS(b, SUM_BOUND);
     return (wide){{SUB(ADD(a.v[0], low), b.v[0]), SUB(ADD(a.v[1], high), b.v[1]), SUB(ADD(a.v[2], high), b.v[2]),
                    SUB(ADD(a.v[3], high), b.v[3]), SUB(ADD(a.v[4], high), b.v[4])}};
 }
@@ -104,6 +114,7 @@ FIELD_FUNCTION fe fe_negate_some(fe a, lanes which)
 {
     const vector low = SET(((1ULL << LIMB_BITS) - 19) << 1), high = SET(((1ULL << LIMB_BITS) - 1) << 1);
 
+    CHECK_LIMBS(a, ELEMENT_BOUND);
     return (fe){{_mm512_mask_sub_epi64(a.v[0], which, low, a.v[0]), _mm512_mask_sub_epi64(a.v[1], which, high, a.v[1]),
                  _mm512_mask_sub_epi64(a.v[2], which, high, a.v[2]), _mm512_mask_sub_epi64(a.v[3], which, high, a.v[3]),
                  _mm512_mask_sub_epi64(a.v[4], which, high, a.v[4])}};
@@ -113,8 +124,11 @@ FIELD_FUNCTION fe fe_negate_some(fe a, lanes which)
 FIELD_FUNCTION wide wide_from_columns(vector z0, vector z1, vector z2, vector z3, vector z4, vector z5, vector z6,
                                       vector z7, vector z8, vector z9)
 {
-    return (wide){{ADD(z0, times_19(z5)), ADD(z1, times_19(z6)), ADD(z2, times_19(z7)), ADD(z3, times_19(z8)),
-                   ADD(z4, times_19(z9))}};
+    const wide r = {{ADD(z0, times_19(z5)), ADD(z1, times_19(z6)), ADD(z2, times_19(z7)), ADD(z3, times_19(z8)),
+                     ADD(z4, times_19(z9))}};
+
+    CHECK_LIMBS(r, PRODUCT_BOUND);
+    return r;
 }
 
 /* The high parts of a column come first, are doubled, and the low parts are added to them. */
@@ -126,6 +140,8 @@ FIELD_FUNCTION wide fe_mul(fe a, fe b)
 {
     vector z0, z1, z2, z3, z4, z5, z6, z7, z8, z9;
 
+    CHECK_LIMBS(a, FACTOR_BOUND);
+    CHECK_LIMBS(b, FACTOR_BOUND);
     z0 = z1 = z2 = z3 = z4 = z5 = z6 = z7 = z8 = z9 = _mm512_setzero_si512();
     HIGH(z1, 0, 0); HIGH(z2, 0, 1); HIGH(z3, 0, 2); HIGH(z4, 0, 3); HIGH(z5, 0, 4); HIGH(z6, 1, 4); HIGH(z7, 2, 4);
     HIGH(z8, 3, 4); HIGH(z9, 4, 4); HIGH(z2, 1, 0); HIGH(z3, 1, 1); HIGH(z4, 1, 2); HIGH(z5, 1, 3); HIGH(z6, 2, 3);
@@ -146,6 +162,7 @@ FIELD_FUNCTION wide fe_square(fe a)
     const fe b = a;
     vector z0, z1, z2, z3, z4, z5, z6, z7, z8, z9;
 
+    CHECK_LIMBS(a, FACTOR_BOUND);
     z0 = z1 = z2 = z3 = z4 = z5 = z6 = z7 = z8 = z9 = _mm512_setzero_si512();
     HIGH(z2, 0, 1); HIGH(z3, 0, 2); HIGH(z4, 0, 3); HIGH(z5, 0, 4); HIGH(z6, 1, 4); HIGH(z7, 2, 4); HIGH(z8, 3, 4);
     HIGH(z4, 1, 2); HIGH(z5, 1, 3); HIGH(z6, 2, 3);

@@ -37,6 +37,8 @@ FIELD_FUNCTION quad quad_combine(wide a, wide b, lanes minus)
     const vector low = SET(((1ULL << LIMB_BITS) - 19) << 12), high = SET(((1ULL << LIMB_BITS) - 1) << 12); /* 2^12 p */
     wide r;
 
+    CHECK_LIMBS(a, SUM_BOUND);
+    CHECK_LIMBS(b, SUM_BOUND);
     for (int k = 0; k < LIMBS; k++) {
         const vector lifted = _mm512_mask_add_epi64(a.v[k], minus, a.v[k], k == 0 ? low : high);
 

@@ -47,6 +47,7 @@ AVX2_TARGET static inline void square_four(four limbs[HALVES])
     four columns[HALVES] = {{0}};
 
     EVERY_HALF(i) {
+        CHECK_LIMBS(limbs[i], i % 2 ? TWO_TO(25) + TWO_TO(10) : TWO_TO(EVEN_BITS));
         EVERY_HALF(j) {
             if (j < i)
                 continue;
@@ -57,6 +58,7 @@ AVX2_TARGET static inline void square_four(four limbs[HALVES])
             __asm__("" : "+x"(columns[(i + j) % HALVES])); /* summed in this order, the columns stay in registers */
         }
     }
+    CHECK_LIMBS(columns, TWO_TO(59));
     EVERY_HALF(i) { /* two chains side by side */
         if (i <= 4)
             carry_from(columns, i);

@@ -14,7 +14,7 @@ HARNESSES = Path(__file__).with_name("core")
 
 FLAGS = ("-std=c11", "-O2", "-g", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Werror", "-pthread", f"-I{CSRC}")
 CHECKED = ("-fsanitize=fuzzer-no-link,address,undefined", "-fno-sanitize-recover=all")
-ARITHMETIC = ("-fsanitize=address",)
+ARITHMETIC = ("-fsanitize=address", "-DPYCHAIN_CHECKED")
 """For long straight code without branches: there coverage says nothing, and checks of each addition cost minutes to
 compile and most of the speed. tests/native runs that code under all sanitizers."""
 

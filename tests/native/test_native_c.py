@@ -25,7 +25,7 @@ CORE_CHECK, ED25519_CHECK = HERE / "core_check.c", HERE / "ed25519_check.c"
 TIMEOUT_S = 280
 WARNINGS = ("-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Werror", f"-I{CSRC}", "-pthread")
 # Reports need no more than line numbers, and locations of variables would double the time of the build.
-SANITIZERS = ("-O1", "-g1", "-fsanitize=address,undefined", "-fno-sanitize-recover=all")
+SANITIZERS = ("-O1", "-g1", "-fsanitize=address,undefined", "-fno-sanitize-recover=all", "-DPYCHAIN_CHECKED")
 
 # Debian and Ubuntu: gcc-aarch64-linux-gnu and qemu-user (or qemu-user-static).
 ARM_COMPILER = shutil.which("aarch64-linux-gnu-gcc")
@@ -62,6 +62,25 @@ def test_every_kernel_under_address_and_undefined_behaviour_sanitizers(tmp_path:
         sources = sources - WIDE | {HERE / "absent.c"}
     programs = build(tmp_path, COMPILERS[0], SANITIZERS, sources, CORE_CHECK, ED25519_CHECK)
     assert sorted("".join(map(run, programs)).splitlines()) == agreement(KERNELS)
+
+
+@needs_compiler
+@pytest.mark.parametrize(
+    ("call", "function"),
+    [
+        ("fe_mul(fe_small(1), fe_small(TWO_TO(54)))", "fe_mul"),
+        ("wide_sub(fe_small(1), fe_small(TWO_TO(53)))", "wide_sub"),
+    ],
+)
+def test_only_the_checked_build_aborts_on_a_limb_that_is_too_large(call: str, function: str, tmp_path: Path) -> None:
+    source, program = tmp_path / "limb.c", tmp_path / "limb"
+    source.write_text(f'#include "ed25519/field.h"\nint main(void) {{ {call}; return 0; }}\n')
+    run(COMPILERS[0], *WARNINGS, source, "-o", program)
+    assert run(program) == ""
+    run(COMPILERS[0], *WARNINGS, "-DPYCHAIN_CHECKED", source, "-o", program)
+    done = subprocess.run([program], capture_output=True, text=True, cwd=tmp_path, check=False)
+    assert done.returncode != 0
+    assert done.stderr.startswith(f"{function}: a limb of b")
 
 
 @pytest.mark.wide
