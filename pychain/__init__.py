@@ -11,14 +11,19 @@ if TYPE_CHECKING:
     from typing import Any
 
 __version__ = "0.4.0"
-"""The distribution's version as well. It is defined here, since querying the installation would double the start
-time."""
+"""The version of the package and of the distribution.
+
+It is a constant, because asking the installation for it would double the start time.
+"""
 
 
-def door(package: str, places: Mapping[str, str]) -> tuple[Callable[[str], Any], Callable[[], list[str]]]:
-    """`__getattr__` and `__dir__` of a package whose public names and modules are loaded when they are first used, so
-    that nothing starts slower for them. `places` has the names by the module that each is in."""
-    modules = {name: module for module, names in places.items() for name in names.split()}
+def door(package: str, exports: Mapping[str, str]) -> tuple[Callable[[str], Any], Callable[[], list[str]]]:
+    """Returns the `__getattr__` and `__dir__` of a package that imports its public names and submodules on first use.
+
+    package: the name of the package.
+    exports: maps each module to the names that it provides, separated by spaces.
+    """
+    modules = {name: module for module, names in exports.items() for name in names.split()}
 
     def load(name: str) -> Any:
         from importlib import import_module

@@ -1,9 +1,9 @@
-"""The interface to the C core: hashing, merkle roots, proof-of-work search and signature checks, typed and
-length-checked.
+"""The typed interface to the C core: hashing, merkle roots, the proof-of-work search and signature checks.
 
-If the core was not built, the same functions come from `pychain.native.reference` and `fallback_reason` says why. The
-kernel is chosen for the machine at import; PYCHAIN_KERNEL, a comma-separated list of names, forces kernels, and an
-unknown or unavailable name in it raises `KernelError`. Bad arguments raise `ValueError`.
+If the core was not built, the same functions come from `pychain.native.reference`, and `fallback_reason` says why. The
+fastest kernels of the machine are chosen at import. PYCHAIN_KERNEL, a comma-separated list of names, forces other
+kernels, and raises `KernelError` if one is not available. Every function raises `ValueError` for an argument of the
+wrong type or length.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ except ImportError as error:
         waits,
     )
 
-    if not TYPE_CHECKING:  # to which the twin of a class is another type
+    if not TYPE_CHECKING:  # type checkers would treat the fallback's class as a different type
         from pychain.native.reference import Table, look_up
 
     compiled = False

@@ -1,7 +1,7 @@
-"""The checks of this package's arguments: all are checked before use, and an error is one line for a person.
+"""Argument checks that the C core and its Python fallback share, so that both raise the same errors.
 
-Wrong types and wrong lengths are both a `ValueError`. Bytes-like arguments other than `bytes` are copied once, so that
-nothing can change during a call that runs without the interpreter's lock.
+A wrong type and a wrong length both raise `ValueError`. Mutable bytes-like arguments are copied once, because another
+thread could change them while the C code runs without the GIL. The parameter `what` names the argument in the error.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ BUFFER_MAX = 2**32 - 1  # offsets into a buffer of messages have 32 bits
 
 
 def as_bytes(data: Bytes, what: str) -> bytes:
-    """`data` as immutable bytes."""
+    """Returns `data` as immutable bytes."""
     if isinstance(data, bytes):
         return data
     if isinstance(data, (bytearray, memoryview)):
@@ -43,7 +43,7 @@ def as_bytes(data: Bytes, what: str) -> bytes:
 
 
 def sized(data: Bytes, size: int, what: str) -> bytes:
-    """`data` as exactly `size` bytes."""
+    """Returns `data` as bytes, after checking that it has exactly `size` bytes."""
     data = as_bytes(data, what)
     if len(data) != size:
         raise ValueError(f"{what} must be {size} bytes, not {len(data)}")
@@ -51,7 +51,7 @@ def sized(data: Bytes, size: int, what: str) -> bytes:
 
 
 def integer(value: int, least: int, greatest: int, what: str) -> int:
-    """An int in [least, greatest]."""
+    """Returns `value`, after checking that it is an integer from `least` to `greatest`."""
     if not isinstance(value, int):
         raise ValueError(f"{what} must be an integer, not {type(value).__name__}")
     if not least <= value <= greatest:
@@ -60,7 +60,7 @@ def integer(value: int, least: int, greatest: int, what: str) -> int:
 
 
 def merkle_leaves(hashes: Bytes) -> bytes:
-    """One hash or more, back to back."""
+    """Returns `hashes` as bytes, after checking that it consists of at least one whole hash."""
     hashes = as_bytes(hashes, "hashes")
     if not hashes or len(hashes) % HASH_SIZE:
         raise ValueError(f"hashes must be a positive multiple of {HASH_SIZE} bytes, not {len(hashes)}")
@@ -68,7 +68,7 @@ def merkle_leaves(hashes: Bytes) -> bytes:
 
 
 def records(buffer: Bytes, size: int) -> bytes:
-    """Whole records of `size` bytes, back to back."""
+    """Returns `buffer` as bytes, after checking that it consists of whole records of `size` bytes."""
     buffer = as_bytes(buffer, "buffer")
     if integer(size, 1, BUFFER_MAX, "record size") and len(buffer) % size:
         raise ValueError(f"buffer must be a multiple of {size} bytes, not {len(buffer)}")
@@ -76,7 +76,7 @@ def records(buffer: Bytes, size: int) -> bytes:
 
 
 def message_offsets(buffer: Bytes, offsets: Offsets) -> tuple[bytes, array[int]]:
-    """A buffer and the offsets of its messages as unsigned 32-bit integers; the caller checks their order."""
+    """Returns a buffer as bytes and its message offsets as a u32 array. The caller checks that the offsets ascend."""
     buffer = as_bytes(buffer, "buffer")
     if len(buffer) > BUFFER_MAX:
         raise ValueError(f"buffer of {len(buffer)} bytes is longer than {BUFFER_MAX}")
@@ -87,12 +87,12 @@ def message_offsets(buffer: Bytes, offsets: Offsets) -> tuple[bytes, array[int]]
 
 
 def bad_offset(offsets: array[int], index: int, size: int) -> ValueError:
-    """The error for the offset at `index`, which is out of order or past the buffer of `size` bytes."""
+    """Returns the error for the offset at `index`, which is out of order or beyond a buffer of `size` bytes."""
     return ValueError(f"offset {index} ({offsets[index]}) is not ascending within the buffer of {size} bytes")
 
 
 def words(values: Sequence[int], what: str) -> array[int]:
-    """Unsigned integers of 32 bits as an array."""
+    """Returns `values` as an array of unsigned 32-bit integers."""
     if isinstance(values, array) and values.typecode == "I":
         return values
     try:
@@ -102,7 +102,7 @@ def words(values: Sequence[int], what: str) -> array[int]:
 
 
 def sortable_records(parts: Sequence[Bytes], size: int) -> list[bytes]:
-    """Records of `size` bytes each, back to back in each part."""
+    """Returns each part as bytes, after checking that it consists of whole records of `size` bytes."""
     integer(size, 1, BUFFER_MAX, "size")
     sortable = [as_bytes(part, "a part") for part in parts]
     for part in sortable:
@@ -112,8 +112,10 @@ def sortable_records(parts: Sequence[Bytes], size: int) -> list[bytes]:
 
 
 def record_runs_of(data: bytes | memoryview, size: int, key: int, longest: int) -> None:
-    """Records, the length of their keys, and that of a run. Unlike all other arguments, mutable records are not copied:
-    there are very many of them, and if they change, the only effect is other runs."""
+    """Check the arguments of `record_runs`.
+
+    Mutable data is not copied here, because it is large and a concurrent change can only give different runs.
+    """
     integer(size, 1, BUFFER_MAX, "size")
     if not isinstance(data, (bytes, memoryview)):
         raise ValueError(f"data must be bytes, not {type(data).__name__}")
@@ -124,14 +126,16 @@ def record_runs_of(data: bytes | memoryview, size: int, key: int, longest: int) 
 
 
 def field_bounds(fields: Sequence[tuple[int, int]], size: int) -> array[int]:
-    """Where fields of a record of `size` bytes start and end."""
+    """Returns the (start, end) offsets of the fields as one flat array, after checking that they lie within `size`
+    bytes.
+    """
     for start, end in fields:
         integer(start, 0, integer(end, 0, size, "the end of a field"), "the start of a field")
     return array("I", chain.from_iterable(fields))
 
 
 def table_of(hashes: array[int], size: int) -> None:
-    """Hashes of 64 bits, and the size of a table that has room for them."""
+    """Check that `hashes` is an array of 64-bit integers, and that `size` is a power of two greater than its length."""
     if not isinstance(hashes, array) or hashes.typecode != "q":
         raise ValueError('hashes must be an array("q")')
     integer(size, len(hashes) + 1, BUFFER_MAX, "size")
@@ -140,7 +144,7 @@ def table_of(hashes: array[int], size: int) -> None:
 
 
 def named_keys(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> tuple[bytes, array[int], array[int]]:
-    """Keys, the indexes of senders and recipients in equal number, and the first of as many 64-bit numbers."""
+    """Check the arguments of `touches`. Returns the keys as bytes and the two index lists as u32 arrays."""
     keys = records(keys, PUBLIC_KEY_SIZE)
     if len(senders) != len(recipients):
         raise ValueError(f"there must be as many senders as recipients, not {len(senders)} and {len(recipients)}")
@@ -149,36 +153,36 @@ def named_keys(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -
 
 
 def keys_from(keys: Bytes, first: int) -> bytes:
-    """Keys, and the first of as many 64-bit numbers."""
+    """Returns `keys` as bytes, after checking that numbering them from `first` on stays within 64 bits."""
     keys = records(keys, KEY_SIZE)
     integer(first, 0, 2**64 - 1 - len(keys) // KEY_SIZE, "first")
     return keys
 
 
 def row_size(size: int) -> int:
-    """The size of a table's rows."""
+    """Returns `size`, after checking that a table row of that size can hold its key."""
     return integer(size, KEY_SIZE, BUFFER_MAX, "row size")
 
 
 def same_row_size(sizes: list[int]) -> int:
-    """The size of the rows of tables that are read together."""
+    """Returns the row size that all tables have in common. Raises `ValueError` if they differ."""
     if sizes.count(sizes[0]) != len(sizes):
         raise ValueError(f"the tables must have rows of one size, not of {min(sizes)} and {max(sizes)} bytes")
     return sizes[0]
 
 
 def not_rising() -> ValueError:
-    """The error for offsets that are not those of transactions."""
+    """Returns the error for transaction offsets that do not ascend within the data."""
     return ValueError("the offsets do not rise within the data")
 
 
 def unknown_key() -> ValueError:
-    """The error for an index past the keys."""
-    return ValueError("a sender or recipient is none of the keys")
+    """Returns the error for a sender or recipient index that is beyond the list of keys."""
+    return ValueError("a sender or recipient index is beyond the list of keys")
 
 
 def scan_range(data: Bytes, start: int, count: int) -> bytes:
-    """A buffer, an offset in it, and a count limited to the transactions that it can hold."""
+    """Returns `data` as bytes, after checking that neither `start` nor `count` exceeds its length."""
     data = as_bytes(data, "data")
     if len(data) > BUFFER_MAX:
         raise ValueError(f"data of {len(data)} bytes is longer than {BUFFER_MAX}")
@@ -188,7 +192,10 @@ def scan_range(data: Bytes, start: int, count: int) -> bytes:
 
 
 def extents(data: Bytes, starts: Sequence[int], ends: Sequence[int]) -> tuple[bytes, array[int], array[int]]:
-    """A buffer, and where items in it begin and end; the caller checks their order."""
+    """Returns a buffer as bytes, and the start and end offsets of its items as u32 arrays.
+
+    The caller checks their order.
+    """
     data = as_bytes(data, "data")
     if len(data) > BUFFER_MAX:
         raise ValueError(f"data of {len(data)} bytes is longer than {BUFFER_MAX}")
@@ -198,26 +205,29 @@ def extents(data: Bytes, starts: Sequence[int], ends: Sequence[int]) -> tuple[by
 
 
 def not_a_transfer(index: int) -> ValueError:
-    """The error for the extent at `index`."""
+    """Returns the error for the item at `index`, which is not a complete transfer."""
     return ValueError(f"item {index} is not a complete transfer")
 
 
 def search_range(target: int, start: int, count: int) -> None:
-    """A target of 256 bits and a range of nonces that ends at 2^32 at the latest."""
+    """Check that the target fits into 256 bits, and that the nonce range ends at or before 2^32."""
     integer(target, 0, TARGET_MAX, "target")
     integer(start, 0, NONCE_RANGE, "start")
     integer(count, 0, NONCE_RANGE - start, "count")
 
 
 def version_words(versions: Sequence[int]) -> list[int]:
-    """Header versions as unsigned words of 32 bits."""
+    """Returns header versions, signed or not, as unsigned 32-bit integers."""
     if not 1 <= len(versions) <= MAX_VERSIONS:
         raise ValueError(f"versions must be 1 to {MAX_VERSIONS}, not {len(versions)}")
     return [integer(version, -(2**31), 2**32 - 1, "version") % 2**32 for version in versions]
 
 
 def many_txids(txids: Bytes) -> int:
-    """The number of txids, back to back. There are many, so mutable ones are not copied: nobody changes them."""
+    """Returns the number of txids in a buffer.
+
+    A mutable buffer is not copied, because it is large and no caller changes it.
+    """
     if not isinstance(txids, (bytes, bytearray, memoryview)):
         raise ValueError(f"txids must be bytes, not {type(txids).__name__}")
     if len(txids) % HASH_SIZE or len(txids) > BUFFER_MAX:
@@ -226,7 +236,7 @@ def many_txids(txids: Bytes) -> int:
 
 
 def signed(public_key: Bytes, message: Bytes, signature: Bytes) -> tuple[bytes, bytes, bytes]:
-    """A key, a message and a signature, of the right sizes."""
+    """Returns a public key, a message and a signature as bytes, after checking their sizes."""
     return (
         sized(public_key, PUBLIC_KEY_SIZE, "public key"),
         as_bytes(message, "message"),
@@ -235,7 +245,7 @@ def signed(public_key: Bytes, message: Bytes, signature: Bytes) -> tuple[bytes, 
 
 
 def same_length(public_keys: Sequence[Bytes], messages: Sequence[Bytes], signatures: Sequence[Bytes]) -> None:
-    """One key and one message for each signature."""
+    """Check that a batch has one key and one message for each signature."""
     if not len(public_keys) == len(messages) == len(signatures):
         raise ValueError(
             f"a batch needs as many keys as messages and signatures, not "
@@ -244,14 +254,14 @@ def same_length(public_keys: Sequence[Bytes], messages: Sequence[Bytes], signatu
 
 
 def seed(entropy: Entropy) -> bytes | None:
-    """The seed of a batch's weights; None for the operating system's entropy."""
+    """Returns the seed for the random weights of a batch, or None if the operating system's entropy is to be used."""
     if entropy is None:
         return None
     return sized(entropy(SEED_SIZE) if callable(entropy) else entropy, SEED_SIZE, "entropy")
 
 
 def joined(parts: Sequence[Bytes], what: str) -> bytes:
-    """The parts, joined."""
+    """Returns the concatenation of `parts`, after checking that all are bytes-like."""
     try:
         return b"".join(parts)
     except TypeError:
@@ -260,18 +270,19 @@ def joined(parts: Sequence[Bytes], what: str) -> bytes:
 
 
 def joined_sized(parts: Sequence[Bytes], size: int, what: str) -> bytes:
-    """The parts, joined, each of `size` bytes."""
+    """Returns the concatenation of `parts`, after checking that each has `size` bytes."""
     whole = joined(parts, what)
     lengths = [*map(len, parts)]
     if lengths.count(size) != len(lengths):
         raise ValueError(f"{what} must be {size} bytes, not {min(set(lengths) - {size})}")
+    # `len` of a memoryview counts items, so a view of wider items passes the check above with too many bytes.
     if len(whole) != size * len(parts):
         raise _wide_items(what)
     return whole
 
 
 def joined_messages(messages: Sequence[Bytes]) -> tuple[bytes, array[int]]:
-    """Messages, joined, at most BUFFER_MAX bytes, and their offsets with the end of the last."""
+    """Returns the concatenation of n messages, and n + 1 offsets: the start of each message and the end of the last."""
     buffer = joined(messages, "message")
     if len(buffer) > BUFFER_MAX:
         raise ValueError(f"messages of {len(buffer)} bytes are more than {BUFFER_MAX} bytes in all")

@@ -1,6 +1,7 @@
-"""The C core behind checked and typed functions. Importing it fails if the core is not built or fails its self-test.
+"""Typed wrappers that check their arguments and call the C core.
 
-Each call releases the interpreter's lock, so threads hash and search in parallel.
+The import fails if the core is not built or fails its self-test. Each call releases the GIL, so threads hash and search
+in parallel.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ _NUMBERS = ffi.typeof("uint64_t[]")
 _HITS = ffi.typeof("pychain_hit[]")
 _SHA256 = "sha256:"
 _uncleared = ffi.new_allocator(should_clear_after_alloc=False)
-"""Uninitialised memory for results: clearing 300 KB costs a tenth of the merkle root that it is for."""
+"""Allocates uninitialised memory for results. Clearing 300 KB would add a tenth to the time of a merkle root."""
 _TEXT_SIZE = 256  # room for the processor's name (48) or all feature names
 _HITS_A_CALL = 4096  # nonces that one call of the core may return
 
@@ -47,27 +48,29 @@ if lib.pychain_init() == 0:
 
 
 def hash_kernels() -> list[str]:
-    """The kernels of SHA-256, fastest first."""
+    """Returns the names of the available SHA-256 kernels, fastest first."""
     return _names(lib.pychain_kernel_name)
 
 
 def signature_kernels() -> list[str]:
-    """The kernels of Ed25519, fastest first; none where the compiler has no integers of 128 bits.
+    """Returns the names of the available Ed25519 kernels, fastest first.
 
-    The first call tests them, for some milliseconds, and must come before any signature is checked."""
+    The list is empty if the compiler has no 128-bit integers. The first call runs the kernels' self-tests, which take
+    some milliseconds, and must come before any signature is checked.
+    """
     lib.pychain_ed25519_init()
     return _names(lib.pychain_ed25519_name)
 
 
 def kernels() -> list[str]:
-    """The kernels that this machine can run and that passed their self-test, of each kind the fastest first."""
+    """Returns the kernels that this machine can run and that passed their self-test, fastest first within each kind."""
     return hash_kernels() + signature_kernels()
 
 
 def kernel_in_use() -> str:
-    """The kernel in use of each kind, comma-separated; the package shows it as the attribute `kernel`.
+    """Returns the SHA-256 and Ed25519 kernels in use, separated by a comma. This is also `pychain.native.kernel`.
 
-    Another form of a SHA-256 kernel may be in use for searches under several versions. It follows behind a plus sign:
+    If searches with version rolling use another SHA-256 kernel, its name follows a plus sign, as in
     "sha256:avx512-serial+avx512".
     """
     name, rolling = _text(lib.pychain_kernel_in_use()), _text(lib.pychain_rolling_kernel_in_use())
@@ -78,8 +81,10 @@ def kernel_in_use() -> str:
 
 
 def use(name: str) -> None:
-    """Use the kernel `name`, or two of SHA-256 as `kernel_in_use` shows them, in all threads, from their next call on;
-    raises `KernelError` if it is not available.
+    """Switch all threads to the kernel `name`, from their next call on.
+
+    `name` may also be a pair of SHA-256 kernels in the form that `kernel_in_use` returns. Raises `KernelError` if a
+    kernel is not available.
     """
     if name in signature_kernels():
         lib.pychain_ed25519_use(name.encode())
@@ -91,7 +96,7 @@ def use(name: str) -> None:
 
 
 def cpu() -> CpuInfo:
-    """The processor's name, the instruction sets that matter here, and the compiler of the core."""
+    """Returns the processor's name, its instruction sets that the kernels can use, and the compiler of the core."""
     text = ffi.new(_BYTES, _TEXT_SIZE)
     lib.pychain_cpu_name(text, _TEXT_SIZE)
     name = _text(text) or platform.machine()
@@ -100,29 +105,30 @@ def cpu() -> CpuInfo:
 
 
 def release_memory() -> None:
-    """Give the memory that this process has freed back to the system, after work that needed much. The C library would
-    keep it for later."""
+    """Return freed heap memory to the operating system. The C library would otherwise keep it after a large job."""
     lib.pychain_release_memory()
 
 
 def draws(state: int, count: int) -> list[int]:
-    """The next `count` numbers of SplitMix64 after a state of 64 bits."""
+    """Returns the next `count` outputs of the SplitMix64 generator, starting from the 64-bit `state`."""
     out = _uncleared(_NUMBERS, count)
     lib.pychain_draws(out, state, count)
     return cast("list[int]", ffi.unpack(out, count))
 
 
 def waits(state: int, count: int) -> tuple[list[int], int]:
-    """`count` exponentially distributed numbers of mean 2^56 from the `draws` after a state, and the next state."""
+    """Returns `count` exponentially distributed integers with mean 2^56, and the next SplitMix64 state."""
     out = _uncleared(_NUMBERS, count)
     state = lib.pychain_waits(out, state, count)
     return cast("list[int]", ffi.unpack(out, count)), state
 
 
 def search_bound(name: str | None = None) -> SearchBound | None:
-    """How fast this CPU allows a SHA-256 kernel to search, measured in some milliseconds; None where it is not known.
+    """Measure the theoretical limit of a SHA-256 kernel's search speed on this CPU, which takes some milliseconds.
 
-    Default: the kernel in use under several versions.
+    name: the kernel. The default is the one in use for searches with version rolling.
+
+    Returns None if no limit is known for the kernel.
     """
     kernel = lib.pychain_rolling_kernel_in_use() if name is None else name.encode()
     found = lib.pychain_search_bound_of(kernel)
@@ -132,6 +138,7 @@ def search_bound(name: str | None = None) -> SearchBound | None:
 
 
 def _names(name_of: Callable[[int], CData]) -> list[str]:
+    """Returns the strings `name_of(0)`, `name_of(1)`, ... up to the first NULL."""
     names: list[str] = []
     while (name := name_of(len(names))) != ffi.NULL:
         names.append(_text(name))
@@ -143,12 +150,12 @@ def _text(chars: CData) -> str:
 
 
 def _hashes(count: int) -> CData:
-    """Memory for `count` hashes; as characters, which unpack to bytes in one copy."""
+    """Allocate a buffer for `count` hashes. It is a char array, which converts to bytes in one copy."""
     return _uncleared(_BYTES, HASH_SIZE * count)
 
 
 def sha256d(data: Bytes) -> bytes:
-    """SHA-256 of the SHA-256 of `data`: 32 bytes."""
+    """Returns the double SHA-256 of `data` (32 bytes)."""
     data = as_bytes(data, "data")
     out = _hashes(1)
     lib.pychain_sha256d(out, data, len(data))
@@ -156,7 +163,7 @@ def sha256d(data: Bytes) -> bytes:
 
 
 def sha256d_many(buffer: Bytes, offsets: Offsets) -> bytes:
-    """The double hashes of n messages in one buffer, 32 * n bytes; message i is `buffer[offsets[i]:offsets[i + 1]]`.
+    """Returns the concatenated double hashes of the n messages `buffer[offsets[i]:offsets[i + 1]]`.
 
     There are n + 1 offsets, ascending, each at most `len(buffer)`, which is under 4 GiB. An `array("I")` is used
     without conversion; any other sequence of integers is converted first.
@@ -171,7 +178,7 @@ def sha256d_many(buffer: Bytes, offsets: Offsets) -> bytes:
 
 
 def sha256d_records(buffer: Bytes, size: int) -> bytes:
-    """The double hashes of n records of `size` bytes each, back to back (such as headers of 80): 32 * n bytes."""
+    """Returns the concatenated double hashes of the records of `size` bytes in `buffer`, such as 80-byte headers."""
     buffer = records(buffer, size)
     count = len(buffer) // size
     out = _hashes(count)
@@ -180,15 +187,15 @@ def sha256d_records(buffer: Bytes, size: int) -> bytes:
 
 
 def header_hash(header: Bytes) -> bytes:
-    """The hash of an 80-byte block header, in internal order."""
+    """Returns the hash of an 80-byte block header, in internal byte order."""
     return sha256d(sized(header, HEADER_SIZE, "header"))
 
 
 def merkle_root_checked(hashes: Bytes) -> tuple[bytes, bool]:
-    """Merkle root of the leaves in `hashes` (32 bytes each, at least one), and whether the tree is mutated.
+    """Returns the merkle root of the concatenated 32-byte `hashes`, and whether the tree is mutated.
 
-    Mutated (CVE-2012-2459): at some level, before an odd last node is paired with itself, nodes 2i and 2i + 1 are
-    equal, so that another list of leaves has the same root.
+    A tree is mutated (CVE-2012-2459) if nodes 2i and 2i + 1 of some level are equal before an odd last node is paired
+    with itself. Another list of leaves then has the same root.
     """
     hashes = merkle_leaves(hashes)
     count = len(hashes) // HASH_SIZE
@@ -198,14 +205,17 @@ def merkle_root_checked(hashes: Bytes) -> tuple[bytes, bool]:
 
 
 def merkle_root(hashes: Bytes) -> bytes:
-    """Merkle root of the leaves in `hashes` (32 bytes each, at least one)."""
+    """Returns the merkle root of the concatenated 32-byte `hashes`. There must be at least one."""
     return merkle_root_checked(hashes)[0]
 
 
 def _scan(
     header: Bytes, versions: Sequence[int] | None, target: int, start: int, count: int, stop: StopFlag | None, room: int
 ) -> tuple[list[tuple[int, int]], int]:
-    """The first `room` hits of the range, each a nonce and the index of its version, and the hashes tried for them."""
+    """Search a nonce range until `room` hashes meet the target.
+
+    Returns the hits as (nonce, index into `versions`), and the number of hashes tried.
+    """
     header = sized(header, HEADER_SIZE, "header")
     words = [int.from_bytes(header[:4], "little")] if versions is None else version_words(versions)
     search_range(target, start, count)
@@ -213,16 +223,16 @@ def _scan(
     cell = ffi.NULL if stop is None else ffi.from_buffer(_BYTES, stop.cell)
     limit = target.to_bytes(HASH_SIZE, "little")
     result = lib.pychain_search(hits, room, header, ffi.new(_WORDS, words), len(words), limit, start, count, cell)
-    if not result.hits:  # the rule: a slice of no hits would take a tenth of a short search
+    if not result.hits:  # the usual case; an empty cffi slice would add a tenth to a short search
         return [], result.hashes
     return [(hit.nonce, hit.version) for hit in hits[0 : result.hits]], result.hashes
 
 
 def search(header: Bytes, target: int, start: int, count: int, stop: StopFlag | None = None) -> tuple[int | None, int]:
-    """The first nonce in start to start + count - 1 that gives `header` a hash <= `target`, and the nonces tried.
+    """Search `count` nonces from `start` on for one that gives `header` a hash <= `target`.
 
-    The header's own nonce is ignored. The range may not pass 2^32. A search that was stopped, or that found nothing,
-    returns None and how far it came.
+    The header's own nonce is ignored, and the range must end at or before 2^32. Returns the first such nonce and the
+    number of nonces tried. The nonce is None if there is none in the range or if `stop` was set.
     """
     hits, done = _scan(header, None, target, start, count, stop, room=1)
     return (hits[0][0] if hits else None), done
@@ -231,7 +241,7 @@ def search(header: Bytes, target: int, start: int, count: int, stop: StopFlag | 
 def search_all(
     header: Bytes, target: int, start: int, count: int, stop: StopFlag | None = None
 ) -> tuple[list[int], int]:
-    """Every nonce of the range that meets the target, ascending, and the nonces tried; otherwise as `search`."""
+    """Like `search`, but returns every nonce of the range that meets the target, in ascending order."""
     nonces: list[int] = []
     done = 0
     while True:
@@ -245,25 +255,27 @@ def search_all(
 def search_rolling(
     header: Bytes, versions: Sequence[int], target: int, start: int, count: int, stop: StopFlag | None = None
 ) -> tuple[tuple[int, int] | None, int]:
-    """The first (nonce, version) that gives `header` a hash <= `target`, and the hashes tried.
+    """Like `search`, but also rolls the header's version. Returns the first (nonce, version) and the hashes tried.
 
-    Each nonce of the range is tried with each of up to `MAX_VERSIONS` versions (of 32 bits, signed or not), in that
-    order, before the next nonce; the header's own version is ignored. Several versions at once cost less per hash,
-    since the kernels share the message schedule among them; otherwise as `search`.
+    Each nonce is tried with all `versions` (at most `MAX_VERSIONS` 32-bit integers) before the next nonce. A hash costs
+    less than in `search`, because the versions share one message schedule.
     """
     hits, done = _scan(header, versions, target, start, count, stop, room=1)
     return ((hits[0][0], versions[hits[0][1]]) if hits else None), done
 
 
 def verify_signature(public_key: bytes, message: bytes, signature: bytes) -> bool:
-    """One signature by ZIP-215; the arguments have the right sizes."""
+    """Returns whether a signature is valid under ZIP-215. The caller has checked the sizes of the arguments."""
     return bool(lib.pychain_ed25519_verify(public_key, message, len(message), signature))
 
 
 def verify_signatures(
     public_keys: bytes, messages: bytes, offsets: array[int], signatures: bytes, seed: bytes | None, threads: int
 ) -> list[bool]:
-    """n signatures by ZIP-215 in one call: keys and signatures back to back, messages as of `sha256d_many`."""
+    """Returns whether each signature is valid under ZIP-215.
+
+    The keys, messages and signatures are each concatenated, and `offsets` delimits the messages as in `sha256d_many`.
+    """
     call = lib.pychain_ed25519_verify_batch
     answers = _verify(call, public_keys, messages, offsets, signatures, seed, threads)
     return cast("list[bool]", memoryview(answers).cast("?").tolist())
@@ -272,14 +284,14 @@ def verify_signatures(
 def verify_signatures_strictly(
     public_keys: bytes, messages: bytes, offsets: array[int], signatures: bytes, seed: bytes | None, threads: int
 ) -> list[bool | None]:
-    """Like `verify_signatures`, by libsodium's rule; None for those that libsodium itself must check."""
+    """Like `verify_signatures`, but under libsodium's stricter rule. None means that libsodium itself must decide."""
     call = lib.pychain_ed25519_verify_strict_batch
     answers = _verify(call, public_keys, messages, offsets, signatures, seed, threads)
     return [None if answer == lib.PYCHAIN_IN_DOUBT else answer == 1 for answer in answers]
 
 
 def is_safe_key(public_key: bytes) -> bool:
-    """Whether 32 bytes are the one canonical encoding of a point of large order."""
+    """Returns whether `public_key` is the canonical encoding of a point of large order."""
     return bool(lib.pychain_ed25519_is_canonical_large_order(public_key))
 
 
@@ -292,7 +304,7 @@ def _verify(
     seed: bytes | None,
     threads: int,
 ) -> bytes:
-    """A byte for each signature."""
+    """Run one of the core's batch verifiers. Returns one result byte for each signature."""
     count = len(offsets) - 1
     valid = ffi.new(_BYTES, count)
     words = ffi.from_buffer(_WORDS, offsets)

@@ -1,4 +1,4 @@
-"""Records of one size by the C core, without the interpreter's lock: make, sort, cut into runs and fields."""
+"""Build, sort and split buffers of fixed-size records in the C core, without holding the GIL."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ _SIZES = ffi.typeof("size_t[]")
 
 
 def sort_records(parts: Sequence[Bytes], size: int) -> memoryview:
-    """Records of `size` bytes each, back to back in several parts, in rising order as bytes.
+    """Returns the records of `size` bytes from all `parts` in one buffer, sorted as byte strings.
 
-    No copy is made, since that would hold the interpreter's lock for as long as it takes.
+    The result is a view, because copying it to `bytes` would hold the GIL for a long time.
     """
     parts = sortable_records(parts, size)
     lengths = list(map(len, parts))
@@ -45,8 +45,9 @@ def sort_records(parts: Sequence[Bytes], size: int) -> memoryview:
 
 
 def record_runs(data: bytes | memoryview, size: int, key: int, longest: int) -> array[int]:
-    """Where runs of neighbours that share their first `key` bytes begin, in records of `size` bytes each, back to back,
-    by number; a run has `longest` records at most.
+    """Split records of `size` bytes into runs of neighbours that share their first `key` bytes.
+
+    A run has at most `longest` records. Returns the index of the first record of each run.
     """
     record_runs_of(data, size, key, longest)
     count = len(data) // size
@@ -58,7 +59,7 @@ def record_runs(data: bytes | memoryview, size: int, key: int, longest: int) -> 
 
 
 def record_fields(data: Bytes, size: int, *fields: tuple[int, int]) -> bytes:
-    """Some bytes of each record of `size` bytes, back to back: for each field those from its begin to its end."""
+    """Returns the (start, end) byte ranges `fields` of every record of `size` bytes, all concatenated."""
     data, bounds = records(data, size), field_bounds(fields, size)
     count = len(data) // size
     length = count * (sum(bounds[1::2]) - sum(bounds[::2]))
@@ -68,10 +69,13 @@ def record_fields(data: Bytes, size: int, *fields: tuple[int, int]) -> bytes:
 
 
 def filled_slots(hashes: array[int], size: int) -> array[int]:
-    """A hash table of `size` slots, a power of two, for items with these hashes, an `array("q")`.
+    """Build an open-addressing hash table with linear probing.
 
-    The number of each item, from 1 on, is in the slot of its hash or, if that was taken, in the next free one. Free
-    slots are 0."""
+    hashes: the hash of each item, as an `array("q")`.
+    size: the number of slots, a power of two.
+
+    Returns the slots. Each holds the index of an item plus 1, or 0 if it is free.
+    """
     table_of(hashes, size)
     slots = array("I", bytes(4 * size))
     lib.pychain_fill_slots(ffi.from_buffer(_WORDS, slots), size, ffi.from_buffer(_HASHES, hashes), len(hashes))
@@ -79,10 +83,11 @@ def filled_slots(hashes: array[int], size: int) -> array[int]:
 
 
 def touches(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> bytes:
-    """The accounts of n transactions, by index into keys of 32 bytes, back to back: for each transaction its sender's
-    key and a number, and its recipient's unless that is the same.
+    """Returns the records of the account history index for a list of transactions.
 
-    The number of transaction i is `first` + i, a u64, big-endian.
+    `senders` and `recipients` are indexes into the concatenated 32-byte `keys`. Transaction i gives one record for its
+    sender, and one for its recipient if that is another account. A record is the key followed by `first` + i as a
+    big-endian u64.
     """
     keys, senders, recipients = named_keys(keys, senders, recipients, first)
     count = len(senders)
@@ -95,7 +100,7 @@ def touches(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> b
 
 
 def numbered(keys: Bytes, first: int) -> bytes:
-    """Each of some keys of 32 bytes with its number, from `first` on, in the form of `touches`."""
+    """Returns each of the concatenated 32-byte `keys` followed by a big-endian u64 that counts up from `first`."""
     keys = keys_from(keys, first)
     count = len(keys) // KEY_SIZE
     out = ffi.new(_BYTES, lib.PYCHAIN_TOUCH_BYTES * count)

@@ -1,4 +1,4 @@
-"""The short ids of compact blocks, by the C core. Each call releases the interpreter's lock."""
+"""The short ids of compact blocks, computed by the C core. Each call releases the GIL."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _WORDS = ffi.typeof("uint32_t[]")
 
 
 def short_ids(key: Bytes, txids: Bytes) -> bytes:
-    """The short ids (6 bytes each) of txids (32 bytes each) under a SipHash key of 16 bytes (BIP 152)."""
+    """Returns the concatenated 6-byte short ids of the concatenated `txids`, under a 16-byte SipHash key (BIP 152)."""
     key, count = sized(key, SIP_KEY_SIZE, "key"), many_txids(txids)
     out = ffi.new(_BYTES, SHORT_ID_SIZE * count)
     lib.pychain_short_ids(out, key, ffi.from_buffer(_BYTES, txids), count)
@@ -20,10 +20,10 @@ def short_ids(key: Bytes, txids: Bytes) -> bytes:
 
 
 def match_short_ids(ids: Bytes, key: Bytes, txids: Bytes) -> list[int] | None:
-    """For each short id the index of the only txid that has it (the first if it is repeated), -1 where there is none,
-    -2 where there are several.
+    """Find the txid that belongs to each short id of a compact block.
 
-    None where two of the short ids are equal, so that they mean nothing.
+    Returns for each short id the first index of its txid, -1 if no txid matches, or -2 if different txids match.
+    Returns None if two of the short ids are equal.
     """
     ids, key, txid_count = records(ids, SHORT_ID_SIZE), sized(key, SIP_KEY_SIZE, "key"), many_txids(txids)
     count = len(ids) // SHORT_ID_SIZE

@@ -1,4 +1,4 @@
-"""Tables of rows by key in the C core's memory. Each call releases the interpreter's lock."""
+"""Hash tables of fixed-size rows that live in the C core's memory. Each call releases the GIL."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ _WORDS = ffi.typeof("uint32_t[]")
 
 
 class Table:
-    """Rows of `size` bytes that begin with distinct keys of 32, in the order in which their keys came.
+    """A hash table of rows of `size` bytes, keyed by their first 32 bytes and kept in insertion order.
 
-    One thread at a time may `put`, while any others read."""
+    One thread at a time may call `put` while any number of others read.
+    """
 
     __slots__ = ("_held", "count", "size")
 
@@ -33,7 +34,7 @@ class Table:
         return Table, (self.size, self.rows())
 
     def put(self, rows: Bytes, *, replace: bool = True) -> None:
-        """Add rows, back to back. Of two with one key the later stays, or the earlier unless `replace`."""
+        """Add concatenated rows. A row replaces an existing row with the same key only if `replace` is true."""
         rows = records(rows, self.size)
         if not rows:
             return
@@ -47,14 +48,14 @@ class Table:
         self.count = count
 
     def get(self, key: bytes) -> bytes | None:
-        """The whole row of a key."""
+        """Returns the whole row for `key`, or None."""
         if not self.count or len(key) != KEY_SIZE:
             return None
         row = ffi.new(_BYTES, self.size)
         return ffi.unpack(row, self.size) if lib.pychain_table_get(row, self._held, key) else None
 
     def rows(self) -> bytes:
-        """All rows, back to back."""
+        """Returns all rows, concatenated."""
         count = self.count
         if not count:
             return b""
@@ -64,8 +65,10 @@ class Table:
 
 
 def look_up(keys: Bytes, tables: Iterable[Table], rest: Callable[[bytes], bytes]) -> bytes:
-    """The row of each key, from the first table that has one. `rest` gets the keys that none has, and gives their rows.
-    Keys and rows are back to back."""
+    """Returns the row for each of the concatenated `keys`, from the first table that has it.
+
+    `rest` is called once with the keys that no table has, and must return their rows in the same order.
+    """
     keys, filled = records(keys, KEY_SIZE), [table for table in tables if table.count]
     if not (keys and filled):
         return keys and rest(keys)

@@ -1,4 +1,4 @@
-"""The transactions of a block in bulk, by the C core. Each call releases the interpreter's lock."""
+"""Parse, apply and verify all transactions of a block at once in the C core. Each call releases the GIL."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ _SHARED = ffi.typeof("pychain_shared *")
 
 
 def transaction_offsets(data: Bytes, start: int, count: int) -> array[int]:
-    """Where up to `count` transactions, back to back from `data[start]` on, begin, and where the last of them ends.
+    """Returns the start offsets of `count` consecutive transactions from `data[start]` on, and the end of the last.
 
-    Fewer than count + 1 offsets mean that at the last one there is no complete transaction.
+    Fewer than count + 1 offsets mean that there is no complete transaction at the last offset.
     """
     data = scan_range(data, start, count)
     offsets = array("I", bytes(4 * (count + 1)))
@@ -45,11 +45,11 @@ def transaction_offsets(data: Bytes, start: int, count: int) -> array[int]:
 
 
 def transfer_rows(data: Bytes, offsets: Offsets) -> tuple[bytes, bytes]:
-    """The fields of n transfers, transfer i being `data[offsets[i]:offsets[i + 1]]`: rows, and the accounts' keys.
+    """Decode the transfers `data[offsets[i]:offsets[i + 1]]`. Returns their rows and the keys of their accounts.
 
-    A row is `u32 sender | u32 recipient | u64 sequence | u64 amount | u64 fee` in the machine's byte order; sender and
-    recipient are indexes into the keys (32 bytes each), in the order of their first appearance, a sender before its
-    recipient. ValueError if something is not a complete transfer.
+    A row is `u32 sender | u32 recipient | u64 sequence | u64 amount | u64 fee` in the machine's byte order. Sender and
+    recipient are indexes into the 32-byte keys, which are in order of first appearance. Raises `ValueError` if an item
+    is not a complete transfer.
     """
     data, offsets = message_offsets(data, offsets)
     count = len(offsets) - 1
@@ -60,7 +60,7 @@ def transfer_rows(data: Bytes, offsets: Offsets) -> tuple[bytes, bytes]:
 
 
 def transaction_types(data: Bytes, offsets: Offsets) -> tuple[bytes, int]:
-    """The type of each of n transactions, and the bytes of the longest one of type 1 (0 if there is none)."""
+    """Returns the type byte of each transaction and the size of the longest single-key transfer, or 0."""
     data, offsets = message_offsets(data, offsets)
     count = len(offsets) - 1
     types = ffi.new(_BYTES, count)
@@ -71,17 +71,18 @@ def transaction_types(data: Bytes, offsets: Offsets) -> tuple[bytes, int]:
 
 
 def transfers_in_bounds(transfers: Bytes) -> int:
-    """How many rows of `transfer_rows` come before the first whose sequence is 2^64 - 1, or whose amount and fee
-    together exceed that."""
+    """Returns how many leading rows of `transfer_rows` have a sequence below 2^64 - 1 and an amount plus fee that fits
+    a u64.
+    """
     transfers = records(transfers, TRANSFER_ROW_SIZE)
     return lib.pychain_transfers_in_bounds(transfers, len(transfers) // TRANSFER_ROW_SIZE)
 
 
 def apply_transfers(accounts: Bytes, transfers: Bytes) -> tuple[bytes, int, int]:
-    """Apply rows of `transfer_rows` to their accounts, up to the first that has the wrong sequence or costs more than
-    its sender has. Returns the accounts then, the number of transfers applied, and their fees.
+    """Apply rows of `transfer_rows` to their accounts, stopping at the first with a wrong sequence or too few funds.
 
-    An account is `32 key | u64 balance | u64 sequence`, little-endian. Sums are modulo 2^64.
+    An account is `32 key | u64 balance | u64 sequence`, little-endian, and sums wrap at 2^64. Returns the updated
+    accounts, the number of transfers applied, and the sum of their fees.
     """
     after, transfers = bytearray(records(accounts, ACCOUNT_SIZE)), records(transfers, TRANSFER_ROW_SIZE)
     fees, count = ffi.new(_NUMBERS, 1), len(transfers) // TRANSFER_ROW_SIZE
@@ -94,7 +95,7 @@ def apply_transfers(accounts: Bytes, transfers: Bytes) -> tuple[bytes, int, int]
 
 
 def read_shared(data: Bytes) -> SharedParts:
-    """The parts of a whole transaction of type 2. SharedError where it has a fault."""
+    """Locate the parts of a multisig transfer (type 2). Raises `SharedError` if it is malformed."""
     data = as_bytes(data, "data")
     shared = ffi.new(_SHARED)
     if fault := lib.pychain_read_shared(shared, data, len(data)):
@@ -104,8 +105,10 @@ def read_shared(data: Bytes) -> SharedParts:
 
 
 def shared_locks(data: Bytes, offsets: Offsets) -> tuple[int, int]:
-    """The latest height and time until which a payment from a shared account is locked, among n transactions,
-    transaction i being `data[offsets[i]:offsets[i + 1]]`. ValueError if one such payment has a fault."""
+    """Returns the highest height lock and the latest time lock of the multisig transfers among some transactions.
+
+    Transaction i is `data[offsets[i]:offsets[i + 1]]`. Raises `ValueError` if a multisig transfer is malformed.
+    """
     data, offsets = message_offsets(data, offsets)
     latest = ffi.new(_WORDS, 2)
     _check(lib.pychain_shared_locks(latest, data, len(data), ffi.from_buffer(_WORDS, offsets), len(offsets) - 1))
@@ -121,7 +124,7 @@ def verify_transfers(
     threads: int = 0,
     shared_prefix: bytes = b"",
 ) -> bytes:
-    """As `signatures.verify_transfers`."""
+    """Check the signatures of many transfers in the C core. See `signatures.verify_transfers` for the arguments."""
     data, starts, ends = extents(data, starts, ends)
     count = len(starts)
     valid, weights = ffi.new(_BYTES, count), seed(entropy)
@@ -132,6 +135,7 @@ def verify_transfers(
 
 
 def _check(answer: int) -> None:
+    """Raise the error for a result code of the core. A code of 0 or more is the index of a malformed transfer."""
     if answer == lib.PYCHAIN_NO_MEMORY:
         raise MemoryError("no memory to read the transfers")
     if answer >= 0:

@@ -1,4 +1,4 @@
-"""The error of this package."""
+"""The error for a kernel that is not available."""
 
 from __future__ import annotations
 
@@ -10,5 +10,5 @@ class KernelError(ValueError):
 
 
 def unavailable(name: str, available: Sequence[str]) -> KernelError:
-    """The error for a kernel `name` that is not among the available ones."""
+    """Returns the error for a kernel `name` that is not among the `available` ones."""
     return KernelError(f"kernel {name!r} is not available on this machine, which has {', '.join(available)}")

@@ -1,4 +1,4 @@
-"""Ed25519 verification by libsodium, one by one: fast, and stricter than the consensus rule."""
+"""Ed25519 verification by libsodium, one signature at a time. Its rule is stricter than the consensus rule."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ _ORDER = 2**252 + 27742317777372353535851937790883648493  # of the base point (R
 
 
 def verify_strict(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
-    """Whether libsodium accepts the signature and its S is canonical: policy, a subset of what `verify` accepts.
+    """Returns whether libsodium accepts the signature and its S is canonical.
 
-    S is checked here too, since a libsodium built in compatibility mode does not. Runs without the interpreter's lock.
+    This is the mempool's policy, and accepts a subset of what `verify` accepts. S is checked here too, because a
+    libsodium built in compatibility mode does not check it. The call releases the GIL.
     """
     from nacl.bindings import crypto_sign_open  # with the core, a node seldom gets here
     from nacl.exceptions import BadSignatureError
@@ -34,9 +35,9 @@ def verify_strict_batch(
     entropy: Entropy = None,
     threads: int = 0,
 ) -> list[bool]:
-    """`verify_strict` for each of n signatures; the three sequences have the same length.
+    """Returns the result of `verify_strict` for each signature. The three sequences must have the same length.
 
-    `entropy` and `threads` only match the native function: one by one, there are neither weights nor threads.
+    `entropy` and `threads` are checked but not used. They exist so that the arguments match the native function's.
     """
     same_length(public_keys, messages, signatures)
     integer(threads, 0, MAX_THREADS, "threads")

@@ -1,4 +1,4 @@
-"""The machine and the build, and how fast a search can be on it, for the reader of a benchmark."""
+"""Facts about the processor and the build that benchmarks report."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class CpuInfo:
-    """The processor's name, those instruction sets it has that the kernels use, the C compiler."""
+    """The processor's name, its instruction sets that the kernels can use, and the C compiler of the core."""
 
     name: str
     features: tuple[str, ...]
@@ -16,13 +16,17 @@ class CpuInfo:
 
 @dataclass(frozen=True)
 class SearchBound:
-    """How fast this CPU allows a kernel to search: nanoseconds of a cycle, and the cycles that a hash takes at least,
-    for one version of the header and for many at once."""
+    """The theoretical limit of a kernel's search speed on this CPU.
+
+    cycle_ns: the duration of a clock cycle.
+    one_version: the fewest cycles that a hash can take with one header version.
+    versions: the fewest cycles that a hash can take with version rolling.
+    """
 
     cycle_ns: float
     one_version: float
     versions: float
 
     def share(self, hashes_per_s: float, *, versions: bool) -> float:
-        """The part of the bound that one thread with this rate reaches, 0 to 1 at the same clock rate."""
+        """Returns the fraction of the limit that one thread reaches. `versions` means version rolling."""
         return hashes_per_s * self.cycle_ns * (self.versions if versions else self.one_version) / 1e9

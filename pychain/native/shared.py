@@ -1,4 +1,4 @@
-"""Payments from shared accounts: their parts and their faults, as the core and its twin name them."""
+"""The parts of a multisig transfer (a payment from a shared account), and the ways in which it can be malformed."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from typing import NamedTuple
 
 
 class SharedFault(IntEnum):
-    """The faults of such a payment."""
+    """The part of a multisig transfer that is malformed."""
 
     MEMO = 1
     CONDITION = 2
     WITNESS = 3
-    """The chosen way does not exist, or needs other signatures or another preimage than there are."""
+    """The chosen spending path does not exist, or the signatures or the preimage have the wrong number or size."""
     PREIMAGE = 4
 
 
 class SharedError(ValueError):
-    """A payment from a shared account has a fault."""
+    """A multisig transfer is malformed."""
 
     def __init__(self, fault: SharedFault) -> None:
         super().__init__(f"a payment from a shared account has a wrong {fault.name.lower()}")
@@ -25,10 +25,15 @@ class SharedError(ValueError):
 
 
 class SharedParts(NamedTuple):
-    """The parts of a payment from a shared account, as offsets into it.
+    """The location of the parts of a multisig transfer.
 
-    body: the end of what is signed; the byte before it is the number of the chosen way. keys: those of that way.
-    signers: a bit for each of them that signs. lock: 0 none, 1 until a height, 2 until a time; until: its value.
+    condition: the offset of the spending condition.
+    body: the end of the signed bytes. The last of them is the index of the chosen spending path.
+    keys: the offset of that path's public keys.
+    signatures: the offset of the signatures.
+    signers: a bit mask of the keys that signed.
+    lock: the kind of the path's timelock: 0 for none, 1 for a height, 2 for a time.
+    until: the height or time at which the timelock ends.
     """
 
     condition: int
@@ -41,8 +46,13 @@ class SharedParts(NamedTuple):
 
 
 class Way(NamedTuple):
-    """One way to spend from a shared account: `needed` of the keys sign; it is locked `until` a height or a time as in
-    `SharedParts`; and it needs the 32 bytes whose SHA-256 is `digest`, if there is one."""
+    """One spending path of a multisig account.
+
+    needed: how many of `keys` must sign.
+    lock: the kind of timelock: 0 for none, 1 for a height, 2 for a time.
+    until: the height or time at which the timelock ends.
+    digest: the hash lock, or empty. Spending then needs the 32 bytes that have this SHA-256.
+    """
 
     needed: int
     keys: tuple[bytes, ...]

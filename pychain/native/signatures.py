@@ -1,8 +1,9 @@
-"""Ed25519 verification by the consensus rule, ZIP-215: one signature, or many at once.
+"""Ed25519 verification under the consensus rule, ZIP-215, for single signatures and batches.
 
-The C core checks a batch by one random combination of its equations and finds failures by bisection, as
-docs/signatures.md explains. Without the core, libsodium's yes is final, since what it accepts ZIP-215 accepts, and its
-no goes to the slow oracle. Only public data comes here: nothing is constant-time, and nothing signs.
+The C core checks a batch as one random linear combination of its equations, and finds invalid signatures by bisection
+(docs/signatures.md). Without the core, libsodium checks first, because ZIP-215 accepts everything that libsodium
+accepts. Only its rejections go to the slow Python implementation. This code handles public data only, so nothing in it
+is constant-time.
 """
 
 from __future__ import annotations
@@ -48,14 +49,18 @@ else:
 
 @cache
 def _in_core() -> bool:
-    """Whether the core has a kernel. Most commands check no signature, and start sooner without its self-test."""
+    """Returns whether the C core has an Ed25519 kernel.
+
+    The self-test runs on first use, because most commands need none.
+    """
     return _is_built and signature_kernels() != []
 
 
 def verify(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
-    """Whether `signature` (64 bytes) is valid for `message` under `public_key` (32 bytes), exactly by ZIP-215.
+    """Returns whether `signature` (64 bytes) is valid for `message` under `public_key` (32 bytes), according to
+    ZIP-215.
 
-    The interpreter's lock is released.
+    The call releases the GIL.
     """
     public_key, message, signature = signed(public_key, message, signature)
     if _in_core() and len(message) <= BUFFER_MAX:
@@ -70,12 +75,13 @@ def verify_batch(
     entropy: Entropy = None,
     threads: int = 0,
 ) -> list[bool]:
-    """`verify` for each of n signatures; the three sequences have the same length.
+    """Returns the result of `verify` for each signature. The three sequences must have the same length.
 
-    `entropy` makes the random weights of the batch: bytes that the makers of the signatures could not predict, used for
-    this batch only. The answer depends on them only with a probability of 2^-128 for each bad signature. The messages
-    have under 4 GiB in all. `threads` is the number of threads that may work, including the caller's; 0 means one per
-    core, if the batch is large enough. The interpreter's lock is released.
+    entropy: the seed of the batch's random weights. It must be fresh and unpredictable for the signers. An invalid
+        signature then passes with a probability of 2^-128. None uses the operating system's entropy.
+    threads: how many threads may work, including the caller's. 0 means one per core if the batch is large enough.
+
+    The messages must total less than 4 GiB. The call releases the GIL.
     """
     arguments = _batch(public_keys, messages, signatures, entropy, threads)
     if not _in_core():
@@ -90,10 +96,10 @@ def verify_strict_batch(
     entropy: Entropy = None,
     threads: int = 0,
 ) -> list[bool]:
-    """`verify_strict` for each of n signatures; otherwise as `verify_batch`.
+    """Returns the result of `verify_strict` for each signature. The arguments are those of `verify_batch`.
 
-    The core answers if the key and R are canonical points of the group of prime order, as all honest ones are: there
-    the two rules agree. libsodium itself checks the others, one by one.
+    The C core decides if the key and R are canonical points of the prime-order group, as all honest ones are, because
+    the two rules agree there. libsodium checks the other signatures one at a time.
     """
     if not _in_core():
         return _libsodium.verify_strict_batch(public_keys, messages, signatures, entropy, threads)
@@ -105,9 +111,9 @@ def verify_strict_batch(
 
 
 def is_canonical_large_order(public_key: Bytes) -> bool:
-    """Whether `public_key` (32 bytes) is the one canonical encoding of a point whose order is not 1, 2, 4 or 8.
+    """Returns whether `public_key` is the canonical encoding of a point whose order is not 1, 2, 4 or 8.
 
-    Under a key of small order every message has valid signatures that anyone can write, so no coin may be paid to it.
+    Anyone can forge signatures for a key of small order, so coins must not be paid to one.
     """
     if not _in_core():
         return ed25519.is_canonical_large_order(public_key)
@@ -121,7 +127,7 @@ def _batch(
     entropy: Entropy,
     threads: int,
 ) -> tuple[bytes, bytes, array[int], bytes, bytes | None, int]:
-    """The arguments of a batch in the core's form."""
+    """Check the arguments of a batch, and return them as the concatenated buffers that the C core takes."""
     same_length(public_keys, messages, signatures)
     integer(threads, 0, MAX_THREADS, "threads")
     keys = joined_sized(public_keys, PUBLIC_KEY_SIZE, "public key")
@@ -138,11 +144,14 @@ def verify_transfers(
     threads: int = 0,
     shared_prefix: bytes = b"",
 ) -> bytes:
-    """For each transfer `data[starts[i]:ends[i]]` a byte: 1 if its signatures are valid by ZIP-215, else 0.
+    """Returns one byte for each transfer `data[starts[i]:ends[i]]`: 1 if its signatures are valid under ZIP-215, else
+    0.
 
-    A signature covers `prefix` and its transfer up to the signature; those of a payment from a shared account cover
-    `shared_prefix` and its body. `entropy` and `threads` as for `verify_batch`. ValueError if something is not a
-    complete transfer.
+    prefix: the bytes that precede a single-key transfer in the signed message.
+    shared_prefix: the bytes that precede the body of a multisig transfer in the signed message.
+    entropy, threads: as in `verify_batch`.
+
+    Raises `ValueError` if an item is not a complete transfer.
     """
     check = verify_transfers_in_core if _in_core() else verify_transfers_one_by_one
     return check(data, starts, ends, prefix, entropy, threads, shared_prefix)

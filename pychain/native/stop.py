@@ -15,7 +15,7 @@ class StopFlag:
         self.cell = bytearray(1)
 
     def set(self) -> None:
-        """End all searches with this flag; those that start later end at once."""
+        """Stop all searches that use this flag. Searches that start later return at once."""
         self.cell[0] = 1
 
     def clear(self) -> None:

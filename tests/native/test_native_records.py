@@ -142,8 +142,8 @@ def test_touches_name_senders_and_recipients(pairs: list[tuple[int, int]], first
     [
         (bytes(33), [0], [0], 0, "buffer must be a multiple of 32 bytes, not 33"),
         (bytes(32), [0], [], 0, "as many senders as recipients, not 1 and 0"),
-        (bytes(32), [1], [0], 0, "a sender or recipient is none of the keys"),
-        (bytes(32), [0], [1], 0, "a sender or recipient is none of the keys"),
+        (bytes(32), [1], [0], 0, "beyond the list of keys"),
+        (bytes(32), [0], [1], 0, "beyond the list of keys"),
         (bytes(32), [-1], [0], 0, "senders must be integers of 32 bits"),
         (bytes(32), [0], [0], 2**64 - 1, "first 18446744073709551615 is not within"),
     ],

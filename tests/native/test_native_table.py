@@ -78,7 +78,7 @@ def test_core_and_twin_agree_at_the_ends_of_64_bits(
         (lambda door: door.look_up(bytes(33), [], bytes), "multiple of 32"),
         (lambda door: door.look_up(b"k" * 32, [door.Table(40, bytes(40))], bytes), "must be 40 bytes"),
         (lambda door: door.look_up(bytes(32), [door.Table(n, bytes(n)) for n in (40, 48)], bytes), "of one size"),
-        (lambda door: door.apply_transfers(b"", bytes(32)), "none of the keys"),
+        (lambda door: door.apply_transfers(b"", bytes(32)), "beyond the list of keys"),
         (lambda door: door.apply_transfers(bytes(47), b""), "multiple of 48"),
         (lambda door: door.transaction_types(b"ab", [0, 3]), "do not rise"),
         (lambda door: door.transaction_types(b"ab", [2, 2]), "do not rise"),

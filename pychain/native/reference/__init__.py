@@ -1,7 +1,7 @@
-"""The pure-Python twin of the C core: the oracle of its tests, the baseline of its benchmarks, and the fallback.
+"""The pure-Python version of the C core. It is the fallback, the oracle of the tests and the baseline of benchmarks.
 
-Same functions, same arguments, same errors as `pychain.native`. Hashes come from hashlib; `verify` is ZIP-215 written
-out, several milliseconds a signature.
+Its functions have the same arguments and errors as those of `pychain.native`. Hashes come from hashlib. `verify`
+implements ZIP-215 directly and takes several milliseconds for a signature.
 """
 
 from __future__ import annotations
@@ -90,31 +90,30 @@ kernel = "sha256:reference"
 
 
 def kernels() -> list[str]:
-    """The only kernel without C."""
+    """Returns the available kernels. Without the C core there is only one."""
     return [kernel]
 
 
 def kernel_in_use() -> str:
-    """The same kernel."""
+    """Returns the name of the only kernel."""
     return kernel
 
 
 def use(name: str) -> None:
-    """Accept the only name; raises `KernelError` for any other."""
+    """Raise `KernelError` unless `name` is the only kernel."""
     if name != kernel:
         raise unavailable(name, kernels())
 
 
 def release_memory() -> None:
-    """Python cannot: the C library keeps what was freed."""
+    """Do nothing, because Python cannot make the C library return freed memory."""
 
 
 def search_bound(name: str | None = None) -> SearchBound | None:
-    """Not known for Python."""
+    """Returns None, because no speed limit is known for the Python search."""
     return None
 
 
 def cpu() -> CpuInfo:
-    """The machine as the interpreter knows it; there are no instruction sets to look for, and no compiler was
-    used."""
+    """Returns the machine's architecture, without instruction sets and without a compiler."""
     return CpuInfo(name=platform.machine(), features=(), compiler="none")

@@ -35,7 +35,7 @@ IDENTITY: Point = (0, 1, 1, 0)
 
 
 def add(p: Point, q: Point) -> Point:
-    """p + q, complete on this curve (RFC 8032, 5.1.4)."""
+    """Returns p + q. The formula is complete on this curve (RFC 8032, 5.1.4)."""
     x1, y1, z1, t1 = p
     x2, y2, z2, t2 = q
     a = (y1 - x1) * (y2 - x2) % P
@@ -47,7 +47,7 @@ def add(p: Point, q: Point) -> Point:
 
 
 def double(p: Point) -> Point:
-    """p + p (RFC 8032, 5.1.4)."""
+    """Returns p + p (RFC 8032, 5.1.4)."""
     x, y, z, _ = p
     a = x * x % P
     b = y * y % P
@@ -69,12 +69,12 @@ def is_identity(p: Point) -> bool:
 
 
 def times_cofactor(p: Point) -> Point:
-    """[8]p, which is the identity for the eight points of small order and for no other."""
+    """Returns [8]p, which is the identity only for the eight points of small order."""
     return double(double(double(p)))
 
 
 def decompress(encoding: bytes) -> Point | None:
-    """The point of a 32-byte encoding by ZIP-215's rules, or None if there is none.
+    """Returns the point that 32 bytes encode under ZIP-215's rules, or None if they encode no point.
 
     y may be P or more, and x = 0 may carry the sign bit; RFC 8032 refuses both.
     """
@@ -93,7 +93,7 @@ def decompress(encoding: bytes) -> Point | None:
 
 
 def compress(p: Point) -> bytes:
-    """The canonical 32-byte encoding of a point (RFC 8032, 5.1.2)."""
+    """Returns the canonical 32-byte encoding of a point (RFC 8032, 5.1.2)."""
     x, y, z, _ = p
     inverse = pow(z, -1, P)
     x, y = x * inverse % P, y * inverse % P
@@ -101,7 +101,7 @@ def compress(p: Point) -> bytes:
 
 
 def _base_point() -> Point:
-    """The base point: y = 4/5, x even (RFC 8032, 5.1)."""
+    """Returns the base point, which has y = 4/5 and an even x (RFC 8032, 5.1)."""
     point = decompress((4 * pow(5, -1, P) % P).to_bytes(PUBLIC_KEY_SIZE, "little"))
     assert point is not None
     return point
@@ -111,7 +111,7 @@ BASE = _base_point()
 
 
 def double_multiply(m: int, p: Point, n: int, q: Point) -> Point:
-    """[m]p + [n]q in one pass over the bits of both (Straus's method)."""
+    """Returns [m]p + [n]q, computed in one pass over the bits of both (Straus's method)."""
     table = (None, p, q, add(p, q))
     total = IDENTITY
     for bit in reversed(range(max(m.bit_length(), n.bit_length()))):
@@ -123,14 +123,14 @@ def double_multiply(m: int, p: Point, n: int, q: Point) -> Point:
 
 
 def challenge(r: bytes, public_key: bytes, message: bytes) -> int:
-    """k = SHA-512(R | A | message) over the encodings as given, modulo L."""
+    """Returns k = SHA-512(R | A | message) over the encodings as given, modulo L."""
     return int.from_bytes(sha512(r + public_key + message).digest(), "little") % L
 
 
 def verify(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
-    """Whether `signature` (64 bytes: R, S) is valid for `message` under `public_key` (32 bytes: A), by ZIP-215.
+    """Returns whether `signature` (R, S) is valid for `message` under `public_key` (A), according to ZIP-215.
 
-    S < L, A and R decompress, and [8][S]B = [8]R + [8][k]A with k the `challenge`.
+    It is valid if S < L, A and R decompress, and [8][S]B = [8]R + [8][k]A, where k is the `challenge`.
     """
     public_key, message, signature = signed(public_key, message, signature)
     s = int.from_bytes(signature[32:], "little")
@@ -149,9 +149,9 @@ def verify_batch(
     entropy: Entropy = None,
     threads: int = 0,
 ) -> list[bool]:
-    """`verify` for each of n signatures; the three sequences have the same length.
+    """Returns the result of `verify` for each signature. The three sequences must have the same length.
 
-    `entropy` and `threads` only match the native function: one by one, there are neither weights nor threads.
+    `entropy` and `threads` are checked but not used. They exist so that the arguments match the native function's.
     """
     same_length(public_keys, messages, signatures)
     integer(threads, 0, MAX_THREADS, "threads")
@@ -160,9 +160,9 @@ def verify_batch(
 
 
 def is_canonical_large_order(public_key: Bytes) -> bool:
-    """Whether `public_key` is the one canonical encoding of a point whose order is not 1, 2, 4 or 8.
+    """Returns whether `public_key` is the canonical encoding of a point whose order is not 1, 2, 4 or 8.
 
-    Under a key of small order every message has valid signatures that anyone can write, so no coin may be paid to it.
+    Anyone can forge signatures for a key of small order, so coins must not be paid to one.
     """
     public_key = sized(public_key, PUBLIC_KEY_SIZE, "public key")
     point = decompress(public_key)

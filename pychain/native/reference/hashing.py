@@ -1,4 +1,4 @@
-"""Double SHA-256, merkle roots and the nonce search, in Python on hashlib: short, and right by inspection."""
+"""Double SHA-256, merkle roots and the nonce search in Python, using hashlib."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ def _double(data: bytes) -> bytes:
 
 
 def sha256d(data: Bytes) -> bytes:
-    """SHA-256 of the SHA-256 of `data`: 32 bytes."""
+    """Returns the double SHA-256 of `data` (32 bytes)."""
     return _double(as_bytes(data, "data"))
 
 
 def sha256d_many(buffer: Bytes, offsets: Offsets) -> bytes:
-    """The double hashes of n messages in one buffer, 32 * n bytes; message i is `buffer[offsets[i]:offsets[i + 1]]`."""
+    """Returns the concatenated double hashes of the messages `buffer[offsets[i]:offsets[i + 1]]`."""
     buffer, offsets = message_offsets(buffer, offsets)
     for index, offset in enumerate(offsets):
         if offset > len(buffer) or (index > 0 and offset < offsets[index - 1]):
@@ -43,21 +43,21 @@ def sha256d_many(buffer: Bytes, offsets: Offsets) -> bytes:
 
 
 def sha256d_records(buffer: Bytes, size: int) -> bytes:
-    """The double hashes of n records of `size` bytes each, back to back: 32 * n bytes."""
+    """Returns the concatenated double hashes of the records of `size` bytes in `buffer`."""
     buffer = records(buffer, size)
     return b"".join(_double(buffer[at : at + size]) for at in range(0, len(buffer), size))
 
 
 def header_hash(header: Bytes) -> bytes:
-    """The hash of an 80-byte block header, in internal order."""
+    """Returns the hash of an 80-byte block header, in internal byte order."""
     return _double(sized(header, HEADER_SIZE, "header"))
 
 
 def merkle_root_checked(hashes: Bytes) -> tuple[bytes, bool]:
-    """Merkle root of the leaves in `hashes` (32 bytes each, at least one), and whether the tree is mutated.
+    """Returns the merkle root of the concatenated 32-byte `hashes`, and whether the tree is mutated.
 
-    Mutated (CVE-2012-2459): at some level, before an odd last node is paired with itself, nodes 2i and 2i + 1 are
-    equal, so that another list of leaves has the same root.
+    A tree is mutated (CVE-2012-2459) if nodes 2i and 2i + 1 of some level are equal before an odd last node is paired
+    with itself. Another list of leaves then has the same root.
     """
     hashes = merkle_leaves(hashes)
     level = [hashes[at : at + HASH_SIZE] for at in range(0, len(hashes), HASH_SIZE)]
@@ -71,14 +71,17 @@ def merkle_root_checked(hashes: Bytes) -> tuple[bytes, bool]:
 
 
 def merkle_root(hashes: Bytes) -> bytes:
-    """Merkle root of the leaves in `hashes` (32 bytes each, at least one)."""
+    """Returns the merkle root of the concatenated 32-byte `hashes`. There must be at least one."""
     return merkle_root_checked(hashes)[0]
 
 
 def _scan(
     header: Bytes, versions: Sequence[int] | None, target: int, start: int, count: int, stop: StopFlag | None, room: int
 ) -> tuple[list[tuple[int, int]], int]:
-    """The first `room` hits of the range, each a nonce and the index of its version, and the hashes tried for them."""
+    """Search a nonce range until `room` hashes meet the target.
+
+    Returns the hits as (nonce, index into `versions`), and the number of hashes tried.
+    """
     header = sized(header, HEADER_SIZE, "header")
     words = [header[:4]] if versions is None else [word.to_bytes(4, "little") for word in version_words(versions)]
     search_range(target, start, count)
@@ -97,10 +100,10 @@ def _scan(
 
 
 def search(header: Bytes, target: int, start: int, count: int, stop: StopFlag | None = None) -> tuple[int | None, int]:
-    """The first nonce in start to start + count - 1 that gives `header` a hash <= `target`, and the nonces tried.
+    """Search `count` nonces from `start` on for one that gives `header` a hash <= `target`.
 
-    The header's own nonce is ignored. The range may not pass 2^32. A search that was stopped, or that found nothing,
-    returns None and how far it came.
+    The header's own nonce is ignored, and the range must end at or before 2^32. Returns the first such nonce and the
+    number of nonces tried. The nonce is None if there is none in the range or if `stop` was set.
     """
     hits, done = _scan(header, None, target, start, count, stop, room=1)
     return (hits[0][0] if hits else None), done
@@ -109,7 +112,7 @@ def search(header: Bytes, target: int, start: int, count: int, stop: StopFlag | 
 def search_all(
     header: Bytes, target: int, start: int, count: int, stop: StopFlag | None = None
 ) -> tuple[list[int], int]:
-    """Every nonce of the range that meets the target, ascending, and the nonces tried; otherwise as `search`."""
+    """Like `search`, but returns every nonce of the range that meets the target, in ascending order."""
     hits, done = _scan(header, None, target, start, count, stop, room=count + 1)
     return [nonce for nonce, _ in hits], done
 
@@ -117,10 +120,9 @@ def search_all(
 def search_rolling(
     header: Bytes, versions: Sequence[int], target: int, start: int, count: int, stop: StopFlag | None = None
 ) -> tuple[tuple[int, int] | None, int]:
-    """The first (nonce, version) that gives `header` a hash <= `target`, and the hashes tried.
+    """Like `search`, but also rolls the header's version. Returns the first (nonce, version) and the hashes tried.
 
-    Each nonce of the range is tried with each of up to `MAX_VERSIONS` versions (of 32 bits, signed or not), in that
-    order, before the next nonce; the header's own version is ignored. Otherwise as `search`.
+    Each nonce is tried with all `versions` (at most `MAX_VERSIONS`) before the next nonce.
     """
     hits, done = _scan(header, versions, target, start, count, stop, room=1)
     return ((hits[0][0], versions[hits[0][1]]) if hits else None), done

@@ -1,4 +1,4 @@
-"""Records of one size in Python."""
+"""Build, sort and split buffers of fixed-size records in Python. `pychain.native` documents the formats."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from pychain.native._arguments import (
 
 
 def sort_records(parts: Sequence[Bytes], size: int) -> memoryview:
-    """Records of `size` bytes each, back to back in several parts, in rising order as bytes."""
+    """Returns the records of `size` bytes from all `parts` in one buffer, sorted as byte strings."""
     data = b"".join(sortable_records(parts, size))
     return memoryview(b"".join(sorted([data[at : at + size] for at in range(0, len(data), size)])))
 
 
 def record_runs(data: bytes | memoryview, size: int, key: int, longest: int) -> array[int]:
-    """Where runs of neighbours that share their first `key` bytes begin, by number; see `pychain.native`."""
+    """Returns the index at which each run of at most `longest` records with the same first `key` bytes begins."""
     record_runs_of(data, size, key, longest)
     starts = array("I")
     for number, at in enumerate(range(0, len(data), size)):
@@ -38,14 +38,14 @@ def record_runs(data: bytes | memoryview, size: int, key: int, longest: int) -> 
 
 
 def record_fields(data: Bytes, size: int, *fields: tuple[int, int]) -> bytes:
-    """Some bytes of each record; see `pychain.native`."""
+    """Returns the (start, end) byte ranges `fields` of every record of `size` bytes, all concatenated."""
     data = records(data, size)
     field_bounds(fields, size)
     return b"".join([data[at + begin : at + end] for at in range(0, len(data), size) for begin, end in fields])
 
 
 def filled_slots(hashes: array[int], size: int) -> array[int]:
-    """A hash table for items with these hashes; see `pychain.native`."""
+    """Build a hash table with linear probing. Each slot holds the index of an item plus 1, or 0 if it is free."""
     table_of(hashes, size)
     slots, mask = array("I", bytes(4 * size)), size - 1
     for number, item in enumerate(hashes, 1):
@@ -57,7 +57,7 @@ def filled_slots(hashes: array[int], size: int) -> array[int]:
 
 
 def touches(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> bytes:
-    """The accounts of transactions, a key and a number each; see `pychain.native`."""
+    """Returns the history index records, a key and a transaction number each, for every sender and recipient."""
     keys, senders, recipients = named_keys(keys, senders, recipients, first)
     one_by_one = [keys[at : at + PUBLIC_KEY_SIZE] for at in range(0, len(keys), PUBLIC_KEY_SIZE)]
     made = []
@@ -71,7 +71,7 @@ def touches(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> b
 
 
 def numbered(keys: Bytes, first: int) -> bytes:
-    """Each key with its number; see `pychain.native`."""
+    """Returns each of the concatenated 32-byte `keys` followed by a big-endian u64 that counts up from `first`."""
     keys = keys_from(keys, first)
     starts = enumerate(range(0, len(keys), KEY_SIZE), first)
     return b"".join([keys[at : at + KEY_SIZE] + number.to_bytes(8, "big") for number, at in starts])

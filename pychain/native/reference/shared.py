@@ -1,4 +1,4 @@
-"""Payments from shared accounts, read in Python. The bytes are those of `pychain.chain.condition`."""
+"""Parse multisig transfers in Python. `pychain.chain.condition` defines the format."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pychain.native.shared import SharedError, SharedFault, SharedParts, Way
 
 MAX_WAYS = 8
 MAX_KEYS = 16
-"""Of all ways together."""
+"""The limit for all spending paths together."""
 MAX_MEMO = 512
 TIME_LOCK = 2
 HEAD = struct.Struct("<BHQ32sQQH")
@@ -32,11 +32,14 @@ DOMAIN = b"pychain/condition/v1"
 
 
 def read_ways(data: bytes, at: int) -> tuple[list[Way], list[int], int]:
-    """The ways of the condition that begins at an offset, the offsets of their keys, and where the condition ends.
-    IndexError or struct.error where the data end too early, ValueError where it is none."""
+    """Parse the spending condition that begins at `data[at]`.
+
+    Returns its spending paths, the offset of each path's keys, and the offset of its end. Raises `IndexError` or
+    `struct.error` if the data ends too early, and `ValueError` if the condition is invalid.
+    """
     count, keys, at = data[at + 1], 0, at + 2
     if not 1 <= count <= MAX_WAYS:
-        raise ValueError(f"a condition has 1 to {MAX_WAYS} ways, not {count}")
+        raise ValueError(f"a condition has 1 to {MAX_WAYS} spending paths, not {count}")
     ways, places = [], []
     for _ in range(count):
         needed, members = data[at], data[at + 1]
@@ -51,20 +54,20 @@ def read_ways(data: bytes, at: int) -> tuple[list[Way], list[int], int]:
         owners = tuple([data[start : start + PUBLIC_KEY_SIZE] for start in range(at + 2, end, PUBLIC_KEY_SIZE)])
         at = end + _LOCK.size + HASH_SIZE * has_digest
         if lock > TIME_LOCK or has_digest > 1 or at > len(data):
-            raise ValueError("a way has an unknown kind of lock, or no whole hash")
+            raise ValueError("a spending path has an unknown kind of timelock or an incomplete hash lock")
         if len(set(owners)) < members:
-            raise ValueError("a key stands twice in one way")
+            raise ValueError("a key appears twice in one spending path")
         ways.append(Way(needed, owners, lock, until, data[end + _LOCK.size : at]))
     return ways, places, at
 
 
 def account_of(condition: bytes) -> bytes:
-    """The account of a condition."""
+    """Returns the account id of an encoded spending condition."""
     return sha256(sha256(DOMAIN + condition).digest()).digest()
 
 
 def read_shared(data: Bytes) -> SharedParts:
-    """The parts of a whole transaction of type 2. SharedError where it has a fault."""
+    """Locate the parts of a multisig transfer (type 2). Raises `SharedError` if it is malformed."""
     data = as_bytes(data, "data")
     if len(data) < _LEAST or (memo := HEAD.unpack_from(data)[-1]) > MAX_MEMO:
         raise SharedError(SharedFault.MEMO)
@@ -85,7 +88,7 @@ def read_shared(data: Bytes) -> SharedParts:
 
 
 def is_shared(data: bytes, start: int, end: int) -> SharedParts | None:
-    """The parts of a payment from a shared account that has no fault and fills its place; else None."""
+    """Returns the parts of `data[start:end]` if it is exactly one well-formed multisig transfer, and None otherwise."""
     whole = data[start:end]
     if end > len(data) or whole[:1] != b"\2" or len(whole) != 3 + int.from_bytes(whole[1:3], "little"):
         return None
@@ -96,7 +99,7 @@ def is_shared(data: bytes, start: int, end: int) -> SharedParts | None:
 
 
 def signed_parts(whole: bytes, parts: SharedParts) -> list[tuple[bytes, bytes]]:
-    """The key and the signature of each signer, in order."""
+    """Returns the (public key, signature) of each signer of a multisig transfer, in order."""
     signers = [number for number in range(16) if parts.signers >> number & 1]
     keys = [parts.keys + PUBLIC_KEY_SIZE * number for number in signers]
     signatures = range(parts.signatures, parts.signatures + SIGNATURE_SIZE * len(signers), SIGNATURE_SIZE)
@@ -107,8 +110,10 @@ def signed_parts(whole: bytes, parts: SharedParts) -> list[tuple[bytes, bytes]]:
 
 
 def shared_locks(data: Bytes, offsets: Offsets) -> tuple[int, int]:
-    """The latest height and time until which a payment from a shared account is locked, among n transactions,
-    transaction i being `data[offsets[i]:offsets[i + 1]]`. ValueError if one such payment has a fault."""
+    """Returns the highest height lock and the latest time lock of the multisig transfers among some transactions.
+
+    Transaction i is `data[offsets[i]:offsets[i + 1]]`. Raises `ValueError` if a multisig transfer is malformed.
+    """
     data, offsets = message_offsets(data, offsets)
     latest = array("I", (0, 0, 0))
     for index in range(len(offsets) - 1):

@@ -1,5 +1,4 @@
-"""The short ids of compact blocks, in Python: SipHash-2-4 (Aumasson and Bernstein, 2012) of each txid, cut to 6
-bytes."""
+"""The short ids of compact blocks in Python: 6 bytes of a txid's SipHash-2-4 (Aumasson and Bernstein, 2012)."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ _WORD = 2**64
 
 
 def siphash(key: bytes, data: bytes) -> int:
-    """SipHash-2-4 of some data under a key of 16 bytes."""
+    """Returns SipHash-2-4 of `data` under a 16-byte key."""
     k0, k1 = int.from_bytes(key[:8], "little"), int.from_bytes(key[8:], "little")
     v = [k0 ^ 0x736F6D6570736575, k1 ^ 0x646F72616E646F6D, k0 ^ 0x6C7967656E657261, k1 ^ 0x7465646279746573]
     whole = len(data) // 8 * 8
@@ -50,7 +49,7 @@ def _rotated(word: int, bits: int) -> int:
 
 
 def short_ids(key: Bytes, txids: Bytes) -> bytes:
-    """The short ids (6 bytes each) of txids (32 bytes each) under a SipHash key of 16 bytes (BIP 152)."""
+    """Returns the concatenated 6-byte short ids of the concatenated `txids`, under a 16-byte SipHash key (BIP 152)."""
     key, count = sized(key, SIP_KEY_SIZE, "key"), many_txids(txids)
     data = as_bytes(txids, "txids")
     hashes = [siphash(key, data[HASH_SIZE * index : HASH_SIZE * (index + 1)]) for index in range(count)]
@@ -58,10 +57,10 @@ def short_ids(key: Bytes, txids: Bytes) -> bytes:
 
 
 def match_short_ids(ids: Bytes, key: Bytes, txids: Bytes) -> list[int] | None:
-    """For each short id the index of the only txid that has it (the first if it is repeated), -1 where there is none,
-    -2 where there are several.
+    """Find the txid that belongs to each short id of a compact block.
 
-    None where two of the short ids are equal, so that they mean nothing.
+    Returns for each short id the first index of its txid, -1 if no txid matches, or -2 if different txids match.
+    Returns None if two of the short ids are equal.
     """
     wanted = _split(records(ids, SHORT_ID_SIZE), SHORT_ID_SIZE)
     matches: dict[bytes, dict[bytes, int]] = {short_id: {} for short_id in wanted}

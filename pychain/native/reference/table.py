@@ -1,4 +1,4 @@
-"""Tables of rows by key in Python."""
+"""Hash tables of fixed-size rows in Python."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pychain.native._arguments import KEY_SIZE, Bytes, records, row_size, same_r
 
 
 class Table:
-    """Rows of `size` bytes that begin with distinct keys of 32; see `pychain.native`."""
+    """A hash table of rows of `size` bytes, keyed by their first 32 bytes and kept in insertion order."""
 
     __slots__ = ("_rows", "count", "size")
 
@@ -32,7 +32,7 @@ class Table:
 
 
 def look_up(keys: Bytes, tables: Iterable[Table], rest: Callable[[bytes], bytes]) -> bytes:
-    """The row of each key, from the first table that has one, or else from `rest`; see `pychain.native`."""
+    """Returns the row for each key from the first table that has it. `rest` supplies the rows that no table has."""
     keys, filled = records(keys, KEY_SIZE), [table for table in tables if table.count]
     if not (keys and filled):
         return keys and rest(keys)

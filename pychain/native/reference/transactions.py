@@ -1,6 +1,6 @@
-"""A block's transactions in bulk, in Python: their offsets, the transfers' fields, whether the signatures are valid.
+"""Parse, apply and verify all transactions of a block at once in Python.
 
-The bytes are those of `pychain.chain.transaction`.
+`pychain.chain.transaction` defines the format.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ _ACCOUNT = struct.Struct("<32sQQ")
 _U64 = 2**64 - 1
 _COINBASE_BYTES, _EXTRA_SIZE = 46, 45
 _LATER = struct.Struct("<BH")
-"""The type of a later version, and the length of what follows."""
+"""The prefix of a transaction of type 2 or above: the type, and the length of the rest."""
 _LATER_BYTES = _TRANSFER.size + SIGNATURE_SIZE
 
 
 def _end(data: bytes, start: int) -> int | None:
-    """Where the transaction at `start` ends; None if it is incomplete or too short for its type."""
+    """Returns the end offset of the transaction at `start`, or None if it is incomplete or too short for its type."""
     end = None
     if data[start : start + 1] == b"\1" and start + _TRANSFER.size <= len(data):
         end = start + _TRANSFER.size + int(_TRANSFER.unpack_from(data, start)[-1]) + SIGNATURE_SIZE
@@ -52,9 +52,9 @@ def _end(data: bytes, start: int) -> int | None:
 
 
 def transaction_offsets(data: Bytes, start: int, count: int) -> array[int]:
-    """Where up to `count` transactions, back to back from `data[start]` on, begin, and where the last of them ends.
+    """Returns the start offsets of `count` consecutive transactions from `data[start]` on, and the end of the last.
 
-    Fewer than count + 1 offsets mean that at the last one there is no complete transaction.
+    Fewer than count + 1 offsets mean that there is no complete transaction at the last offset.
     """
     data = scan_range(data, start, count)
     offsets = array("I", [start])
@@ -64,11 +64,11 @@ def transaction_offsets(data: Bytes, start: int, count: int) -> array[int]:
 
 
 def transfer_rows(data: Bytes, offsets: Offsets) -> tuple[bytes, bytes]:
-    """The fields of n transfers, transfer i being `data[offsets[i]:offsets[i + 1]]`: rows, and the accounts' keys.
+    """Decode the transfers `data[offsets[i]:offsets[i + 1]]`. Returns their rows and the keys of their accounts.
 
-    A row is `u32 sender | u32 recipient | u64 sequence | u64 amount | u64 fee` in the machine's byte order; sender and
-    recipient are indexes into the keys (32 bytes each), in the order of their first appearance, a sender before its
-    recipient. ValueError if something is not a complete transfer.
+    A row is `u32 sender | u32 recipient | u64 sequence | u64 amount | u64 fee` in the machine's byte order. Sender and
+    recipient are indexes into the 32-byte keys, which are in order of first appearance. Raises `ValueError` if an item
+    is not a complete transfer.
     """
     data, offsets = message_offsets(data, offsets)
     indexes: dict[bytes, int] = {}
@@ -88,7 +88,7 @@ def transfer_rows(data: Bytes, offsets: Offsets) -> tuple[bytes, bytes]:
 
 
 def transaction_types(data: Bytes, offsets: Offsets) -> tuple[bytes, int]:
-    """The type of each of n transactions, and the bytes of the longest one of type 1 (0 if there is none)."""
+    """Returns the type byte of each transaction and the size of the longest single-key transfer, or 0."""
     data, offsets = message_offsets(data, offsets)
     if not all(start < end <= len(data) for start, end in pairwise(offsets)):
         raise not_rising()
@@ -97,7 +97,9 @@ def transaction_types(data: Bytes, offsets: Offsets) -> tuple[bytes, int]:
 
 
 def transfers_in_bounds(transfers: Bytes) -> int:
-    """How many rows of `transfer_rows` come before the first that is out of bounds; see `pychain.native`."""
+    """Returns how many leading rows of `transfer_rows` have a sequence below 2^64 - 1 and an amount plus fee that fits
+    a u64.
+    """
     count = 0
     for _, _, sequence, amount, fee in _ROW.iter_unpack(records(transfers, _ROW.size)):
         if sequence == _U64 or amount + fee > _U64:
@@ -107,7 +109,10 @@ def transfers_in_bounds(transfers: Bytes) -> int:
 
 
 def apply_transfers(accounts: Bytes, transfers: Bytes) -> tuple[bytes, int, int]:
-    """The accounts after as many transfers as can be applied, their number, and their fees; see `pychain.native`."""
+    """Apply transfer rows until one fails.
+
+    Returns the updated accounts, the number applied, and the sum of their fees.
+    """
     rows = list(_ACCOUNT.iter_unpack(records(accounts, _ACCOUNT.size)))
     keys, balances, sequences = ([row[column] for row in rows] for column in range(3))
     applied = fees = 0
@@ -133,11 +138,10 @@ def verify_transfers(
     threads: int = 0,
     shared_prefix: bytes = b"",
 ) -> bytes:
-    """For each transfer `data[starts[i]:ends[i]]` a byte: 1 if its signatures are valid by ZIP-215, else 0.
+    """Returns one byte for each transfer `data[starts[i]:ends[i]]`: 1 if its signatures are valid under ZIP-215, else
+    0.
 
-    A signature covers `prefix` and its transfer up to the signature; those of a payment from a shared account cover
-    `shared_prefix` and its body. `entropy` and `threads` as for `verify_batch`. ValueError if something is not a
-    complete transfer.
+    See `pychain.native.verify_transfers` for the arguments. Raises `ValueError` if an item is not a complete transfer.
     """
     data, starts, ends = extents(data, starts, ends)
     seed(entropy)
