@@ -1,4 +1,4 @@
-"""Commands: one thin file per group; the packages below do the work."""
+"""The `pychain` command line. Each command or group has its own module, and calls the packages below for the work."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ import sys
 from typing import NoReturn
 
 NEW_OBJECTS = 20_000
-"""Between two garbage collections. Loading modules makes several times as many, and little of that is garbage."""
+"""Allocations between two garbage collections. Imports create many objects, and few of them are garbage."""
 
 
 def begin() -> NoReturn:
-    """The `pychain` command. Ctrl-C ends it without a word, also while its modules are loaded."""
+    """Entry point of the `pychain` command. Ctrl-C during the imports exits without a traceback."""
     if sys.platform == "win32":
         sys.exit("pychain does not run on Windows. Install it in WSL 2 (Windows Subsystem for Linux).")
     if os.getpid() == 1:  # the first process of a container, which would otherwise ignore `docker stop`
@@ -32,4 +32,4 @@ def begin() -> NoReturn:
     try:
         main()
     finally:
-        gc.freeze()  # or the interpreter ends with collections of all modules, a tenth of a short command's time
+        gc.freeze()  # skips the final garbage collections, which take a tenth of a short command's time

@@ -1,4 +1,4 @@
-"""Write the reference of the commands, docs/commands.md, to standard output, or with `settings` docs/settings.md."""
+"""Print the command reference (docs/commands.md), or with the argument `settings` print docs/settings.md."""
 
 from __future__ import annotations
 

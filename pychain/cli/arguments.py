@@ -1,4 +1,7 @@
-"""Arguments that several commands take, checked while the line is parsed, so that a mistake is wrong usage."""
+"""Argument types and click callbacks that several commands share.
+
+They validate while the command line is parsed, so that a bad value is a usage error (exit code 2).
+"""
 
 from __future__ import annotations
 
@@ -18,13 +21,13 @@ from pychain.system.reading import found
 
 MAX_HEIGHT_DIGITS = 10
 MAX_QUOTED = 70
-"""Characters of a refused id that are quoted: some more than it should have."""
+"""Maximum number of characters of an invalid hash that an error quotes."""
 TIP = "tip"
 _NAMED_BLOCKS: dict[str, int | str] = {"tip": TIP, "latest": TIP, "best": TIP, "genesis": 0}
 
 
 class FilePath(click.Path):
-    """A path, also with `~` for the home directory, which shells leave in `--option=~/file`."""
+    """A path argument that expands a leading `~`, because shells do not expand it in `--option=~/file`."""
 
     def convert(
         self, value: str | os.PathLike[str], param: click.Parameter | None, ctx: click.Context | None
@@ -34,7 +37,7 @@ class FilePath(click.Path):
 
 
 def to_base_units(ctx: click.Context, parameter: click.Parameter, value: str | None) -> int | None:
-    """A callback: an amount of coins as people write it."""
+    """Click callback that converts an amount in coins, such as `1.5`, to base units."""
     try:
         return None if value is None else parse_coins(value)
     except DecodeError as error:
@@ -42,18 +45,18 @@ def to_base_units(ctx: click.Context, parameter: click.Parameter, value: str | N
 
 
 def to_seconds(ctx: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
-    """A callback: a duration such as `30s`; a plain number is seconds."""
+    """Click callback that converts a duration such as `30s` or `2m` to seconds. A plain number means seconds."""
     try:
         found = None if value is None else parse_duration(value if value[-1:].isalpha() else f"{value}s")
     except ConfigError as error:
         raise click.BadParameter(str(error), ctx, parameter) from None
     if found == 0:
-        raise click.BadParameter("it must be longer than nothing", ctx, parameter)
+        raise click.BadParameter("the duration must be greater than zero", ctx, parameter)
     return found
 
 
 def to_utf8(ctx: click.Context, parameter: click.Parameter, value: str | None) -> bytes | None:
-    """A callback: text as UTF-8. Shells of another encoding pass on bytes that are none."""
+    """Click callback that encodes text as UTF-8. It rejects undecodable bytes from a shell in another encoding."""
     try:
         return None if value is None else value.encode()
     except UnicodeEncodeError:
@@ -61,7 +64,7 @@ def to_utf8(ctx: click.Context, parameter: click.Parameter, value: str | None) -
 
 
 def to_bytes(ctx: click.Context, parameter: click.Parameter, value: str | None) -> bytes | None:
-    """A callback: bytes in hex."""
+    """Click callback that decodes a hex string."""
     try:
         return None if value is None else bytes.fromhex(value)
     except ValueError:
@@ -69,11 +72,11 @@ def to_bytes(ctx: click.Context, parameter: click.Parameter, value: str | None) 
 
 
 def to_hash(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    """A callback: a block's hash or a txid, in the form that the API takes."""
+    """Click callback that validates a block hash or txid, and returns it as lower-case hex without `0x`."""
     if value is None:
         return None
     if "…" in value:
-        raise click.BadParameter(f"'{value}' was shortened for the screen: --json shows it whole", ctx, parameter)
+        raise click.BadParameter(f"'{value}' was shortened for the screen; --json shows it in full", ctx, parameter)
     digits = pasted(value).lower().removeprefix("0x")
     if len(digits) != 2 * HASH_BYTES or any(each not in hexdigits for each in digits):
         raise click.BadParameter(f"'{value[:MAX_QUOTED]}' is not {2 * HASH_BYTES} hex digits", ctx, parameter)
@@ -81,12 +84,12 @@ def to_hash(ctx: click.Context, parameter: click.Parameter, value: str | None) -
 
 
 def to_host(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    """A callback: a host, with a port or without, as the API takes it."""
+    """Click callback that removes invisible characters and surrounding whitespace from a HOST or HOST:PORT."""
     return None if value is None else visible(value).strip()
 
 
 def to_block(ctx: click.Context, parameter: click.Parameter, value: str) -> int | str:
-    """A callback: a block by its height, by its hash, or by a word, which becomes TIP or the height of genesis."""
+    """Click callback that parses a block reference. Returns a height, a hash in hex, or TIP."""
     word = value.strip().lower()
     if word in _NAMED_BLOCKS:
         return _NAMED_BLOCKS[word]
@@ -95,17 +98,17 @@ def to_block(ctx: click.Context, parameter: click.Parameter, value: str) -> int 
     try:
         return str(to_hash(ctx, parameter, value))
     except click.BadParameter as error:
-        raise click.BadParameter(f"{error.message}; a height, tip or genesis would do too", ctx, parameter) from None
+        raise click.BadParameter(f"{error.message}; give a hash, a height, tip or genesis", ctx, parameter) from None
 
 
 def check_directory(option: str, path: Path) -> None:
-    """UsageError if a file could not be written because its directory does not exist."""
+    """Raise UsageError if the parent directory of the output file `path` does not exist."""
     if not path.absolute().parent.is_dir():
         raise click.UsageError(f"{option} {path}: there is no such directory")
 
 
 def check_picture(option: str, path: Path, endings: Container[str]) -> None:
-    """UsageError if nothing could be drawn into a file."""
+    """Raise UsageError if a plot cannot be saved at `path`, because of its extension or a missing directory."""
     if path.suffix.removeprefix(".") not in endings:
         raise click.UsageError(f"{option} {path}: the file name must end in .png, .svg or .pdf")
     check_directory(option, path)

@@ -16,13 +16,13 @@ from pychain.client import Client
 from pychain.client.results import ChainInfo
 from pychain.system.changes import told
 
-VERIFY_LEVELS = "0 reads, 1 rules and signatures, 2 undo records, 3 disconnects blocks, 4 connects them again"
+VERIFY_LEVELS = "0: read blocks, 1: check rules and signatures, 2: check undo records, 3: disconnect, 4: reconnect"
 
 
 @click.group("chain")
 @common_options
 def command() -> None:
-    """Blocks, transactions, branches.
+    """Inspect, verify, export and import the chain.
 
     \b
         pychain chain info
@@ -35,7 +35,7 @@ def command() -> None:
 @common_options
 @pass_context
 def info(context: Context) -> None:
-    """The tip, the difficulty, and the sync progress.
+    """Show the tip, the difficulty and the sync progress.
 
     \b
         pychain chain info
@@ -61,6 +61,7 @@ def info(context: Context) -> None:
 
 
 def _remaining(chain: ChainInfo) -> str:
+    """Returns the text after the sync percentage, such as ", 5 min left". It is empty if the node is synced."""
     if not chain.initialblockdownload:
         return ""
     return ", syncing" if chain.secondsleft is None else f", {format_span(chain.secondsleft)} left"
@@ -73,7 +74,9 @@ def _remaining(chain: ChainInfo) -> str:
 @common_options
 @pass_context
 def block(context: Context, which: int | str, transactions: bool, raw: bool) -> None:
-    """A block, by its height on the active chain or by its hash on any branch; also `tip` and `genesis`.
+    """Show a block by height or by hash.
+
+    A height refers to the active chain, and a hash may be on any branch. `tip` and `genesis` work too.
 
     \b
         pychain chain block tip
@@ -112,7 +115,7 @@ def block(context: Context, which: int | str, transactions: bool, raw: bool) -> 
 @common_options
 @pass_context
 def tx(context: Context, txid: str, raw: bool) -> None:
-    """A transaction in the active chain or in the mempool.
+    """Show a transaction from the active chain or the mempool.
 
     \b
         pychain chain tx 5f1c...
@@ -139,7 +142,7 @@ def tx(context: Context, txid: str, raw: bool) -> None:
 @common_options
 @pass_context
 def tips(context: Context) -> None:
-    """The tips of all branches that the node knows, the active one first.
+    """List the tips of all known branches, the active one first.
 
     \b
         pychain chain tips
@@ -153,17 +156,17 @@ def tips(context: Context) -> None:
 
 @command.command()
 @click.option("--level", type=click.IntRange(0, 4), default=3, show_default=True, help=f"{VERIFY_LEVELS}.")
-@click.option("--blocks", type=click.IntRange(0), default=6, show_default=True, help="The last N blocks; 0 for all.")
+@click.option("--blocks", type=click.IntRange(0), default=6, show_default=True, help="Recent blocks to check (0: all).")
 @common_options
 @pass_context
 def verify(context: Context, level: int, blocks: int) -> None:
-    """Check the blocks on the node's disk against the rules.
+    """Check the stored blocks against the consensus rules.
 
     \b
         pychain chain verify --level 4 --blocks 0
     """
     if not context.ask(lambda node: node.call("verifychain", level, blocks, timeout_s=None, result=bool)):
-        raise PychainError("the chain on disk does not verify; the node's log says which block and why")
+        raise PychainError("the stored chain failed verification; `pychain logs` shows the block and the reason")
     if context.json:
         print_json({"valid": True})
     else:
@@ -176,7 +179,9 @@ def verify(context: Context, level: int, blocks: int) -> None:
 @pass_context
 @told()
 def export_(context: Context, file: Path) -> None:
-    """Write the active chain to FILE: blocks from height 1 to the tip, in Bitcoin's format. A node may be running.
+    """Export the active chain to FILE.
+
+    Writes the blocks from height 1 to the tip in Bitcoin's block file format. The node may keep running.
 
     \b
         pychain chain export chain.dat
@@ -195,10 +200,10 @@ def export_(context: Context, file: Path) -> None:
 @common_options
 @pass_context
 def import_(context: Context, file: Path) -> None:
-    """Import the chain in FILE into the data directory, checking every rule. No node may be running on it.
+    """Import and fully validate the chain in FILE.
 
-    Blocks that are already there are skipped, so an interrupted import can simply be run again. If the file is damaged
-    or cut off, the blocks before that place are imported, and the exit code is 1.
+    Stop the node first. Known blocks are skipped, so an interrupted import can be run again. If the file is damaged or
+    truncated, the blocks before the damage are imported, and the exit code is 1.
 
     \b
         pychain chain import chain.dat --datadir copy
@@ -213,9 +218,7 @@ def import_(context: Context, file: Path) -> None:
     elif done.is_best:
         click.echo(f"the chain ends at height {done.height:,} now")
     else:
-        click.echo(
-            f"the file's chain has no more work than the one here: it is kept as a branch, height {done.height:,}"
-        )
+        click.echo(f"the file's chain has no more work than ours, so it is kept as a branch at height {done.height:,}")
 
 
 def _kind(transaction: dict[str, Any]) -> str:

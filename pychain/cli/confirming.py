@@ -1,4 +1,4 @@
-"""Asking before coins leave: on a terminal only, as scripts cannot answer."""
+"""Confirmation prompts before coins are spent. They appear only on a terminal, because scripts cannot answer."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from pychain.wallet.payment import Payment
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 yes_option: Callable[[Command], Command] = click.option(
-    "--yes", "-y", is_flag=True, help="Do not ask. Without a terminal nothing is asked."
+    "--yes", "-y", is_flag=True, help="Do not ask for confirmation (implied without a terminal)."
 )
 
 
 def has_someone_to_ask() -> bool:
-    """Whether a person sees a question and can answer it."""
+    """Returns True if standard input and standard error are terminals, so that a user can answer a prompt."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
@@ -37,8 +37,11 @@ def confirm(
     doubts: Sequence[str] = (),
     declined: str = "nothing was sent",
 ) -> None:
-    """Show on a terminal what is about to happen, and go on if the answer is yes. Doubts are told everywhere; with
-    them, Enter alone means no."""
+    """Show `facts` and ask `question`. Raises WalletError with the message `declined` if the user answers no.
+
+    yes: skip the question. It is also skipped without a terminal.
+    doubts: warnings that are always printed. If there are any, the default answer is no.
+    """
     for doubt in doubts:
         warn(doubt)
     if yes or not has_someone_to_ask():
@@ -54,8 +57,11 @@ def confirm(
 def payment_facts(
     context: Context, payment: Payment, available: int | None = None, typed: str = ""
 ) -> list[tuple[str, str]]:
-    """The facts that a person checks before paying. `available`: what the account can spend before it. `typed`: how the
-    recipient was named, which may have other names too."""
+    """Returns the (label, value) lines that a user reviews before confirming a payment.
+
+    available: the sender's spendable balance before the payment.
+    typed: the recipient as the user typed it. If it is a name, it is shown instead of other names of that address.
+    """
     address = encode_address(context.spec.hrp, payment.recipient)
     is_name = typed and not looks_like_address(context, typed)
     label = typed if is_name else names_by_address(context).get(address)
@@ -73,10 +79,10 @@ def payment_facts(
 
 
 def doubts_about(payment: Payment, sender: bytes) -> list[str]:
-    """The warnings about a payment that is valid but odd."""
+    """Returns warnings about a payment that is valid but probably a mistake."""
     doubts = []
     if payment.recipient == sender:
-        doubts.append("this pays the account itself: only the fee is spent")
+        doubts.append("this pays the account itself, so only the fee is spent")
     elif payment.amount == 0:
-        doubts.append("the amount is zero: only the fee is spent")
+        doubts.append("the amount is zero, so only the fee is spent")
     return doubts

@@ -28,21 +28,24 @@ HISTORY_LINES = 1_000
 @common_options
 @pass_context
 def command(context: Context) -> None:
-    """Open a Python prompt where `node` is the running node, and each call of its API a method.
+    """Open a Python prompt connected to the running node.
+
+    The variable `node` has a method for each API call.
 
     \b
         pychain console
         >>> node.getblockcount()
         >>> [peer["addr"] for peer in node.getpeerinfo()]
         >>> help(node.getblock)
-    Tab completes, the arrow keys bring earlier lines back, Ctrl-D ends it. Without a terminal it runs the lines of its
-    input.
+
+    Tab completes, the arrow keys recall earlier lines, and Ctrl-D exits. Without a terminal, the console runs the lines
+    from standard input.
     """
     with asyncio.Runner() as runner:
         client = Client(context.endpoint())
         try:
             node = Node(client, runner)
-            height = node.getblockcount()  # a node that does not answer is told before the prompt
+            height = node.getblockcount()  # reports an unreachable node before the prompt opens
             greeting = f"`node` is the node on '{context.spec.name}' at {client.endpoint.url}, height {height:,}."
             _talk({"node": node}, greeting, show=print_json if context.json else _show)
         finally:
@@ -50,7 +53,7 @@ def command(context: Context) -> None:
 
 
 class Node:
-    """The API of a node: each of its methods is a method here, which waits for the result."""
+    """A blocking proxy for a node's API. Each RPC method is available as a Python method."""
 
     def __init__(self, client: Client, runner: asyncio.Runner) -> None:
         self._client = client
@@ -76,7 +79,7 @@ class Node:
 
 
 class _Prompt(code.InteractiveConsole):
-    """Python's own, with one line for each error of the node, and without prompts where nobody types."""
+    """A Python console that prints node errors as one line. With piped input it has no prompt, and stops on error."""
 
     failed = False
 
@@ -97,7 +100,7 @@ class _Prompt(code.InteractiveConsole):
 
 
 def _talk(names: dict[str, Any], greeting: str, show: Callable[[Any], None]) -> None:
-    """Prompt until the end of the input. Exit code 1 where a program's input fails."""
+    """Run the console with the variables `names` until the input ends. Exits with code 1 if piped input fails."""
 
     def display(value: Any) -> None:
         if value is not None:
@@ -122,7 +125,7 @@ def _show(value: Any) -> None:
 
 @contextmanager
 def _history(names: dict[str, Any]) -> Iterator[None]:
-    """Completion, and the lines of earlier prompts, where Python has them."""
+    """Enable tab completion and a persistent history inside the `with` block, if readline is available."""
     try:
         import readline
     except ImportError:
@@ -138,12 +141,12 @@ def _history(names: dict[str, Any]) -> Iterator[None]:
     except RuntimeError:  # a user without a home
         yield
         return
-    with suppress(OSError):  # the first prompt
+    with suppress(OSError):  # there is no history file yet
         readline.read_history_file(file)
     try:
         yield
     finally:
         readline.set_history_length(HISTORY_LINES)
-        with suppress(OSError):  # nowhere to keep it
+        with suppress(OSError):  # the state directory is not writable
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             readline.write_history_file(file)

@@ -1,4 +1,4 @@
-"""Options of every command (network, data directory, configuration, --json), and how it reaches a node."""
+"""The options that every command accepts (network, data directory, configuration, --json), and access to the node."""
 
 from __future__ import annotations
 
@@ -29,24 +29,26 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 @dataclass
 class Context:
-    """The common options of a command line, wherever they stood on it, and what follows from them."""
+    """The common options from anywhere on the command line, and the settings, wallets and node that they select."""
 
     options: dict[str, Any] = field(default_factory=dict)
 
     @property
     def plugins(self) -> list[str]:
-        """The user's files with rules, scenarios and the like."""
+        """The values of --plugin: Python files with the user's rules, scenarios and other extensions."""
         plugins: list[str] = self.options.get("plugins", [])
         return plugins
 
     @property
     def json(self) -> bool:
-        """Print for programs."""
+        """Whether --json was given."""
         return bool(self.options.get("json"))
 
     def hint(self, text: str) -> str:
-        """A line for people, with the options of this command line repeated in the commands that it names in backticks:
-        `pychain node` becomes `pychain node --network dev`."""
+        """Returns `text` with the current common options added to each `pychain` command that it quotes in backticks.
+
+        For example, `pychain node` becomes `pychain node --network dev`, so that the user can paste the advice.
+        """
         import shlex
 
         given: dict[str, list[str]] = {}
@@ -63,7 +65,7 @@ class Context:
         return _NAMED_COMMAND.sub(whole, text)
 
     def load_settings(self, flags: dict[str, Any] | None = None) -> Settings:
-        """The node's settings under these options and further flags. ConfigError if something is wrong."""
+        """Load the node's settings from the common options and `flags`. Raises ConfigError if a setting is invalid."""
         from pychain.daemon.settings import load_settings
 
         config = self.options.get("config")
@@ -72,7 +74,7 @@ class Context:
 
     @cached_property
     def settings(self) -> Settings:
-        """The settings under these options. A node that runs in the data directory says which network it is on."""
+        """The node's settings. Without --network, a node running in the data directory determines the network."""
         from pychain.chain.spec import PACKAGED_NETWORKS
         from pychain.client.endpoint import network_of
 
@@ -91,12 +93,18 @@ class Context:
         return self.settings.datadir
 
     def require_dev(self, what: str, instead: str) -> None:
-        """For commands that only development networks allow: `dev` is meant if no network is named. ConfigError on
-        others, which says what to do `instead`."""
+        """Raise ConfigError unless this is a development network. Selects `dev` if the user named no network or
+        directory.
+
+        what: the start of the error message, such as "the faucet is".
+        instead: advice for users of other networks.
+        """
         if not self.options.keys() & _PLACES and "PYCHAIN_NETWORK" not in os.environ:
             self.options["network"] = "dev"
         if not self.spec.dev:
-            raise ConfigError(f"{what} for development networks only, and '{self.spec.name}' is none: {instead}")
+            raise ConfigError(
+                f"{what} for development networks only, and '{self.spec.name}' is not a development network; {instead}"
+            )
 
     @property
     def keystore(self) -> Keystore:
@@ -106,7 +114,11 @@ class Context:
         return Keystore(self.datadir / "wallets")
 
     def ask(self, question: Callable[[Client], Awaitable[T]]) -> T:
-        """Query the node of the data directory; `question` awaits only its calls. UnreachableError if none runs."""
+        """Run `question` with a client of the data directory's node, and return its result.
+
+        There is no event loop, so `question` may await only the client's calls. Raises UnreachableError if no node is
+        running.
+        """
         from pychain.client import RefusedError
         from pychain.client.client import BlockingClient
         from pychain.client.errors import UnknownFormError
@@ -122,11 +134,17 @@ class Context:
         except UnknownFormError as error:
             raise UnknownFormError(self.outdated_node() or str(error)) from None
         except RefusedError as error:
+            # An unknown method or parameter may mean that the node was not restarted after an upgrade.
             outdated = self.outdated_node() if error.code in _UNKNOWN_CALLS else None
-            raise error if outdated is None else RefusedError(error.code, f"{outdated}. It says: {error}") from None
+            raise (
+                error if outdated is None else RefusedError(error.code, f"{outdated}. The node's error: {error}")
+            ) from None
 
     async def _require_node(self, node: Client) -> None:
-        """UnreachableError if the node was killed, and another program has its port now."""
+        """Raise UnreachableError if the node has died and left its endpoint behind.
+
+        Another program may have its port now.
+        """
         from pychain.client import ClientError, RefusedError, UnreachableError
         from pychain.daemon.datadir import is_in_use
 
@@ -140,15 +158,17 @@ class Context:
             raise UnreachableError(f"no node runs in {self.datadir}; `pychain node` starts one ({error})") from None
 
     def outdated_node(self) -> str | None:
-        """Advice about a node that was not restarted since an upgrade; None if there is none."""
+        """Returns advice to restart the node if it runs an older version than this command, otherwise None."""
         from pychain.client.endpoint import older_version
 
         version = older_version(self.datadir)
         return version and f"the node still runs pychain {version}, and this is {__version__}: restart the node"
 
     def endpoint(self) -> Endpoint:
-        """The API of the node of the data directory. UnreachableError if none runs there, ConfigError if it is on
-        another network."""
+        """Returns the API endpoint of the node that runs in the data directory.
+
+        Raises UnreachableError if no node runs there, and ConfigError if the node is not on the requested network.
+        """
         from pychain.chain.spec import PACKAGED_NETWORKS
         from pychain.client import UnreachableError, endpoint_of
         from pychain.client.endpoint import network_of
@@ -164,19 +184,19 @@ class Context:
                 raise
             found = " and ".join(f"'{name}'" for name in others)
             raise UnreachableError(
-                f"no node runs on '{self.spec.name}', but one on {found}: add --network {others[0]}"
+                f"no node runs on '{self.spec.name}', but one runs on {found}; add --network {others[0]}"
             ) from None
 
 
 _UNKNOWN_CALLS = {-32601, -32602}
 """JSON-RPC's codes for unknown methods and parameters."""
 _PATIENCE_S = 3.0
-"""Time for a node to answer that seems to have ended."""
+"""Timeout for the call that probes a node which seems to have exited."""
 _PLACES = {"network", "datadir", "config"}
-"""Options that say which node is meant."""
+"""The options that select a node."""
 _REPEATED = {"--network": "network", "--datadir": "datadir", "--config": "config", "--plugin": "plugins"}
 _NAMED_COMMAND = re.compile(r"`(pychain (?!devnet|sim|bench|completion)(?![^`]*--help)[^`]*)`")
-"""Not those that do not work on a data directory, and not where help is."""
+"""Matches a command in backticks, except for `--help` and the commands that use no data directory."""
 
 pass_context = click.make_pass_decorator(Context, ensure=True)
 
@@ -189,7 +209,10 @@ def common_options(command: Command) -> Command:
 
 
 def _remember(ctx: click.Context, parameter: click.Parameter, value: Any) -> None:
-    """Keep an option for the whole line; if it is given twice, the last one counts, or all if it may be repeated."""
+    """Click callback that stores a common option in the root Context, wherever it appears on the command line.
+
+    A repeatable option accumulates its values. For any other option, the last value wins.
+    """
     options = ctx.find_root().ensure_object(Context).options
     assert parameter.name is not None
     if value not in (None, ()):
@@ -201,7 +224,7 @@ def _common(*names: str, **settings: Any) -> Callable[[Command], Command]:
 
 
 def _complete_networks(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """For completion in the shell: the networks that come with the package, and files."""
+    """Complete a packaged network's name in the shell, or a file name if no network matches."""
     from click.shell_completion import CompletionItem
 
     from pychain.chain.spec import PACKAGED_NETWORKS
@@ -211,7 +234,7 @@ def _complete_networks(ctx: click.Context, parameter: click.Parameter, incomplet
 
 
 def _complete_paths(kind: str) -> Callable[..., list[CompletionItem]]:
-    """For completion in the shell: files or directories (`dir`)."""
+    """Returns a shell completion callback for files (`kind` is "file") or directories ("dir")."""
 
     def complete(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
         from click.shell_completion import CompletionItem
@@ -225,21 +248,21 @@ _COMMON = (
     _common(
         "--network",
         metavar="NAME|FILE",
-        help="Network: main, test, race, dev, or a chain spec's path.",
+        help="Network: main, test, race, dev, or the path of a chain spec.",
         shell_complete=_complete_networks,
     ),
     _common(
         "--datadir",
         metavar="DIR",
-        help="Data directory (default: one per network in the user's data).",
+        help="Data directory (default: one per network in the user data directory).",
         shell_complete=_complete_paths("dir"),
     ),
     _common(
         "--config",
         metavar="FILE",
-        help="Configuration (default: pychain.toml in the data directory).",
+        help="Configuration file (default: pychain.toml in the data directory).",
         shell_complete=_complete_paths("file"),
     ),
-    _common("--plugin", "plugins", multiple=True, metavar="FILE.py[:NAME]", help="Load rules of your own; repeatable."),
-    _common("--json", is_flag=True, default=None, help="Print JSON, for programs."),
+    _common("--plugin", "plugins", multiple=True, metavar="FILE.py[:NAME]", help="Load a plugin file; repeatable."),
+    _common("--json", is_flag=True, default=None, help="Print the result as JSON."),
 )

@@ -13,11 +13,13 @@ from pychain.system.streams import is_terminal
 
 
 @click.command("explorer")
-@click.option("--open/--no-open", "wanted", default=None, help="Open a browser (default: on a desktop, at a terminal).")
+@click.option(
+    "--open/--no-open", "wanted", default=None, help="Open a browser (default: if run in a desktop terminal)."
+)
 @common_options
 @pass_context
 def command(context: Context, wanted: bool | None) -> None:
-    """Print the address of the node's explorer, and open it in your browser.
+    """Print the URL of the node's block explorer, and open it in your browser.
 
     \b
         pychain explorer
@@ -32,5 +34,5 @@ def command(context: Context, wanted: bool | None) -> None:
 
 
 def is_desktop() -> bool:
-    """Whether a browser can show a window; without one, a browser for text would take over the terminal."""
+    """Returns True if a graphical display is available. Without one, a text browser would take over the terminal."""
     return sys.platform == "darwin" or bool(os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"))

@@ -1,6 +1,6 @@
-"""How a command line fails: its exit code, and one line on standard error that says why.
+"""Turns a command's error into an exit code and one line on standard error.
 
-For people the line begins with `pychain: `; with --json it is `{"error": {"code": ..., "message": ...}}`.
+The line begins with `pychain: `. With --json it is `{"error": {"code": ..., "message": ...}}`.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from pychain.cli.output import complain
 
 FAILED, WRONG_USAGE, UNREACHABLE = 1, 2, 3
 MAX_QUOTED = 40
-"""Characters of a text that are quoted in its error."""
+"""Maximum number of characters of the user's input that an error quotes."""
 
 _TYPE_NAMES = re.compile("not a valid (integer|float)( range)?")
-"""Click's names of types."""
+"""Matches click's messages for invalid numbers, which use Python's type names."""
 _EXTRA = re.compile(r"(Got unexpected extra arguments?) \(.*\)")
-"""Click repeats a password that somebody gives on the command line."""
+"""Matches click's message for extra arguments, which would repeat a password given on the command line."""
 
 Expected = click.ClickException | click.Abort | KeyboardInterrupt | UnicodeError | PychainError | OSError
-"""Everything that may end a command line; all else is a bug, and shows its traceback."""
+"""The errors that are reported as one line. Any other exception is a bug, and shows its traceback."""
 
 
 def report(error: Expected, context: Context) -> int:
-    """Say why a command line failed, if standard error takes it. Returns its exit code."""
-    if isinstance(error, click.exceptions.NoArgsIsHelpError):  # which needs no words at all, not even --json
+    """Print an error on standard error, and return the exit code for it. A failure to print is ignored."""
+    if isinstance(error, click.exceptions.NoArgsIsHelpError):  # prints the help text, even with --json
         error.show()
         return error.exit_code
     exit_code, message = _describe(error)
@@ -44,16 +44,17 @@ def report(error: Expected, context: Context) -> int:
 
 
 def _describe(error: Expected) -> tuple[int, str]:
+    """Returns the exit code and the message for an error."""
     match error:
         case click.ClickException():
             return error.exit_code, f"{_plain(error)}{_help_of(error)}"
         case click.Abort() | KeyboardInterrupt():
             return FAILED, "interrupted"
         case UnicodeError():  # it may be a secret, so it is not repeated
-            return WRONG_USAGE, "what was given is not UTF-8 text"
+            return WRONG_USAGE, "the input is not UTF-8 text"
         case OSError():
             return FAILED, fault_line(error)
-    from pychain.client.errors import UnreachableError  # a node starts without the client
+    from pychain.client.errors import UnreachableError  # imported late, so that a node starts without the client
 
     if isinstance(error, UnreachableError):
         return UNREACHABLE, str(error)
@@ -61,18 +62,17 @@ def _describe(error: Expected) -> tuple[int, str]:
 
 
 def _code(error: Expected, exit_code: int) -> int:
-    """The code for programs: the node's own where it refused a call (docs/api.md; they are negative), else the exit
-    code."""
+    """Returns the `code` of a JSON error: the node's negative RPC code if it refused a call, or the exit code."""
     from pychain.client.errors import RefusedError
 
     return error.code if isinstance(error, RefusedError) else exit_code
 
 
 def _plain(error: click.ClickException) -> str:
-    """Click's message in one line, in the form of ours: No such option '--al'. Did you mean '--all'?"""
+    """Rewrite click's message in our style: one line, starting in lower case, without a final period."""
     name = error.option_name if isinstance(error, click.NoSuchOption) else ""
     if name[1:].isdecimal():
-        return f"'{name}' is no option, and no number here may be negative"
+        return f"'{name}' is not an option, and negative numbers are not allowed here"
     close = getattr(error, "possibilities", None)
     text = " ".join((error.message if close else error.format_message()).split()).rstrip(".")
     text = _EXTRA.sub(r"\1, which may be a secret and is not shown", text)
@@ -81,6 +81,6 @@ def _plain(error: click.ClickException) -> str:
 
 
 def _help_of(error: click.ClickException) -> str:
-    """Where a wrong use is explained."""
+    """Returns a pointer to the command's --help for a usage error, or "" for other errors."""
     ctx = error.ctx if isinstance(error, click.UsageError) else None
     return "" if ctx is None else f"; see `{ctx.command_path} --help`"

@@ -17,14 +17,17 @@ from pychain.cli.recipients import complete_recipients, parse_recipient
 @common_options
 @pass_context
 def command(context: Context, recipient: str, amount: int) -> None:
-    """Pay COINS (100) to ADDRESS from a funded key of a development network (default: dev).
+    """Get coins on a development network.
+
+    Pays COINS (default: 100) to ADDRESS from a funded key. The default network is dev.
 
     \b
         pychain faucet dpyc1...
         pychain faucet dpyc1... 2.5
-    Unless the node mines by itself, a block with the payment is mined at once.
+
+    If the node is not mining, a block with the payment is mined at once.
     """
-    context.require_dev("the faucet is", "there `pychain wallet address` is the address for others to pay to")
+    context.require_dev("the faucet is", "ask someone to pay to your `pychain wallet address`")
     address = encode_address(context.spec.hrp, parse_recipient(context, recipient))
     sent = context.ask(lambda node: node.call("dev_fund", address, amount, timeout_s=None))
     said = f"sent {coins(amount)} coins" + ("" if sent["mined"] else ", which the next block will confirm")

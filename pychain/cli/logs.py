@@ -13,22 +13,24 @@ from pychain.daemon.log import LOG_FILE
 
 
 @click.command("logs")
-@click.option("-f", "--follow", is_flag=True, help="Go on with new lines until Ctrl-C.")
-@click.option("-n", "--lines", "count", type=click.IntRange(0), default=50, show_default=True, help="The last N lines.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
+@click.option("-n", "--lines", "count", type=click.IntRange(0), default=50, show_default=True, help="Lines to show.")
 @common_options
 @pass_context
 def command(context: Context, follow: bool, count: int) -> None:
-    """Show the last lines of the node's log, whether it runs or not.
+    """Show the last lines of the node's log.
 
     \b
         pychain logs
         pychain logs -f --network test
         pychain logs -n 1000 | grep warning
-    The whole log is node.log in the data directory; older parts are node.log.1 and so on.
+
+    The node need not be running. The full log is node.log in the data directory, and older parts are node.log.1 and so
+    on.
     """
     path = context.datadir / LOG_FILE
     if not path.exists():
-        raise PychainError(f"there is no log in {context.datadir}: no node has run there; `pychain node` starts one")
+        raise PychainError(f"there is no log in {context.datadir}, so no node has run there; `pychain node` starts one")
 
     def show(_: str, line: str) -> None:
         click.echo(msgspec.json.encode({"line": line}) if context.json else printable(line))

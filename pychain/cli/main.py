@@ -1,6 +1,6 @@
-"""The `pychain` command: its groups, loaded on demand, and its handling of errors.
+"""The `pychain` command: its subcommands, which are imported on demand, and its error handling.
 
-Exit codes: 0 done, 1 failed (one line says why), 2 wrong usage, 3 the node could not be reached.
+Exit codes: 0 success, 1 failure, 2 usage error, 3 node unreachable.
 """
 
 from __future__ import annotations
@@ -26,40 +26,43 @@ if TYPE_CHECKING:
 _SECTIONS = {
     "Node": {
         "node": "run a node",
-        "status": "height, peers, sync, mining and warnings at a glance",
-        "logs": "the node's log",
+        "status": "show height, peers, sync, mining and warnings",
+        "logs": "show the node's log",
         "stop": "stop the node",
-        "doctor": "find what keeps a node from running well",
-        "explorer": "the node's explorer in your browser",
+        "doctor": "diagnose problems with the node and its machine",
+        "explorer": "open the block explorer in your browser",
     },
     "Chain and wallet": {
-        "wallet": "keys, balances, payments",
-        "chain": "blocks, transactions, branches",
-        "mempool": "pending transfers",
-        "peers": "connections with other nodes",
-        "stamp": "anchor digests of files in the chain",
-        "verify": "check a stamp's proof",
+        "wallet": "manage keys, balances and payments",
+        "chain": "inspect, verify, export and import the chain",
+        "mempool": "list pending transfers",
+        "peers": "list, add and ban peers",
+        "stamp": "timestamp files on the chain",
+        "verify": "verify a timestamp proof",
     },
     "Development and mining": {
-        "mine": "blocks on demand",
-        "faucet": "coins on demand",
-        "console": "a Python prompt with a connected client",
-        "rpc": "any call of the node's API",
-        "rpc-auth": "a user of the node's API",
+        "mine": "mine blocks on a development network",
+        "faucet": "get coins on a development network",
+        "console": "open a Python prompt connected to the node",
+        "rpc": "call any method of the node's API",
+        "rpc-auth": "create credentials for the node's API",
         "miner": "mine for a Stratum server",
     },
     "Many nodes": {
-        "devnet": "a network of several nodes on this machine",
-        "sim": "networks of real nodes in virtual time",
+        "devnet": "run a network of nodes on this machine",
+        "sim": "simulate networks of real nodes in virtual time",
     },
     "This program": {
-        "bench": "measure how fast this machine hashes and verifies",
-        "completion": "shell completion",
-        "version": "versions and the kernel in use",
+        "bench": "measure hashing, signature and validation speed",
+        "completion": "print a shell completion script",
+        "version": "show versions and the native kernels in use",
     },
 }
-"""Each command is `command` in the module of its name, with underscores for hyphens; listed here, so that help and
-start need not import them all."""
+"""The commands and their summaries, by section of the help.
+
+Each command is the attribute `command` of the module with its name (hyphens become underscores). They are listed here
+so that `--help` and startup need not import them all.
+"""
 _COMMANDS = [name for section in _SECTIONS.values() for name in section]
 
 
@@ -79,7 +82,7 @@ class _Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """A method of the node's API is called as by `pychain rpc`: people know the names from other nodes."""
+        """Find the command for `args`. An API method's name, such as `getblockcount`, runs as `pychain rpc METHOD`."""
         if args[0] in _COMMANDS or args[0].startswith("-"):
             return super().resolve_command(ctx, args)
         from pychain.api.names import METHODS
@@ -91,7 +94,7 @@ class _Commands(click.Group):
         raise click.UsageError(f"there is no command '{args[0][:MAX_QUOTED]}'{other_command(ctx, args[0])}", ctx)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Commands; methods of the API only where no command begins so."""
+        """Complete command names, or API method names if no command matches."""
         found = super().shell_complete(ctx, incomplete)
         if found or not incomplete:
             return found
@@ -115,7 +118,7 @@ def cli() -> None:
     """A proof-of-work blockchain node.
 
     \b
-    To begin, let three miners race on this machine:
+    To get started, run three mining nodes on this machine:
         pychain devnet up -n 3
     Or run your own node:
         pychain node --network test
@@ -131,16 +134,17 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
 
 
 def run(arguments: Sequence[str] | None = None) -> int:
-    """Run a command line within a process that goes on; returns its exit code."""
+    """Run a command line without exiting the process, and return its exit code."""
     with signals_kept():
         return _run(arguments)
 
 
 def _run(arguments: Sequence[str] | None) -> int:
+    """Run a command line, report any expected error, and return the exit code."""
     words = [*(sys.argv[1:] if arguments is None else arguments)]
-    context = Context({"json": True} if "--json" in words else {})  # also if a mistake stands before it
+    context = Context({"json": True} if "--json" in words else {})  # even if parsing fails before --json
     if isinstance(sys.stdout, TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")  # a character that the terminal lacks hides no others
+        sys.stdout.reconfigure(errors="backslashreplace")  # escape characters that the terminal cannot encode
     try:
         code = cli.main(args=words, prog_name="pychain", standalone_mode=False, obj=context)
         if sys.stdout is not None:  # it may be closed
@@ -148,7 +152,7 @@ def _run(arguments: Sequence[str] | None) -> int:
         return code if isinstance(code, int) else 0
     except click.exceptions.Exit as exit_:
         return exit_.exit_code
-    except BrokenPipeError:  # whoever read our output has enough
+    except BrokenPipeError:  # the reader of our output has exited, as `head` does
         return FAILED
     except (click.ClickException, click.Abort, KeyboardInterrupt, UnicodeError, PychainError, OSError) as error:
         return report(error, context)

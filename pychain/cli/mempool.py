@@ -10,15 +10,15 @@ from pychain.client import Client
 from pychain.client.results import MempoolEntry, MempoolInfo, MempoolPage
 
 PAGE, MOST = 500, 10_000
-"""Transfers that a node gives at once, and in all pages together."""
+"""The node's limits on the transfers in one page, and in all pages together."""
 
 
 @click.command("mempool")
-@click.option("--limit", type=click.IntRange(0), default=20, show_default=True, help="Show the N best-paying.")
+@click.option("--limit", type=click.IntRange(0), default=20, show_default=True, help="Transfers to show.")
 @common_options
 @pass_context
 def command(context: Context, limit: int) -> None:
-    """Pending transfers, by fee rate, highest first.
+    """List pending transfers, highest fee rate first.
 
     \b
         pychain mempool
@@ -38,7 +38,7 @@ def command(context: Context, limit: int) -> None:
         [
             ("transfers", f"{page.size:,}"),
             ("bytes", f"{page.bytes:,} of {page.maxmempool:,}"),
-            ("least fee", f"{coins(page.minrelaytxfee)} coins a kilobyte"),
+            ("minimum fee", f"{coins(page.minrelaytxfee)} coins per kilobyte"),
         ]
     )
     if page.transactions:
@@ -54,7 +54,7 @@ def command(context: Context, limit: int) -> None:
 
 
 async def best(node: Client, count: int) -> MempoolPage:
-    """The best-paying transfers, in pages of what the node gives at once."""
+    """Fetch up to `count` transfers with the highest fee rates, page by page, and return them as one page."""
     page = await node.mempool_page(0, min(count, PAGE))
     while PAGE <= len(page.transactions) < min(count, MOST):
         more = await node.mempool_page(len(page.transactions), min(count - len(page.transactions), PAGE))

@@ -14,7 +14,7 @@ from pychain.client import Client
 
 MAX_BLOCKS = 1_000_000
 BATCH = 100
-"""Blocks in a call: the progress moves several times a second."""
+"""Blocks per RPC call. It is small enough for the progress bar to move several times a second."""
 
 
 @click.command("mine")
@@ -23,20 +23,20 @@ BATCH = 100
     "--to",
     metavar="ADDRESS|NAME",
     shell_complete=complete_recipients,
-    help="Who is paid (default: the wallet 'default', else the first funded key).",
+    help="Recipient of the rewards (default: the wallet 'default', or else the first funded key).",
 )
 @common_options
 @pass_context
 def command(context: Context, count: int, to: str | None) -> None:
-    """Mine N blocks at once, on the node of a development network (default: dev).
+    """Mine N blocks immediately on a development network.
+
+    The default network is dev.
 
     \b
         pychain mine
         pychain mine 10 --to dpyc1...
     """
-    context.require_dev(
-        "blocks on demand are", "its blocks are found by `pychain node --mine`, or by `pychain rpc setmining ADDRESS`"
-    )
+    context.require_dev("blocks on demand are", "use `pychain node --mine` or `pychain rpc setmining ADDRESS`")
     if to is None:
         recipient = own_address(context.spec, context.keystore)
     else:
@@ -49,7 +49,9 @@ def command(context: Context, count: int, to: str | None) -> None:
                 wanted = min(BATCH, count - len(hashes))
                 found = await node.call("generatetoaddress", wanted, recipient, timeout_s=None, result=list[str])
                 if not found:
-                    raise PychainError("no block was found: this network's blocks are too hard to mine on demand")
+                    raise PychainError(
+                        "no block was found, because this network's difficulty is too high to mine on demand"
+                    )
                 hashes += found
                 bar(len(hashes), count)
         return hashes, await node.call("getblockcount", result=int)

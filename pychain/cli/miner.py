@@ -1,4 +1,4 @@
-"""`pychain miner`: mine for a Stratum server, this project's or another, on the native kernels."""
+"""`pychain miner`: mine for any Stratum server with the native kernels."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ def _to_server(ctx: click.Context, parameter: click.Parameter, value: str | None
 
 @click.command("miner")
 @click.argument("server", metavar="[URL]", required=False, callback=_to_server)
-@click.option("--user", metavar="NAME", help="User; at a pychain node the payout address, or ADDRESS.WORKER.")
+@click.option("--user", metavar="NAME", help="User name. For a pychain node: ADDRESS or ADDRESS.WORKER.")
 @click.option("--password", metavar="TEXT", help="Password; many servers read d=N as a fixed difficulty.")
-@click.option("--threads", type=click.IntRange(1, 1024), metavar="N", help="Search threads (one for each core).")
+@click.option("--threads", type=click.IntRange(1, 1024), metavar="N", help="Mining threads (default: one per core).")
 @click.option("--proxy", metavar="URL", help="Connect only through this proxy, socks5://[user:password@]host:port.")
 @click.option("--wait", is_flag=True, help="Keep trying if the server cannot be reached at first.")
-@click.option("--live/--no-live", default=True, help="On a terminal, show a live view instead of a log (--live).")
+@click.option("--live/--no-live", default=True, help="On a terminal, show a live view instead of a log (default).")
 @common_options
 @pass_context
 def command(
@@ -47,14 +47,18 @@ def command(
     wait: bool,
     live: bool,
 ) -> None:
-    """Mine for a Stratum server until Ctrl-C. Without a URL: for the node of the data directory.
+    """Mine for a Stratum server until Ctrl-C.
+
+    Without a URL, it mines for the node that runs in the data directory.
 
     \b
-    For your own node (`pychain node --network test --stratum-port 3333`), to an address of its network:
+    For your own node (`pychain node --network test --stratum-port 3333`):
         pychain miner --network test --user tpyc1...
-    For a node elsewhere, or any other server of SHA-256d jobs, on two threads:
+    For a remote node or any other SHA-256d pool, on two threads:
         pychain miner stratum+tcp://192.0.2.1:3333 --user NAME.WORKER --threads 2
-    In a pipe: one log line per event on standard error; with --json, one JSON object per event on standard output.
+
+    Without a terminal, each event is logged as one line on standard error. With --json, each event is a JSON object on
+    standard output.
     """
     server = server or Server.parse(stratum_of(context.datadir))
     server = replace(server, user=user or server.user, password=server.password if password is None else password)
@@ -79,7 +83,10 @@ def command(
 
 
 async def _mine(server: Server, threads: int, patient: bool, reporter: Reporter, proxy: ProxyClient | None) -> None:
-    """Mine until Ctrl-C, `kill` or the end of the terminal; a second one ends the process at once."""
+    """Mine until SIGINT, SIGTERM or SIGHUP, then report the average hash rate. A second signal exits at once.
+
+    patient: keep retrying if the first connection fails.
+    """
     miner = PoolMiner(server, threads, reporter.tell, proxy)
     loop = asyncio.get_running_loop()
     mining = loop.create_task(miner.run(patient=patient))

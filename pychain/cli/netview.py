@@ -1,4 +1,4 @@
-"""The network view on the command line: served until Ctrl-C, opened in a browser, or written as one HTML file."""
+"""The network view for commands: served to a browser until Ctrl-C, or written as one HTML file."""
 
 from __future__ import annotations
 
@@ -26,18 +26,20 @@ view_option = click.option("--view", is_flag=True, help="Show the network in a b
 
 
 def write_page(path: Path, recording: Recording) -> None:
-    """Write the view with all that was recorded as one HTML file."""
-    from pychain.testing.netview.document import document  # only for pictures
+    """Write the network view with the whole recording as one HTML file."""
+    from pychain.testing.netview.document import document  # imported late, since few commands need it
 
     write_whole(path, document(recording.since(0)), private=False)
 
 
 def recorded_by(recording: Recording | None) -> Callable[[World], None]:
-    """A function that a run calls with its simulation, so that it is recorded."""
+    """Returns a callback that attaches `recording` to a simulated world. The callback does nothing for None."""
 
     def watch(world: World) -> None:
         if recording is not None:
-            from pychain.testing.netview.simulated import SimulationRecorder  # only for pictures
+            from pychain.testing.netview.simulated import (
+                SimulationRecorder,
+            )  # imported late, since few commands need it
 
             SimulationRecorder(world, recording)
 
@@ -46,7 +48,7 @@ def recorded_by(recording: Recording | None) -> Callable[[World], None]:
 
 @contextmanager
 def shown_after(context: Context, recording: Recording | None) -> Iterator[None]:
-    """Show a recording after the block of code, also if that fails or is interrupted."""
+    """Serve the recording in a browser after the `with` block, even if the block fails or is interrupted."""
     try:
         yield
     finally:
@@ -69,8 +71,8 @@ def _serve(context: Context, recording: Recording) -> None:
 
 @asynccontextmanager
 async def viewed(recording: Recording) -> AsyncIterator[str]:
-    """Serve a recording, and open it in a browser where there is one. Yields the URL."""
-    from pychain.testing.netview.site import ViewSite  # only for pictures
+    """Serve a recording, and open it in a browser if a desktop is available. Yields the URL."""
+    from pychain.testing.netview.site import ViewSite  # imported late, since few commands need it
 
     site = ViewSite(recording)
     await site.start()
@@ -86,8 +88,8 @@ async def viewed(recording: Recording) -> AsyncIterator[str]:
 
 @asynccontextmanager
 async def devnet_viewed(directory: Path, spec: ChainSpec) -> AsyncIterator[tuple[str, str]]:
-    """The same for a running devnet, as it goes on. Yields a hint for people: what there is, and the URL."""
-    from pychain.testing.netview.devnet import DevnetRecorder  # only for pictures
+    """Record a running devnet and serve its live view. Yields a label and the URL, to show to the user."""
+    from pychain.testing.netview.devnet import DevnetRecorder  # imported late, since few commands need it
 
     recording = Recording(f"devnet {spec.name}", live=True)
     following = asyncio.create_task(DevnetRecorder(directory, spec, recording).run())

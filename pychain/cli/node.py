@@ -25,11 +25,11 @@ _SECTIONS = {
     "Storage": "prune_mb cache_mb",
     "Programs that work with the node": "api_host api_faults blocknotify walletnotify watch json",
 }
-"""The options by name, as the help shows them; all others are of the process."""
+"""The options in each section of the help. All other options are listed under "The process"."""
 
 
 class _Sectioned(click.Command):
-    """A command whose help has its many options in sections."""
+    """A command whose help groups its options into sections."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         left = {
@@ -51,61 +51,61 @@ class _Sectioned(click.Command):
     flag_value=_OWN_WALLET,
     help="Mine to ADDRESS (default: the wallet 'default', on dev networks the first funded key).",
 )
-@click.option("--threads", type=int, metavar="N", help="Mining threads (1); 0: only serve work to others.")
+@click.option("--threads", type=int, metavar="N", help="Mining threads (default: 1); 0 only serves work to miners.")
 @click.option(
-    "--prune-mb", type=int, metavar="N", help="Keep about N megabytes of blocks, at least the last 288 (all)."
+    "--prune-mb", type=int, metavar="N", help="Prune blocks to about N MB, keeping the last 288 (default: off)."
 )
-@click.option("--cache-mb", type=int, metavar="N", help="Memory for the state's cache, in megabytes (256).")
+@click.option("--cache-mb", type=int, metavar="N", help="Size of the state cache in MB (default: 256).")
 @click.option(
     "--mine-interval",
     "mine_interval_s",
     type=float,
     metavar="S",
-    help="On dev networks: mean seconds between blocks (1); 0: no pause.",
+    help="On dev networks: mean seconds between blocks (default: 1); 0 for no pause.",
 )
-@click.option("--blocknotify", metavar="COMMAND", help="Run this for each new tip; %s in it is the block's hash.")
+@click.option("--blocknotify", metavar="COMMAND", help="Run COMMAND for each new tip; %s is the block hash.")
 @click.option(
-    "--walletnotify", metavar="COMMAND", help="Run this for each transaction of the --watch accounts; %s is its txid."
+    "--walletnotify", metavar="COMMAND", help="Run COMMAND for each transaction of a --watch account; %s is the txid."
 )
 @click.option("--watch", multiple=True, metavar="ADDRESS", help="An account for --walletnotify; may be repeated.")
 @click.option("--connect", multiple=True, metavar="HOST:PORT", help="Stay connected to this peer; may be repeated.")
-@click.option("--connect-only", is_flag=True, default=None, help="Dial only the peers of --connect.")
+@click.option("--connect-only", is_flag=True, default=None, help="Dial only the peers given with --connect.")
 @click.option("--proxy", metavar="URL", help="Dial only through this proxy, socks5://[user:password@]host:port.")
 @click.option(
     "--external",
     multiple=True,
     metavar="HOST[:PORT]",
-    help="Where others reach this node (found out); may be repeated.",
+    help="Public address of this node (default: detected); may be repeated.",
 )
-@click.option("--map-port", is_flag=True, default=None, help="Have the router forward the port for peers.")
-@click.option("--mdns", is_flag=True, default=None, help="Find other nodes in the local network, and be found there.")
-@click.option("--plain", is_flag=True, default=None, help="Dial without encryption, where the chain spec allows it.")
-@click.option("--libp2p/--no-libp2p", default=None, help="Speak libp2p too, on the port for peers (--libp2p).")
+@click.option("--map-port", is_flag=True, default=None, help="Ask the router to forward the P2P port.")
+@click.option("--mdns", is_flag=True, default=None, help="Discover nodes on the local network, and announce this one.")
+@click.option("--plain", is_flag=True, default=None, help="Dial without encryption, if the chain spec allows it.")
+@click.option("--libp2p/--no-libp2p", default=None, help="Also accept libp2p on the P2P port (default: on).")
 @click.option(
-    "--bootstrap", multiple=True, metavar="MULTIADDR", help="Find nodes by this libp2p program; may be repeated."
+    "--bootstrap", multiple=True, metavar="MULTIADDR", help="Discover nodes through this libp2p peer; may be repeated."
 )
 @click.option(
-    "--relay", multiple=True, metavar="MULTIADDR", help="Be reached through this libp2p relay; may be repeated."
+    "--relay", multiple=True, metavar="MULTIADDR", help="Accept connections through this libp2p relay; may be repeated."
 )
-@click.option("--relay-server", is_flag=True, default=None, help="Relay for libp2p programs that nobody can dial.")
+@click.option("--relay-server", is_flag=True, default=None, help="Act as a relay for unreachable libp2p peers.")
 @click.option("--listen", multiple=True, metavar="HOST", help="Accept peers on this address; may be repeated.")
-@click.option("--p2p-port", type=int, metavar="PORT", help="Port for peers; 0: any free one.")
-@click.option("--api-port", type=int, metavar="PORT", help="Port of the API; 0: any free one.")
-@click.option("--api-host", metavar="HOST", help="Address of the API (127.0.0.1).")
+@click.option("--p2p-port", type=int, metavar="PORT", help="P2P port; 0 picks a free port.")
+@click.option("--api-port", type=int, metavar="PORT", help="API port; 0 picks a free port.")
+@click.option("--api-host", metavar="HOST", help="Address that the API listens on (default: 127.0.0.1).")
 @click.option(
     "--api-faults",
     metavar="FAULTS",
-    help="On dev networks: let the API fail on purpose, such as rpc_errors=0.1,latency_ms=50,drop_connections=0.05.",
+    help="On dev networks: inject API faults, such as rpc_errors=0.1,latency_ms=50,drop_connections=0.05.",
 )
-@click.option("--stratum-port", type=int, metavar="PORT", help="Port for Stratum miners (off); 0: any free one.")
-@click.option("--stratum-host", metavar="HOST", help="Address for Stratum miners (127.0.0.1).")
+@click.option("--stratum-port", type=int, metavar="PORT", help="Stratum port (default: off); 0 picks a free port.")
+@click.option("--stratum-host", metavar="HOST", help="Address that Stratum listens on (default: 127.0.0.1).")
 @click.option(
-    "--stop-on-eof", is_flag=True, help="Also stop when standard input ends, with the program at its other end."
+    "--stop-on-eof", is_flag=True, help="Also stop when standard input closes, for example when the parent exits."
 )
 @click.option("--allow-slow", is_flag=True, default=None, help="Run even if the C core was not built.")
-@click.option("--log-level", metavar="LEVEL", help="debug, info, warning or error (info).")
-@click.option("--log-format", metavar="FORMAT", help="text or json (text).")
-@click.option("--live/--no-live", default=None, help="On a terminal, show a live view and log to a file (--live).")
+@click.option("--log-level", metavar="LEVEL", help="debug, info, warning or error (default: info).")
+@click.option("--log-format", metavar="FORMAT", help="text or json (default: text).")
+@click.option("--live/--no-live", default=None, help="On a terminal, show a live view and log to a file (default).")
 @pass_context
 def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
     """Run a node until Ctrl-C.
@@ -119,7 +119,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
         pychain node --network test --stratum-port 3333
     A private chain, a block every 5 seconds, on any free ports:
         pychain node --network dev --mine --mine-interval 5 --p2p-port 0 --api-port 0
-    A network whose spec names a retarget rule of your own:
+    A network whose spec uses your own retarget rule:
         pychain node --network ./mine.toml --plugin ./rule.py
     """
     from pychain.daemon.daemon import run
@@ -131,13 +131,17 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
     settings = context.load_settings(flags)
     if stop_on_eof:
         processes.stop_on_eof()
-    settings.load_rulebook()  # a rule that is not there is a mistake in the settings, told as such
+    settings.load_rulebook()  # fails early, so that a missing rule is reported as a configuration error
     if fault := run(settings):
         raise PychainError(fault)
 
 
 def own_address(spec: ChainSpec, keystore: Keystore) -> str:
-    """The address that blocks pay if none is given: the wallet `default`, else on dev networks the first funded key."""
+    """Returns the default mining address: the first account of the wallet `default`, or else dev key 0 on a dev
+    network.
+
+    Raises ConfigError if neither exists.
+    """
     from pychain.chain.address import encode_address
     from pychain.wallet.keys import dev_key
     from pychain.wallet.keystore import DEFAULT_WALLET
@@ -146,4 +150,4 @@ def own_address(spec: ChainSpec, keystore: Keystore) -> str:
         return encode_address(spec.hrp, keystore.load(DEFAULT_WALLET).accounts[0].public_key)
     if spec.dev:
         return encode_address(spec.hrp, dev_key(0).public_key)
-    raise ConfigError("--mine needs an address, or a wallet to mine to: make one with `pychain wallet create`")
+    raise ConfigError("--mine needs an address, or a wallet to mine to; create one with `pychain wallet create`")

@@ -1,6 +1,6 @@
-"""The output of commands: tables for people, JSON for programs, one line for an error.
+"""The output of commands: tables and text, JSON, and one-line errors.
 
-The library that draws tables is imported where it is used: a node starts, and JSON is printed, without it.
+The table module is imported only when it is needed, so that starting a node and printing JSON do not load it.
 """
 
 from __future__ import annotations
@@ -29,28 +29,28 @@ _CONTROLS = re.compile("[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
 
 def warn(line: str) -> None:
-    """Print a warning on standard error. Text from outside cannot control the terminal."""
+    """Print a warning on standard error, with terminal control characters made harmless."""
     note(f"warning: {line}")
 
 
 def note(line: str) -> None:
-    """Print a line for people on standard error, so that it does not mix with the command's result."""
+    """Print a message on standard error, so that it does not mix with the command's result."""
     click.echo(readable(line), err=True)
 
 
 def complain(line: str) -> None:
-    """Report an error as one line on standard error. Text from outside cannot control the terminal."""
+    """Print an error as one line on standard error, with terminal control characters made harmless."""
     say_to(sys.stderr, f"pychain: {printable(line)}\n")
 
 
 def print_json(value: object, *, err: bool = False) -> None:
-    """Indented JSON, whole and uncoloured."""
+    """Print a value as indented JSON. Characters that could control the terminal are escaped."""
     try:
         data = msgspec.json.encode(value)
     except UnicodeEncodeError:
         data = msgspec.json.encode(_encodable(msgspec.to_builtins(value)))
     text = _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", msgspec.json.format(data, indent=2).decode())
-    encoding = getattr(sys.stderr if err else sys.stdout, "encoding", None) or "utf-8"  # a program may catch the text
+    encoding = getattr(sys.stderr if err else sys.stdout, "encoding", None) or "utf-8"  # the stream may be a StringIO
     try:
         text.encode(encoding)
     except UnicodeEncodeError:  # a terminal in another encoding
@@ -61,7 +61,7 @@ def print_json(value: object, *, err: bool = False) -> None:
 
 
 def _encodable(value: object) -> object:
-    """Escapes the bytes of file names that are not UTF-8, because JSON cannot hold them."""
+    """Returns `value` with the non-UTF-8 bytes of file names escaped, because JSON cannot hold them."""
     if isinstance(value, dict):
         return {key: _encodable(each) for key, each in value.items()}
     if isinstance(value, list | tuple):
@@ -70,8 +70,10 @@ def _encodable(value: object) -> object:
 
 
 def report_file(path: Path, facts: Mapping[str, object], line: str, *, json: bool) -> None:
-    """Report that a file was written: facts for programs, a line for people. If the file is standard output, the report
-    goes to standard error."""
+    """Report that `path` was written: `facts` as JSON if `json` is set, otherwise `line`.
+
+    If the file is standard output, the report goes to standard error.
+    """
     err = is_standard_output(path)
     if json:
         print_json({**facts, "file": printable(str(path))}, err=err)
@@ -80,7 +82,7 @@ def report_file(path: Path, facts: Mapping[str, object], line: str, *, json: boo
 
 
 def say(context: Context, result: Mapping[str, object], line: str) -> None:
-    """Report what was done: as JSON, or in words, which repeat the options of the command line in what they advise."""
+    """Print a command's result: `result` with --json, otherwise `line` with the common options added to its hints."""
     if context.json:
         print_json(result)
     else:
@@ -89,8 +91,7 @@ def say(context: Context, result: Mapping[str, object], line: str) -> None:
 
 @contextmanager
 def progress(what: str, unit: str) -> Iterator[Callable[[float, float], None]]:
-    """A progress bar on standard error, on a terminal only. Yields a function to call with the progress: done, of how
-    many."""
+    """Show a progress bar on standard error if that is a terminal. Yields a function to call with (done, total)."""
     if not sys.stderr.isatty():
         yield lambda done, total: None
         return
@@ -111,7 +112,7 @@ def progress(what: str, unit: str) -> Iterator[Callable[[float, float], None]]:
 
 
 def print_facts(facts: Iterable[tuple[str, object]]) -> None:
-    """Names and values, one per line."""
+    """Print names and values in two aligned columns."""
     from pychain.cli.table import facts_lines
 
     _print_lines(facts_lines([(name, readable(str(value))) for name, value in facts], screen_width()))
@@ -126,10 +127,12 @@ def print_table(
     notes: Collection[str] = (),
     spare: Collection[str] = (),
 ) -> None:
-    """A table with a heading, whole in a pipe; on a terminal it fits the screen.
+    """Print a table with a heading. On a terminal it is fitted to the screen, and in a pipe nothing is shortened.
 
-    The columns in `right` hold numbers. For a narrow screen, name those that make room: `ids` (hashes and addresses)
-    are shortened in the middle, `notes` (long texts) go below their row, `spare` ones are left out, the last one first.
+    right: the columns of numbers, which are aligned to the right.
+    ids: the columns of hashes and addresses, which a narrow screen shortens in the middle.
+    notes: the columns of long texts, which a narrow screen moves below their row.
+    spare: the columns that a narrow screen omits, the last one first.
     """
     from pychain.cli.table import Column, table_lines
 
@@ -142,10 +145,10 @@ def print_table(
 
 
 def screen_width() -> int | None:
-    """Characters in a line of the terminal; None in a pipe, where programs read a row as one line, however long."""
+    """Returns the terminal's width in characters, or None if standard output is not a terminal."""
     if sys.stdout is None or not sys.stdout.isatty():
         return None
-    from shutil import get_terminal_size  # brings archives and compression, which a node does not need
+    from shutil import get_terminal_size  # shutil imports compression modules, which a node does not need
 
     return get_terminal_size().columns
 
@@ -155,22 +158,22 @@ def _print_lines(lines: Iterable[str]) -> None:
 
 
 def coins(amount: int) -> str:
-    """An amount for people."""
+    """Format an amount in base units as coins."""
     return format_coins(amount)
 
 
 def moment(unix_s: int) -> str:
-    """A Unix time in the local zone."""
+    """Format a Unix time in the local time zone."""
     return datetime.fromtimestamp(unix_s).astimezone().strftime("%Y-%m-%d %H:%M:%S %Z")
 
 
 def table_moment(unix_s: int) -> str:
-    """A Unix time in a table: to the minute on a terminal, where space is short; whole in a pipe."""
+    """Format a Unix time for a table: to the minute on a terminal, and in full in a pipe."""
     return moment(unix_s) if screen_width() is None else moment(unix_s)[: len("2026-11-20 12:00")]
 
 
 def memo_text(memo_hex: str) -> str:
-    """A memo as text if it is text, in one line or several; otherwise in hex."""
+    """Returns a memo as text if it is printable UTF-8, and otherwise in hex."""
     try:
         decoded = bytes.fromhex(memo_hex).decode("utf-8")
     except UnicodeDecodeError:

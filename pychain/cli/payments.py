@@ -1,4 +1,4 @@
-"""Payments through a node: what they need to know from it, and how one is signed and sent."""
+"""Making a payment through a node: choosing the fee, checking the funds, signing and submitting."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 DEFAULT_TARGET = 3
 """Default for the number of blocks within which a payment should be mined."""
 MAX_TARGET = 1_008
-"""What the node answers for."""
+"""The highest confirmation target for which the node estimates fees."""
 
 DEFAULT_MAX_FEE = COIN // 10
 DEFAULT_MAX_SHARE = 10
@@ -48,7 +48,7 @@ target_option: Callable[[Command], Command] = click.option(
     default=DEFAULT_TARGET,
     show_default=True,
     metavar="BLOCKS",
-    help="Without --fee: pay for being mined within N blocks.",
+    help="Estimate the fee for confirmation within BLOCKS blocks.",
 )
 max_fee_option: Callable[[Command], Command] = click.option(
     "--max-fee",
@@ -60,8 +60,12 @@ max_fee_option: Callable[[Command], Command] = click.option(
 
 @dataclass(frozen=True, slots=True)
 class FeeChoice:
-    """The fee of a payment: given in base units, or estimated by the node for `target` blocks; and the highest that is
-    accepted, None for the default."""
+    """How to choose and limit the fee of a payment.
+
+    fee: a fixed fee in base units, or None to use the node's estimate.
+    target: the confirmation target for the estimate, in blocks.
+    most: the highest accepted fee, or None for the default limit.
+    """
 
     fee: int | None
     target: int = DEFAULT_TARGET
@@ -69,20 +73,20 @@ class FeeChoice:
 
     @classmethod
     def from_options(cls, fee: int | None, target: int, most: int | None) -> FeeChoice:
-        """The choice that the options of the running command make."""
+        """Build the choice from --fee, --target and --max-fee. Warns if --fee makes --target irrelevant."""
         if fee is not None:
             warn_unused("with --fee", "target")
         return cls(fee, target, most)
 
     async def apply(self, node: Client, draft: Payment) -> Payment:
-        """The draft with its fee."""
+        """Returns `draft` with the fixed fee, or with the fee that the node estimates."""
         if self.fee is not None:
             return replace(draft, fee=self.fee)
         estimate = await node.fee_estimate(self.target)
         return replace(draft, fee=fee_for(draft.size, estimate.feerate))
 
     def check(self, payment: Payment) -> None:
-        """WalletError if the payment's fee is too high, whoever chose it."""
+        """Raise WalletError if the payment's fee is above the limit. This applies to estimated fees too."""
         most = max(DEFAULT_MAX_FEE, payment.amount // DEFAULT_MAX_SHARE) if self.most is None else self.most
         if payment.fee > most:
             fee = format_coins(payment.fee)
@@ -101,7 +105,7 @@ class Sent:
 
 
 async def require_same_chain(node: Client, spec: ChainSpec) -> None:
-    """WalletError if the node is on another chain, or so far behind that its accounts are out of date."""
+    """Raise WalletError if the node is on another chain, or is still in its initial sync."""
     info = await node.chain_info()
     if info.genesis != hash_hex(spec.genesis_hash):
         raise WalletError(f"the node is on the chain of genesis {info.genesis}, not on '{spec.name}'")
@@ -112,7 +116,7 @@ async def require_same_chain(node: Client, spec: ChainSpec) -> None:
 
 
 async def covering_account(node: Client, spec: ChainSpec, sender: AccountName, payment: Payment) -> Account:
-    """The paying account as it is now; WalletError if it does not cover the payment."""
+    """Fetch the sender's account from the node. Raises WalletError if it cannot cover the amount and the fee."""
     await require_same_chain(node, spec)
     account = await node.account(encode_address(spec.hrp, sender.public_key))
     require_funds(sender, account, payment.amount + payment.fee)
@@ -132,7 +136,7 @@ def is_same_payment(spec: ChainSpec, pending: PendingPayment, payment: Payment) 
 
 
 def ask_if_running(context: Context, question: Callable[[Client], Awaitable[T]]) -> T | None:
-    """Like `Context.ask`, for commands that also work without a node. Returns None if no node can answer."""
+    """Query the node if one is running. Returns None if there is no node or the query fails."""
     try:
         return context.ask(question)
     except (PychainError, OSError):
@@ -140,7 +144,7 @@ def ask_if_running(context: Context, question: Callable[[Client], Awaitable[T]])
 
 
 def require_funds(sender: AccountName, account: Account, cost: int) -> None:
-    """WalletError if the amount is not available. An account without coins can send nothing, not even for free."""
+    """Raise WalletError if the account cannot spend `cost`. An empty account cannot even send a free transfer."""
     if account.balance == 0:
         immature = f", {format_coins(account.immature)} are immature" if account.immature else ""
         raise WalletError(f"account '{sender.label}' has no coins yet{immature}")
@@ -153,22 +157,25 @@ def require_funds(sender: AccountName, account: Account, cost: int) -> None:
 
 
 def require_key(account: AccountName) -> None:
-    """WalletError if the account's key is elsewhere."""
+    """Raise WalletError if the account is watch-only."""
     if account.watched:
         raise WalletError(
-            f"account '{account.label}' is watch-only: write the payment with --offline, and sign it where the key is"
+            f"account '{account.label}' is watch-only; write the payment with --offline, and sign it where the key is"
         )
 
 
 def signer_for(context: Context, name: str, account: AccountName, password_file: str | None) -> Signer:
-    """The signer of an account: the wallet's agent if that has its key, otherwise the key itself, for the password."""
+    """Returns a signer for an account of the wallet `name`.
+
+    Uses the wallet's agent if the wallet is unlocked. Otherwise it gets the password and decrypts the key.
+    """
     require_key(account)
     keystore = context.keystore
     if unlocked_until(keystore.directory, name, account.public_key) is not None:
         return AgentKey(keystore.directory, name, account.public_key)
     keys = opened(keystore.load(name), password_file)[0].keys()
     if account.label not in keys:
-        raise KeystoreError(f"wallet '{name}' was changed meanwhile: it has no account '{account.label}'")
+        raise KeystoreError(f"wallet '{name}' was changed by another process, and has no account '{account.label}'")
     return keys[account.label]
 
 
@@ -182,8 +189,12 @@ class Quote(NamedTuple):
 async def quote(
     node: Client, spec: ChainSpec, sender: AccountName, draft: Payment, fee: FeeChoice, *, everything: bool = False
 ) -> Quote:
-    """The draft with its fee; WalletError if the account does not cover it, or the fee is too high. `everything`: the
-    amount becomes all that is left after the fee."""
+    """Set the fee of `draft`, and return the payment with the sender's available balance.
+
+    Raises WalletError if the fee is too high or the funds are insufficient.
+
+    everything: replace the amount with the whole available balance minus the fee.
+    """
     payment = await fee.apply(node, draft)
     if everything:
         await require_same_chain(node, spec)
@@ -195,7 +206,7 @@ async def quote(
 
 
 def pay(context: Context, sender: AccountName, signer: Signer, payment: Payment) -> Sent:
-    """Sign the payment with the account's next sequence (nonce) and send it; two processes never choose the same."""
+    """Sign a payment with the account's next sequence (nonce), and submit it to the node."""
     genesis = context.spec.genesis_hash
     return pay_next(context, sender, payment, lambda sequence: sign_transfer(signer, genesis, sequence, payment))
 
@@ -214,8 +225,10 @@ def pay_next(context: Context, sender: AccountName, payment: Payment, sign: Call
 
 
 async def submit(node: Client, transfer: Transfer) -> str:
-    """Send a signed transfer whose fee was checked; its txid. If no answer comes, the user learns which payment may be
-    on its way."""
+    """Submit a signed transfer, and return its txid. The caller must have checked the fee.
+
+    If the node's response is lost, a warning names the txid, so that the user does not pay twice.
+    """
     is_high = transfer.fee * 1000 > DEFAULT_MAX_FEE * len(transfer.raw)  # older nodes do not know the argument
     try:
         return await node.send(transfer.raw, any_fee=is_high)
@@ -224,20 +237,20 @@ async def submit(node: Client, transfer: Transfer) -> str:
     except BaseException:  # also Ctrl-C, and an answer that is late or unreadable
         txid = hash_hex(transfer.txid)
         click.echo(
-            f"warning: the node may have the payment {txid}: look at `pychain wallet history` before you repeat it",
+            f"warning: the node may have the payment {txid}; check `pychain wallet history` before you repeat it",
             err=True,
         )
         raise
 
 
 def holding(context: Context, sender: AccountName, work: Callable[[Client], Awaitable[Sent]]) -> Sent:
-    """Use a node while no other process on this data directory pays from the account."""
+    """Run `work` with the node while holding the sender's sequence lock, which keeps other processes from paying."""
     with context.keystore.sequence_locked(sender.public_key):
         return context.ask(work)
 
 
 def show_sent(context: Context, sender: bytes, sent: Sent, **more: str) -> None:
-    """A payment that was sent, as the result of a command: its txid, or for programs all of it."""
+    """Print the txid of a sent payment, or with --json all its fields and those in `more`."""
     if not context.json:
         click.echo(sent.txid)
         return

@@ -13,7 +13,7 @@ from pychain.cli.output import moment, print_json, print_table, say, table_momen
 @click.group("peers")
 @common_options
 def command() -> None:
-    """Connections to other nodes.
+    """List, add and ban peers.
 
     \b
         pychain peers list
@@ -26,7 +26,7 @@ def command() -> None:
 @common_options
 @pass_context
 def list_(context: Context) -> None:
-    """All connections.
+    """List all connections.
 
     \b
         pychain peers list
@@ -63,7 +63,9 @@ def list_(context: Context) -> None:
 @common_options
 @pass_context
 def add(context: Context, address: str, once: bool) -> None:
-    """Stay connected to a peer until the node stops; `connect` in pychain.toml makes it permanent.
+    """Connect to a peer, and stay connected.
+
+    This lasts until the node stops. To make it permanent, add the peer to `connect` in pychain.toml.
 
     \b
         pychain peers add 192.0.2.1:31700
@@ -81,7 +83,9 @@ def add(context: Context, address: str, once: bool) -> None:
 @common_options
 @pass_context
 def ban(context: Context, host: str | None, hours: int, lift: bool) -> None:
-    """Refuse connections with an address or a network, and close existing ones. Without one, list the bans.
+    """Ban an address or a subnet, or list the bans.
+
+    A ban closes existing connections and refuses new ones. Without an argument, the current bans are listed.
 
     \b
         pychain peers ban 203.0.113.7 --hours 48
@@ -91,7 +95,7 @@ def ban(context: Context, host: str | None, hours: int, lift: bool) -> None:
     """
     if host is None:
         if lift:
-            raise click.UsageError("--lift needs the address or network whose ban is to end")
+            raise click.UsageError("--lift needs the address or network to unban")
         _show_bans(context)
     elif lift:
         context.ask(lambda node: node.call("setban", host, "remove"))

@@ -1,4 +1,4 @@
-"""Plots as files, by matplotlib: imported only where something is drawn."""
+"""Saves matplotlib plots to files. Import this module only when a plot is needed."""
 
 from __future__ import annotations
 
@@ -14,17 +14,19 @@ from pychain.system.files import write_whole
 
 DPI = 144
 SOURCE_FIELDS: Mapping[str, str] = MappingProxyType({"png": "Description", "svg": "Description", "pdf": "Subject"})
-"""Where each format keeps what a picture shows."""
+"""For each format, the metadata field that records how the plot was made."""
 
 
 def formats() -> set[str]:
-    """The file endings that can be drawn."""
+    """Returns the file extensions that matplotlib can write."""
     return set(FigureCanvasAgg.get_supported_filetypes())
 
 
 def save(figure: Figure, path: Path, title: str = "", source: str = "") -> None:
-    """Write a plot in the format of the file's ending. Its metadata keep `title` and `source`, which says how it was
-    made."""
+    """Save a plot in the format of the file's extension.
+
+    `title` and `source` (how it was made) go into its metadata.
+    """
     picture = BytesIO()
     ending = path.suffix.removeprefix(".")
     told = {"Title": title, SOURCE_FIELDS[ending]: source} if source and ending in SOURCE_FIELDS else None

@@ -1,4 +1,4 @@
-"""The files that earlier stamps left. A proof holds a date that no later stamp can give, so none is ever lost."""
+"""Protects existing proof files. A new stamp cannot reproduce an earlier date, so a proof is never discarded."""
 
 from __future__ import annotations
 
@@ -22,11 +22,13 @@ from pychain.system.files import write_whole
 from pychain.system.irreplaceable import irreplaceable_content
 
 _OLD_PROOF = re.compile(r"\.[0-9a-f]{8}\.proof\Z")
-"""The end of the name under which a replaced proof is kept."""
+"""Matches the suffix of a replaced proof's backup file."""
 
 
 def without_proofs(spec: ChainSpec, files: Sequence[Path]) -> list[Path]:
-    """Leaves out the proofs and headers of the other files, which a pattern such as `folder/*` also matches."""
+    """Returns `files` without the proofs and headers of the other files, which a pattern such as `folder/*` matches
+    too.
+    """
     named = {str(file.absolute()) for file in files}
     written = {name + PROOF_SUFFIX for name in named}
     written |= {str(headers_file(spec, Path(name))) for name in named}
@@ -65,7 +67,7 @@ def earlier_proofs(context: Context, subjects: Sequence[Subject], new: Anchor | 
 
 
 def replace_proof(subject: Subject, proof: Proof) -> None:
-    """Writes a file's proof. If the proof of another stamp is in its place, that is kept under another name."""
+    """Write a file's proof. An existing proof of another stamp is first copied to a backup file."""
     path = subject.proof_file
     if irreplaceable_content(path) is not None:
         old = _proof_in(path)
@@ -77,7 +79,7 @@ def replace_proof(subject: Subject, proof: Proof) -> None:
 
 
 def require_own_headers(spec: ChainSpec, subjects: Sequence[Subject]) -> None:
-    """Raises StampError if a shared file of headers belongs to another network of the same name."""
+    """Raise StampError if a shared headers file belongs to another network with the same name."""
     for file in dict.fromkeys(headers_file(spec, subject.proof_file) for subject in subjects):
         with suppress(FileNotFoundError), file.open("rb") as opened:
             first = opened.read(HEADER_BYTES)
@@ -86,6 +88,7 @@ def require_own_headers(spec: ChainSpec, subjects: Sequence[Subject]) -> None:
 
 
 def _proof_in(path: Path) -> Proof | None:
+    """Returns the proof stored at `path`, or None if the file is missing or malformed."""
     if not path.is_file():
         return None
     with path.open("rb") as opened, suppress(StampError):

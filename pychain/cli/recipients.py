@@ -1,4 +1,4 @@
-"""Names for accounts: the labels of one's own, and the contacts of the address book."""
+"""Resolves the names of recipients: account labels in the wallets, and contacts in the address book."""
 
 from __future__ import annotations
 
@@ -15,12 +15,15 @@ from pychain.wallet.keystore import KeystoreError
 from pychain.wallet.keystore.contacts import Contacts
 
 LONGEST_NAME = 40
-"""A longer word is taken for an address, mistyped or not."""
+"""Any longer text is treated as an address, even if it is invalid."""
 
 
 class Named(NamedTuple):
-    """An account with a name. `wallet` is None for a contact, whose address nobody has checked yet: that takes longest
-    where there are thousands."""
+    """A name and its address.
+
+    wallet: the wallet that holds the account, or None for a contact. A contact's address is not validated here, because
+        that is slow for thousands of contacts.
+    """
 
     name: str
     address: str
@@ -28,12 +31,12 @@ class Named(NamedTuple):
 
     @property
     def whole(self) -> str:
-        """The name with its wallet, which is never ambiguous."""
+        """The name as WALLET/LABEL for a wallet's account, or the plain name for a contact."""
         return self.name if self.wallet is None else f"{self.wallet}/{self.name}"
 
 
 def named_accounts(context: Context) -> list[Named]:
-    """All accounts that have a name: contacts, and the accounts of all readable wallets."""
+    """Returns all contacts, and the accounts of all readable wallets."""
     found = [Named(name, address.lower()) for name, address in Contacts(context.datadir).load().items()]
     for wallet in context.keystore.names():
         try:
@@ -46,11 +49,13 @@ def named_accounts(context: Context) -> list[Named]:
 
 
 def names_by_address(context: Context) -> dict[str, str]:
-    """The names of all accounts that have one, by address; with the wallet where the label alone is ambiguous.
-    None, and a line that says why, where the address book cannot be read."""
+    """Returns a map from address to name for all contacts and accounts. An ambiguous label becomes WALLET/LABEL.
+
+    If the address book cannot be read, it prints the error and returns an empty map.
+    """
     try:
         named = named_accounts(context)
-    except KeystoreError as error:  # what is shown with names is worth showing without them
+    except KeystoreError as error:  # the caller's output is still useful without names
         complain(str(error))
         return {}
     addresses: dict[str, set[str]] = {}
@@ -60,7 +65,10 @@ def names_by_address(context: Context) -> dict[str, str]:
 
 
 def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> bytes:
-    """The public key behind an address, a contact, an account's label or WALLET/LABEL; a mistake is wrong usage."""
+    """Returns the public key for an address, a contact, an account label or WALLET/LABEL.
+
+    Raises BadParameter if the text is invalid, unknown or ambiguous.
+    """
     text = text.strip()
     if not looks_like_address(context, text):
         wanted = same_name(text)
@@ -81,7 +89,7 @@ def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> 
 
 
 def parse_address(context: Context, text: str, parameter: str = "ADDRESS") -> bytes:
-    """The public key behind an address on the command line; a mistake is wrong usage."""
+    """Returns the public key for an address on the command line. Raises BadParameter if the address is invalid."""
     try:
         return decode_address(context.spec.hrp, pasted(text))
     except DecodeError as error:
@@ -89,13 +97,13 @@ def parse_address(context: Context, text: str, parameter: str = "ADDRESS") -> by
 
 
 def looks_like_address(context: Context, text: str) -> bool:
-    """Whether a text would be taken for an address, so it cannot be a name to pay to."""
+    """Returns True if `text` would be parsed as an address, so that it cannot serve as a name."""
     prefixes = (context.spec.hrp, *PACKAGED_PREFIXES)
     return len(text) > LONGEST_NAME or same_name(text).startswith(tuple(f"{prefix}1" for prefix in prefixes))
 
 
 def complete_recipients(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """For completion in the shell: the names of contacts and accounts."""
+    """Complete the names of contacts and accounts in the shell."""
     try:
         names = named_accounts(ctx.find_root().ensure_object(Context))
     except DecodeError:

@@ -24,13 +24,13 @@ Commands that query a node find it by its data directory: a running node keeps `
 
 | exit code | |
 |---|---|
-| 0 | done |
-| 1 | failed; one line on standard error says why |
-| 2 | wrong usage: the command line, a setting, or the configuration |
+| 0 | success |
+| 1 | failure; one line on standard error says why |
+| 2 | usage error in the command line, a setting, or the configuration |
 | 3 | the node could not be reached |
 
 With `--json` that line is `{"error": {"code": ..., "message": ...}}`, also on standard error, so that standard output
-holds results alone. `code` is the node's own where it refused a call ([api.md](api.md); these are negative), otherwise
+holds only results. If the node refused a call, `code` is its negative error code ([api.md](api.md)). Otherwise it is
 the exit code.
 
 A method of the node's API can be typed as a command: `pychain getblockcount` is `pychain rpc getblockcount`.
@@ -39,13 +39,13 @@ A wallet's password is asked for on the terminal, read from `--password-file FIL
 
 
 def page() -> str:
-    """The whole page."""
+    """Returns the text of docs/commands.md."""
     sections = [f"## {name}\n\n```text\n{text}\n```" for name, text in _helps(cli, "pychain", None)]
     return "\n\n".join([_INTRODUCTION, *sections]) + "\n"
 
 
 def _helps(command: click.Command, name: str, parent: click.Context | None) -> Iterator[tuple[str, str]]:
-    """The help of a command, then of its subcommands."""
+    """Yields (name, help text) for a command, and then for its subcommands recursively."""
     ctx = click.Context(command, parent, name.rpartition(" ")[2], terminal_width=PAGE_WIDTH, **command.context_settings)
     yield name, command.get_help(ctx)
     if isinstance(command, click.Group):

@@ -1,4 +1,4 @@
-"""`pychain rpc`: any call of the node's API."""
+"""`pychain rpc`: call any method of the node's API."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ MAX_NUMBER_CHARACTERS = 20
 WRONG_TYPE = -3
 """The API's error for a parameter of the wrong JSON type."""
 _OPTION = re.compile(r"--[a-z][a-z-]*(=.*)?")
-"""No argument of a method looks like this: it is a mistyped option."""
+"""Matches a mistyped option. No argument of an API method has this form."""
 
 
 @click.command("rpc", context_settings={"ignore_unknown_options": True})
 @click.argument("method", metavar="METHOD", shell_complete=complete_methods)
 @click.argument("arguments", metavar="[ARGS]...", nargs=-1, type=click.UNPROCESSED)
-@click.option("--named", is_flag=True, help="The arguments are NAME=VALUE.")
+@click.option("--named", is_flag=True, help="Pass the arguments as NAME=VALUE.")
 @click.option("--stdin", is_flag=True, help="Read more arguments from standard input, one per line.")
 @common_options
 @pass_context
@@ -39,8 +39,9 @@ def command(context: Context, method: str, arguments: tuple[str, ...], named: bo
         pychain rpc help
         pychain rpc getblockhash 1000
         pychain rpc --named getblock blockhash=00c5... verbosity=2
-    Arguments that are JSON (numbers, true, null, lists, objects) are sent as JSON, all others as text; so is a number
-    where METHOD takes a text.
+
+    An argument that is valid JSON (a number, true, null, a list or an object) is sent as JSON, and any other as a
+    string. A number is also sent as a string if METHOD expects one.
     """
     unknown = next((word for word in arguments if _OPTION.fullmatch(word)), None)
     if unknown is not None:
@@ -56,6 +57,8 @@ def command(context: Context, method: str, arguments: tuple[str, ...], named: bo
         try:
             return await _call(node, method, values)
         except RefusedError as error:
+            # Retry with the declared types. This is safe because the node executes nothing after a type error. The
+            # types are not loaded up front, because that takes longer than the call.
             typed = _typed(method, given, values) if error.code == WRONG_TYPE else values
             if typed == values:
                 raise
@@ -80,8 +83,7 @@ async def _call(node: Client, method: str, values: dict[Place, Any]) -> Any:
 
 
 def _typed(method: str, given: dict[Place, str], values: dict[Place, Any]) -> dict[Place, Any]:
-    """The values, with the text itself where the method takes no number, true or the like. Nothing was executed when
-    the node refused a type, and learning all types takes longer than the call."""
+    """Returns `values`, using the original text for each value that does not match its parameter's declared type."""
     known = methods().get(method)
     types: dict[Place, Any] = {}
     for position, parameter in enumerate(known.parameters if known else ()):
@@ -108,7 +110,7 @@ def _pair(word: str) -> tuple[str, str]:
 
 
 def _value(word: str) -> Any:
-    """The value of an argument: JSON if it is valid JSON, otherwise the text itself."""
+    """Parse an argument as JSON. Returns the text unchanged if it is not JSON, or is a long hex string."""
     if word.isalnum() and len(word) > MAX_NUMBER_CHARACTERS:
         return word
     try:

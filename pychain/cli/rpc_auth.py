@@ -15,7 +15,7 @@ from pychain.cli.output import print_json
 from pychain.cli.secret import checked, is_empty, read_line
 
 PASSWORD_BYTES = 24
-"""192 random bits: nobody guesses it, however fast the API answers."""
+"""192 random bits, which cannot be guessed at any request rate."""
 
 
 @click.command("rpc-auth")
@@ -29,12 +29,15 @@ PASSWORD_BYTES = 24
 @common_options
 @pass_context
 def command(context: Context, name: str, password_file: str | None) -> None:
-    """Print the setting that lets NAME call the node's API, and a new password for it.
+    """Create credentials that let NAME call the node's API.
+
+    Prints an `api_users` setting and a new password.
 
     \b
         pychain rpc-auth alice
-    The setting holds a salted hash instead of the password, like Bitcoin Core's rpcauth, so others may read it. Put it
-    in pychain.toml as one of api_users, or in PYCHAIN_API_USERS, and restart the node.
+
+    Like Bitcoin Core's rpcauth, the setting holds a salted hash instead of the password, so it need not be kept secret.
+    Add it to `api_users` in pychain.toml or to PYCHAIN_API_USERS, and restart the node.
     """
     if ":" in name or not name:
         raise click.UsageError("a user name must not be empty or contain a colon")
@@ -48,6 +51,6 @@ def command(context: Context, name: str, password_file: str | None) -> None:
     if context.json:
         print_json({"api_users": user} | ({} if chosen else {"password": password}))
         return
-    click.echo(f"api_users = [{msgspec.json.encode(user).decode()}]")  # TOML reads a string of JSON in the same way
+    click.echo(f"api_users = [{msgspec.json.encode(user).decode()}]")  # a JSON string is also a valid TOML string
     if not chosen:
         click.echo(f"# password of {name}, which is not stored anywhere: {password}")

@@ -1,4 +1,4 @@
-"""Fault schedules on the command line: one file, run with processes or in virtual time, with the same report."""
+"""Runs a fault schedule for a command, on real processes or in virtual time, and prints its report."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ report_option = click.option(
 
 
 class ScheduleFailedError(PychainError):
-    """An expectation of the schedule did not come true."""
+    """An expectation of the schedule failed."""
 
 
 def run_file(
@@ -42,9 +42,12 @@ def run_file(
     reports: Path | None,
     recording: Recording | None = None,
 ) -> None:
-    """Run a schedule and show its report; a virtual run can be recorded. ScheduleFailedError if an expectation did not
-    come true."""
-    from pychain.sim.participants import PARTICIPANTS  # both runtimes: only these commands need them
+    """Run the schedule in `file`, and print its report. Raises ScheduleFailedError if an expectation fails.
+
+    reports: a directory to write the report to.
+    recording: records a virtual run for the network view.
+    """
+    from pychain.sim.participants import PARTICIPANTS  # imported late, since they load both runtimes
     from pychain.testing.schedule import read_schedule
     from pychain.testing.session import run
 

@@ -1,7 +1,8 @@
-"""Reading secrets: from a file, from standard input, or typed; never from the command line, which every process of the
-machine can read. No error repeats one.
+"""Reads secrets from a file, from standard input or from a prompt.
 
-Passwords and passphrases have one line each, and are here; `wallet.keys` has mnemonics and keys, which may have more.
+Secrets are never accepted as arguments, because every process on the machine can read those. No error message quotes a
+secret. This module reads passwords and passphrases, which have one line. `wallet.keys` reads recovery phrases and keys,
+which may have several.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ from pychain.wallet.keystore import OpenWallet, SealedWallet, WrongPasswordError
 PASSWORD_VARIABLE = "PYCHAIN_PASSWORD"
 MAX_SECRET_CHARACTERS = 4096
 _MAX_LINE_BYTES = 4 * MAX_SECRET_CHARACTERS + 10
-"""A character has at most 4 bytes in UTF-8; one more than the longest line is read."""
+"""Enough bytes to detect a line that is too long, since a character has at most 4 bytes in UTF-8."""
 STANDARD_INPUT = ("-", "/dev/stdin")
 TRIES = 3
-"""How often a password may be typed."""
+"""Number of attempts at the password prompt."""
 _MARK = "\ufeff"
 """The byte order mark, which some editors write before a text."""
 
@@ -46,12 +47,12 @@ passphrase_option: Callable[[Command], Command] = click.option(
     "--passphrase-file",
     type=FilePath(),
     metavar="FILE",
-    help="Read a BIP 39 passphrase from FILE; the same words with another passphrase are another wallet.",
+    help="Read a BIP 39 passphrase from FILE. Each passphrase gives a different wallet.",
 )
 
 
 def get_password(file: str | None) -> str:
-    """The password of a new wallet, in this order: the file, PYCHAIN_PASSWORD, asked for twice on the terminal."""
+    """Returns the password for a new wallet: from `file`, or else PYCHAIN_PASSWORD, or else typed twice at a prompt."""
     text = _given(file)
     if text is None:
         _require_terminal(f"a password is needed: give --password-file or set {PASSWORD_VARIABLE}")
@@ -60,7 +61,10 @@ def get_password(file: str | None) -> str:
 
 
 def get_new_password(file: str | None) -> str:
-    """The new password that replaces the old one: from the file, or asked for twice. The variable holds the old one."""
+    """Returns a replacement password, from `file` or typed twice.
+
+    PYCHAIN_PASSWORD is not used, as it holds the old one.
+    """
     if file is None:
         _require_terminal("a new password is needed: give --new-password-file")
         return _chosen(_ask("New password", twice=True))
@@ -68,7 +72,11 @@ def get_new_password(file: str | None) -> str:
 
 
 def opened(wallet: SealedWallet, file: str | None) -> tuple[OpenWallet, str]:
-    """A wallet with its secrets, and its password; a mistyped one may be typed again."""
+    """Decrypt a wallet, and return it with its password.
+
+    The password comes from `file`, from PYCHAIN_PASSWORD, or from a prompt with TRIES attempts. Raises
+    WrongPasswordError if it is wrong.
+    """
     text = _given(file)
     if text is not None:
         return _opened(wallet, text)
@@ -82,8 +90,11 @@ def opened(wallet: SealedWallet, file: str | None) -> tuple[OpenWallet, str]:
 
 
 def password_of(wallet: SealedWallet, file: str | None) -> str:
-    """A wallet's password for a change of its file, which checks it: here only if it is typed, or could be meant in
-    several ways."""
+    """Returns a wallet's password for a keystore update, or "" if the wallet has no secrets.
+
+    The update verifies the password itself. It is verified here only if it is typed, so that the user can retry, or if
+    it has several candidate forms.
+    """
     if wallet.box is None:
         return ""
     text = _given(file)
@@ -94,30 +105,37 @@ def password_of(wallet: SealedWallet, file: str | None) -> str:
 
 
 def get_passphrase(file: str | None) -> str:
-    """A BIP 39 passphrase; empty if none is requested. Every character counts, so those that nobody sees are told."""
+    """Returns the BIP 39 passphrase in `file`, or "" for None. Warns about invisible characters at its ends."""
     if file is None:
         return ""
     text = read_line(file, "passphrase")
     passphrase = checked(text, "passphrase")
     if text.startswith(_MARK):
         click.echo(
-            "warning: the byte order mark before the passphrase does not count (it did in earlier versions: where a "
-            "wallet is missing, put a second one before it)",
+            "warning: the byte order mark before the passphrase is ignored. Earlier versions included it, so if your "
+            "wallet is missing, put a second byte order mark before the passphrase",
             err=True,
         )
     return warned_of_blanks(passphrase)
 
 
 def warned_of_blanks(passphrase: str) -> str:
-    """Returns a passphrase unchanged, with a warning if it has blanks that an editor may have added."""
+    """Returns the passphrase unchanged.
+
+    Warns if it has leading or trailing whitespace, which an editor may have added.
+    """
     if passphrase != passphrase.strip():
-        click.echo("warning: the passphrase has a blank at its beginning or end, which counts", err=True)
+        click.echo("warning: the passphrase has a blank at its beginning or end, which counts as part of it", err=True)
     return passphrase
 
 
 def read_line(file: str, what: str) -> str:
-    """The first line of a file that is not empty, '-' for the next one of standard input; bytes that are not UTF-8 are
-    kept as surrogates."""
+    """Returns the first non-empty line of a file, or the next one from standard input if `file` is '-'.
+
+    Bytes that are not UTF-8 are kept as surrogates. Raises ConfigError if there is no such line.
+
+    what: the name of the secret, for error messages.
+    """
     with secret_input(file, what) as source:
         while line := source.readline(_MAX_LINE_BYTES):
             text = line.decode("utf-8", "surrogateescape").rstrip("\r\n")
@@ -127,23 +145,26 @@ def read_line(file: str, what: str) -> str:
 
 
 def secret_input(file: str, what: str) -> AbstractContextManager[BinaryIO]:
-    """The bytes of a file. Standard input stays open, since other secrets may follow there."""
+    """Open a secret's file for binary reading.
+
+    Standard input is never closed, because more secrets may follow on it.
+    """
     if file in STANDARD_INPUT:
         return nullcontext(sys.stdin.buffer)
     try:
         return open_input(Path(file))
     except OSError as error:
-        why = f"{error.strerror} (its name is not shown, since some give the {what} itself)"
+        why = f"{error.strerror} (its name is not shown, in case it is the {what} itself)"
         raise OSError(error.errno, f"cannot read the {what} file: {why}") from None
 
 
 def is_empty(file: str, what: str) -> ConfigError:
-    """The error for a file without a secret."""
+    """Returns the error to raise for a secret's file that is empty."""
     return ConfigError(f"{'standard input' if file in STANDARD_INPUT else f'the {what} file {file}'} is empty")
 
 
 def checked(text: str, what: str) -> str:
-    """A secret without a byte order mark. ConfigError if it is too long, or no text in UTF-8."""
+    """Returns a secret without its byte order mark. Raises ConfigError if it is too long or not UTF-8."""
     if len(text) > MAX_SECRET_CHARACTERS:
         raise ConfigError(f"a {what} has at most {MAX_SECRET_CHARACTERS} characters")
     try:
@@ -153,33 +174,34 @@ def checked(text: str, what: str) -> str:
 
 
 def is_terminal() -> bool:
-    """Whether somebody can type."""
+    """Returns True if standard input is a terminal."""
     return sys.stdin is not None and sys.stdin.isatty()
 
 
 def _given(file: str | None) -> str | None:
-    """The password as it is in the file or the variable; None if it has to be typed."""
+    """Returns the raw password from `file` or PYCHAIN_PASSWORD, or None if it must be prompted for."""
     return os.environ.get(PASSWORD_VARIABLE) or None if file is None else read_line(file, "password")
 
 
 def _chosen(text: str) -> str:
-    """A new password. It is not to depend on blanks at its ends, which files get by accident."""
+    """Validate a new password and strip it, because files often gain whitespace by accident."""
     return checked(text, "password").strip()
 
 
 def _readings(text: str) -> list[str]:
-    """The forms of an existing password: as people mean it, then as earlier versions took it."""
+    """Returns the candidate forms of an existing password: stripped first, then as earlier versions read it."""
     plain = text.removeprefix(_MARK)
     return [each for each in dict.fromkeys((plain.strip(), plain, text[:MAX_SECRET_CHARACTERS])) if each]
 
 
 def _opened(wallet: SealedWallet, text: str) -> tuple[OpenWallet, str]:
+    """Try each candidate form of the password, and return the decrypted wallet with the form that worked."""
     for password in _readings(text):
         try:
             return wallet.unlock(password), password
         except WrongPasswordError:
             pass
-    checked(text, "password")  # which may tell why it is wrong
+    checked(text, "password")  # raises a more specific error if the text is malformed
     raise WrongPasswordError
 
 

@@ -1,4 +1,4 @@
-"""The reference of the settings, docs/settings.md, written from the options of a node."""
+"""Generates docs/settings.md, the reference of the settings, from the node's options."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ HEAD = """\
 <!-- Written by `python -m pychain.cli settings > docs/settings.md` from the node's options; a test compares. -->
 
 A node takes its settings from flags, then from the environment, then from `pychain.toml` in its data directory, then
-from the network's defaults. The environment has `PYCHAIN_` and the name in capitals (`PYCHAIN_API_PORT`), and lists
-with commas. An unknown name is an error.
+from the network's defaults. An environment variable is `PYCHAIN_` and the name in capitals (`PYCHAIN_API_PORT`), and
+separates the items of a list with commas. An unknown name is an error.
 
 | name | flag | default | meaning |
 |---|---|---|---|
@@ -26,7 +26,7 @@ with commas. An unknown name is an error.
 
 
 def page() -> str:
-    """The whole page."""
+    """Returns the text of docs/settings.md."""
     texts = field_texts(Options)
     flags = {parameter.name: max(parameter.opts, key=len) for parameter in command.params}
     rows = []
@@ -42,7 +42,7 @@ def page() -> str:
 
 
 def field_texts(cls: type) -> dict[str, str]:
-    """The text below each field of a class, in one line."""
+    """Returns the docstring of each field of a class by field name, joined into one line."""
     (tree,) = ast.parse(textwrap.dedent(inspect.getsource(cls))).body
     assert isinstance(tree, ast.ClassDef)
     texts = {}
@@ -53,5 +53,5 @@ def field_texts(cls: type) -> dict[str, str]:
 
 
 def _written(value: object) -> str:
-    """A value as `pychain.toml` has it."""
+    """Format a default value for the table, with booleans in lower case as in TOML."""
     return str(value).lower() if isinstance(value, bool) else str(value)

@@ -1,4 +1,4 @@
-"""`pychain stamp`: put file digests into the chain, and write their proofs."""
+"""`pychain stamp`: timestamp files on the chain, and write their proofs."""
 
 from __future__ import annotations
 
@@ -52,12 +52,12 @@ from pychain.system.files import write_whole
 from pychain.wallet.payment import Payment
 
 _MAX_NAMES_SHOWN = 20
-"""A command that we suggest repeats at most so many file names."""
+"""Maximum number of file names in a suggested command."""
 
 
 @click.command("stamp")
 @click.argument("names", metavar="FILE...", nargs=-1, type=FilePath())
-@click.option("--files-from", type=FilePath(), metavar="LIST", help="Also stamp the files in LIST, one name a line.")
+@click.option("--files-from", type=FilePath(), metavar="LIST", help="Also stamp the files in LIST, one per line.")
 @wallet_option
 @account_option
 @fee_option
@@ -72,10 +72,10 @@ _MAX_NAMES_SHOWN = 20
 )
 @click.option("--no-wait", is_flag=True, help="Send the stamp and exit; --txid writes the proofs later.")
 @click.option(
-    "--txid", metavar="TXID", callback=to_hash, help="Send nothing: write (newer) proofs of an earlier stamp."
+    "--txid", metavar="TXID", callback=to_hash, help="Write or renew the proofs of an earlier stamp, without sending."
 )
-@click.option("--no-headers", is_flag=True, help="Omit the headers: small proofs, which need a node to check.")
-@click.option("--shared-headers", is_flag=True, help="Write the headers once, to NETWORK.headers beside the proofs.")
+@click.option("--no-headers", is_flag=True, help="Omit the headers. The proofs are small, but need a node.")
+@click.option("--shared-headers", is_flag=True, help="Write the headers once, to NETWORK.headers next to the proofs.")
 @click.option("--whole-proofs", is_flag=True, help="Put the headers into each proof, even if that takes over 1 GB.")
 @click.option("--force", is_flag=True, help="Replace existing proofs, except the valid proof of an unchanged file.")
 @yes_option
@@ -102,20 +102,24 @@ def command(
     yes: bool,
     password_file: str | None,
 ) -> None:
-    """Put the SHA-256 digest of each FILE into the chain, and write FILE.proof when it is mined.
+    """Timestamp files on the chain.
+
+    Puts the SHA-256 digest of each FILE into the chain, and writes FILE.proof when it is mined.
 
     \b
         pychain stamp contract.pdf
         pychain stamp photos/*.jpg --confirmations 6
         pychain verify contract.pdf contract.pdf.proof
-    One transfer stamps any number of files, by the root of a hash tree. The files themselves stay here; others see only
-    32 bytes. A directory stands for all files below it that are not hidden.
+
+    One transfer stamps any number of files through their merkle root. Only that 32-byte root is published, not the
+    files. A directory means all files below it that are not hidden.
 
     \b
     To avoid the wait, send now and write the proofs later:
         pychain stamp contract.pdf --no-wait
         pychain stamp contract.pdf --txid 5f1c...
-    What a stamp proves, and what it does not, is in docs/stamps.md.
+
+    docs/stamps.md explains what a stamp proves and what it does not.
     """
     _check_options(no_wait=no_wait, txid=txid, layouts=no_headers + shared_headers + whole_proofs)
     files = without_proofs(context.spec, chosen_files(names, files_from))
@@ -128,6 +132,7 @@ def command(
         return
     if not force and not no_wait:
         _refuse_existing(subjects)
+    # Unchanged files keep their earlier proofs, because those prove an earlier date.
     kept = earlier_proofs(context, subjects) if txid is None else {}
     if len(kept) == len(subjects):
         _show_kept(context, subjects, kept)
@@ -149,6 +154,7 @@ def command(
 
 
 def _check_options(*, no_wait: bool, txid: str | None, layouts: int) -> None:
+    """Reject conflicting options, and warn about ineffective ones. `layouts` counts the header options given."""
     if layouts > 1:
         refuse_unused("together", "no_headers", "shared_headers", "whole_proofs")
     if txid is not None:
@@ -168,7 +174,7 @@ def _refuse_existing(subjects: Sequence[Subject]) -> None:
 
 
 def _would_be_too_large(context: Context, proofs: int, coming_blocks: int) -> bool:
-    """Returns True, and tells the user, if self-contained proofs would take too much space together."""
+    """Returns True, and prints a note, if self-contained proofs would take too much space together."""
     height = context.ask(lambda node: node.call("getblockcount", result=int)) + coming_blocks
     size = size_with_headers(proofs, height)
     if size <= MAX_REPEATED_BYTES or height > MAX_HEADERS:
@@ -197,7 +203,7 @@ def _send(
     *,
     yes: bool,
 ) -> str:
-    """The txid of a new transfer, from the account to itself, that carries the stamp."""
+    """Confirm and send a transfer from the account to itself, with the stamp as its memo. Returns the txid."""
     sender = context.keystore.load(name).account(label)
     require_key(sender)
     draft = Payment(sender.public_key, 0, 0, encode_memo(stamp))
@@ -212,12 +218,13 @@ def _send(
 
 
 async def _anchor(context: Context, node: Client, txid: str, confirmations: int, *, headers: bool) -> Anchor:
+    """Wait until the stamp's transfer has enough confirmations, and fetch the data for its proofs."""
     await require_same_chain(node, context.spec)
     return await anchor_of(node, await wait_until_mined(node, txid, confirmations), headers=headers)
 
 
 def _check(context: Context, anchor: Anchor, subjects: Sequence[Subject]) -> None:
-    """Only proofs that pass their check are written. The headers are the same for all, so they are checked once."""
+    """Verify each proof before it is written. The headers are the same for all proofs, so they are checked once."""
     for subject in subjects:
         try:
             check_content(context.spec, anchor.proof(context.spec, subject), subject.digest)
@@ -233,7 +240,7 @@ def _write(context: Context, anchor: Anchor, subjects: Sequence[Subject], *, sha
     if anchor.headers is not None and shared_headers:
         for file in dict.fromkeys(headers_file(context.spec, each.proof_file.absolute()) for each in subjects):
             write_whole(file, anchor.headers, private=False)
-            note(f"The headers are in {file}: keep it beside the proofs, for checks without a node.")
+            note(f"The headers are in {file}. Keep it next to the proofs, to verify them without a node.")
         anchor = replace(anchor, headers=None)
     for subject in subjects:
         replace_proof(subject, anchor.proof(context.spec, subject))

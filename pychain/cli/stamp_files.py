@@ -1,4 +1,4 @@
-"""The files that `pychain stamp` is given: by name, by directory, or in a list."""
+"""Collects the files to stamp from names, directories and a list file."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAX_LIST_BYTES = 128_000_000
 
 
 def chosen_files(names: Sequence[str], list_file: str | None) -> list[Path]:
-    """Returns each file once. The order is the same in every run, because the stamp depends on it."""
+    """Returns the files to stamp, without duplicates. The order is deterministic, because the stamp depends on it."""
     if not names and list_file is None:
         raise click.UsageError("missing argument 'FILE...'")
     if list_file is not None:
@@ -33,6 +33,7 @@ def chosen_files(names: Sequence[str], list_file: str | None) -> list[Path]:
 
 
 def _below(directory: Path) -> Iterator[Path]:
+    """Yields the regular files below a directory in sorted order, and reports hidden and special files as skipped."""
     for path in sorted(directory.iterdir()):
         if path.name.startswith("."):
             note(f"Left out {path}, because it is hidden.")

@@ -51,7 +51,7 @@ def command(context: Context) -> None:
 
 
 def describe_sync(chain: ChainInfo) -> str:
-    """How far the node is behind the best header, in words."""
+    """Returns the sync progress as text, or "done" after the initial sync."""
     if not chain.initialblockdownload:
         return "done"
     left = "" if chain.secondsleft is None else f", {format_span(chain.secondsleft)} left"

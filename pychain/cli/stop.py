@@ -12,7 +12,7 @@ from pychain.cli.output import say
 from pychain.daemon.datadir import is_in_use
 
 TIMEOUT_S = 90.0
-"""Longer than a node gives itself to stop (`STOP_TIMEOUT_S`)."""
+"""Longer than the node's own shutdown timeout (`STOP_TIMEOUT_S`)."""
 _POLL_S = 0.05
 
 
@@ -20,7 +20,7 @@ _POLL_S = 0.05
 @common_options
 @pass_context
 def command(context: Context) -> None:
-    """Stop the node cleanly, and wait until it has ended.
+    """Stop the node cleanly, and wait until it has exited.
 
     \b
         pychain stop
@@ -30,6 +30,6 @@ def command(context: Context) -> None:
     give_up = time.monotonic() + TIMEOUT_S
     while is_in_use(context.datadir):
         if time.monotonic() > give_up:
-            raise PychainError(f"the node has not ended within {TIMEOUT_S:.0f} s; `pychain logs` shows what it does")
+            raise PychainError(f"the node has not exited within {TIMEOUT_S:.0f} s; check `pychain logs`")
         time.sleep(_POLL_S)
     say(context, {"stopped": str(context.datadir)}, "stopped")

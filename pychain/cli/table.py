@@ -1,8 +1,8 @@
-"""Tables and lists of facts as lines of text: of any width in a pipe, never wider than the screen on a terminal.
+"""Lays out tables and name-value lists as lines of text that fit the terminal. In a pipe the width is unlimited.
 
-Where a table is too wide, its columns make room in this order, until it fits: ids are shortened in the middle, notes go
-below their row, spare columns are left out, the widest text is wrapped. If even that is not enough, each row becomes a
-list of facts.
+A table that is too wide is narrowed in these steps until it fits: ids are shortened in the middle, notes move below
+their row, spare columns are omitted, and the widest text is wrapped. If it still does not fit, each row becomes a
+name-value list.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ from dataclasses import dataclass
 import click
 
 GAP = 2
-"""Blanks between columns."""
+"""Spaces between columns."""
 LEAST_ID = 13
-"""Characters of a shortened id: enough to tell those of one table apart."""
+"""Minimum length of a shortened id, which is enough to distinguish the ids in one table."""
 LEAST_TEXT = 16
-"""A text is not wrapped into fewer characters than that."""
+"""Minimum width to which text is wrapped."""
 
 
 def cell_len(text: str) -> int:
-    """The width of a text on a screen."""
-    if text.isascii() and text.isprintable():  # nearly all, and for them no table of Unicode is loaded
+    """Returns the width of a text in terminal cells."""
+    if text.isascii() and text.isprintable():  # the common case, which needs no Unicode tables
         return len(text)
     from rich import cells
 
@@ -31,9 +31,12 @@ def cell_len(text: str) -> int:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Column:
-    """A column and what it does where space is short.
+    """A table column, and how it may be narrowed.
 
-    `is_id`: hashes and addresses; `is_note`: long texts, which may stand below their row; `is_spare`: may be left out.
+    is_number: aligned to the right, and never wrapped.
+    is_id: holds hashes or addresses, which may be shortened in the middle.
+    is_note: holds long texts, which may move below their row.
+    is_spare: may be omitted.
     """
 
     title: str
@@ -49,11 +52,11 @@ class Column:
 
 
 Widths = dict[Column, int]
-"""The columns of each line, in their order, and how wide they are."""
+"""The visible columns in order, with the width of each."""
 
 
 def table_lines(columns: Sequence[Column], width: int | None) -> Iterator[str]:
-    """The lines of a table, its heading first. `width`: characters of the screen, None for no limit."""
+    """Yields the lines of a table, heading first. `width` is the screen's width, or None for no limit."""
     widths = {column: column.width for column in columns} if width is None else _fit(columns, width)
     rows = range(len(columns[0].cells))
     if widths is None:
@@ -73,7 +76,7 @@ def table_lines(columns: Sequence[Column], width: int | None) -> Iterator[str]:
 
 
 def facts_lines(facts: Iterable[tuple[str, str]], width: int | None) -> Iterator[str]:
-    """Names and values, one under the other; long values go on in the next line."""
+    """Yields one aligned line per name and value. A value that exceeds `width` is wrapped onto further lines."""
     facts = list(facts)
     begin = max((cell_len(name) for name, _ in facts), default=0) + GAP
     for name, value in facts:
@@ -84,7 +87,7 @@ def facts_lines(facts: Iterable[tuple[str, str]], width: int | None) -> Iterator
 
 
 def shorten(text: str, length: int) -> str:
-    """An id of at most `length` characters: its beginning and its end."""
+    """Shorten a text to at most `length` characters by replacing its middle with an ellipsis."""
     if len(text) <= length:
         return text
     end = (length - 1) // 2
@@ -92,7 +95,7 @@ def shorten(text: str, length: int) -> str:
 
 
 def wrap(text: str, width: int) -> list[str]:
-    """The lines of a text, broken between words, and within words that are longer than a line."""
+    """Wrap a text to `width` at spaces. A word that is longer than a line is split."""
     lines = [""]
     for word in text.split(" "):
         longer = f"{lines[-1]} {word}" if lines[-1] else word
@@ -120,7 +123,7 @@ def _line(texts: dict[Column, str], widths: Widths) -> str:
 
 
 def _fit(columns: Sequence[Column], width: int) -> Widths | None:
-    """The columns that are shown on a screen of this width; None if no choice fits."""
+    """Choose the columns and their widths for a screen of `width`. Returns None if the table cannot fit."""
     widths: Widths = {}
     for shown in _choices(columns):
         widths = {column: column.width for column in shown}
@@ -141,7 +144,7 @@ def _fit(columns: Sequence[Column], width: int) -> Widths | None:
 
 
 def _choices(columns: Sequence[Column]) -> Iterator[list[Column]]:
-    """Which columns to show: all, then all but notes, then without one, two and more of the spare ones from the end."""
+    """Yields ever smaller sets of columns: all, all except notes, and then without one more spare column each time."""
     yield [*columns]
     shown = [column for column in columns if not column.is_note]
     yield [*shown]
@@ -151,5 +154,5 @@ def _choices(columns: Sequence[Column]) -> Iterator[list[Column]]:
 
 
 def _excess(widths: Widths, width: int) -> int:
-    """Characters by which a line is too long."""
+    """Returns the number of characters by which a row exceeds `width`. It is zero or negative if the row fits."""
     return sum(widths.values()) + GAP * (len(widths) - 1) - width

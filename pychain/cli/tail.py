@@ -1,4 +1,4 @@
-"""The ends of growing files, as `tail` shows them."""
+"""Reads the ends of growing files, like `tail`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pathlib import Path
 
 FOLLOW_PERIOD_S = 0.2
 MAX_BYTES = 1_000_000
-"""How far back in a file the first lines are searched."""
+"""Maximum number of bytes at the end of a file that the first read covers."""
 
 
 class Tail:
-    """The last `count` lines of a file, and then its new ones."""
+    """Reads the last `count` lines of a file, and then the lines that are appended to it."""
 
     def __init__(self, path: Path, count: int) -> None:
         self._path = path
@@ -23,24 +23,25 @@ class Tail:
         self._rest = b""
 
     def read(self) -> list[str]:
-        """The whole lines since the last call."""
+        """Returns the complete lines added since the last call. The first call returns the last `count` lines."""
         if not self._path.exists():
             return []
         with self._path.open("rb") as file:
             size = file.seek(0, os.SEEK_END)
-            is_first = self._offset is None or size < self._offset  # a file that was begun again is shorter
+            is_first = self._offset is None or size < self._offset  # a shorter file was rotated
             start = max(0, size - MAX_BYTES) if is_first else self._offset
             file.seek(start or 0)
             lines = ((b"" if is_first else self._rest) + file.read()).split(b"\n")
             self._offset = file.tell()
         self._rest = lines.pop()
         if is_first:
+            # If the read began in the middle of the file, its first line may be incomplete and is dropped.
             lines = lines[len(lines) - self._count :] if self._count < len(lines) else lines[bool(start) :]
         return [line.decode("utf-8", "replace").rstrip("\r") for line in lines]
 
 
 def show_lines(tails: Mapping[str, Tail], show: Callable[[str, str], None], *, follow: bool) -> None:
-    """Show the lines of several files, each with its file's name; to `follow` them goes on until Ctrl-C."""
+    """Call `show(name, line)` for the lines of several files. With `follow`, keep polling until Ctrl-C."""
     with suppress(KeyboardInterrupt) if follow else nullcontext():
         while True:
             for name, tail in tails.items():

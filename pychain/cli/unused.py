@@ -1,4 +1,4 @@
-"""Options that have no effect in the way that a command is used. No command ignores one silently."""
+"""Reports options that have no effect in combination with others, so that no command ignores one silently."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ def warn_unused(reason: str, *names: str) -> None:
 
 
 def _given(names: tuple[str, ...]) -> list[str]:
+    """Returns the option strings of those parameters in `names` that were given on the command line."""
     ctx = click.get_current_context()
     options = {parameter.name: parameter.opts[0] for parameter in ctx.command.params}
     return [options[name] for name in names if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE]

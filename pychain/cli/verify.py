@@ -26,12 +26,12 @@ from pychain.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof
 from pychain.system.reading import naming
 
 ASIC_HASHES_PER_S = 1e14
-"""The hash rate of one present-day machine, which anyone can rent: the measure of the work on top of a stamp."""
+"""The hash rate of one current, rentable ASIC. It is used to express the work on top of a stamp as time."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Verdict:
-    """The block of a stamp."""
+    """A verified stamp, with its block's median time, confirmations and work on top."""
 
     stamped: Stamped
     median_time: int
@@ -42,18 +42,21 @@ class _Verdict:
 @click.command("verify")
 @click.argument("file", metavar="FILE", type=FilePath())
 @click.argument("proof_file", metavar="[PROOF]", required=False, type=FilePath())
-@click.option("--offline", is_flag=True, help="Use no node: check the proof's headers from genesis on.")
+@click.option("--offline", is_flag=True, help="Verify the proof's headers from genesis, without a node.")
 @common_options
 @pass_context
 def command(context: Context, file: str, proof_file: str | None, offline: bool) -> None:
-    """Check that FILE is stamped as PROOF says (default: FILE.proof).
+    """Verify the timestamp proof of FILE.
+
+    PROOF defaults to FILE.proof.
 
     \b
         pychain verify contract.pdf contract.pdf.proof --network test
         pychain verify contract.pdf --offline --network test
-    The node of the data directory must have the block in its chain. With --offline every header of the proof is
-    checked from the network's genesis on, including work and retarget; only the two files and the network's rules are
-    needed. If anything is wrong, one line says why, and the exit code is 1.
+
+    The proof's block must be in the active chain of your node. With --offline, every header in the proof is verified
+    from the network's genesis, including proof of work and retargeting, so no node is needed. If verification fails,
+    the reason is printed and the exit code is 1.
     """
     digest = digest_of(Path(file))
     proof_file = proof_file or file + PROOF_SUFFIX
@@ -67,16 +70,16 @@ def command(context: Context, file: str, proof_file: str | None, offline: bool) 
 
 
 def _require_network(context: Context, proof: Proof) -> None:
-    """StampError if the proof is of another network than the chosen one: the user decides which network to trust."""
+    """Raise StampError if the proof is for another network. The user, not the proof, chooses which network to trust."""
     if proof.genesis_hash == context.spec.genesis_hash:
         return
     names = [name for name in PACKAGED_NETWORKS if packaged_spec(name).genesis_hash == proof.genesis_hash]
     theirs = f"the network '{names[0]}'" if names else f"the chain of genesis {hash_hex(proof.genesis_hash)}"
-    raise StampError(f"the proof is of {theirs}, not of '{context.spec.name}'; --network chooses")
+    raise StampError(f"the proof is for {theirs}, not for '{context.spec.name}'; select it with --network")
 
 
 def _headers_beside(context: Context, proof_file: Path) -> bytes | None:
-    """The headers that the proofs of a directory share, None if there are none."""
+    """Returns the contents of the shared headers file next to a proof, or None if there is no such file."""
     try:
         with headers_file(context.spec, proof_file).open("rb") as opened:
             return opened.read(MAX_HEADERS * HEADER_BYTES + 1)
@@ -85,6 +88,7 @@ def _headers_beside(context: Context, proof_file: Path) -> bytes | None:
 
 
 def _offline(context: Context, proof: Proof, digest: bytes) -> _Verdict:
+    """Verify a proof by its own header chain, without a node."""
     total = len(proof.headers or b"") // HEADER_BYTES
     with progress("checking", "headers") as bar:
         judged = check_offline(
@@ -95,6 +99,7 @@ def _offline(context: Context, proof: Proof, digest: bytes) -> _Verdict:
 
 
 def _against_node(context: Context, proof: Proof, digest: bytes) -> _Verdict:
+    """Verify a proof's content, and check that its block is in the node's active chain at the stated height."""
     stamped = check_content(context.spec, proof, digest)
     block_hash = hash_hex(stamped.header.hash)
 
@@ -155,7 +160,10 @@ def _show(context: Context, file: str, digest: bytes, verdict: _Verdict, *, offl
 
 
 def _checked(spec: ChainSpec, verdict: _Verdict) -> str:
-    """How much an offline check says. An upgrade's mark is in a coinbase, which headers do not show."""
+    """Describe what an offline check has established.
+
+    Upgrades are signalled in coinbases, which headers do not contain, so the text has a caveat after a hard fork.
+    """
     last = verdict.stamped.height + verdict.confirmations - 1
     passed = [height for height in spec.upgrades.required_marks if height <= last]
     text = "headers from genesis on, no node asked"
@@ -163,9 +171,9 @@ def _checked(spec: ChainSpec, verdict: _Verdict) -> str:
 
 
 def _effort(work: int) -> str:
-    """The time that an attacker would need to redo the work."""
+    """Describe how long one ASIC would need to redo `work` hashes."""
     seconds = work / ASIC_HASHES_PER_S
     for unit, length in (("years", 365 * 86400), ("days", 86400), ("hours", 3600), ("minutes", 60), ("seconds", 1)):
         if seconds >= length:
-            return f"{seconds / length:.3g} {unit} of a machine of 100 TH/s"
-    return "less than a second of a machine of 100 TH/s"
+            return f"{seconds / length:.3g} {unit} for a 100 TH/s machine"
+    return "less than a second for a 100 TH/s machine"

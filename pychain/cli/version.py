@@ -15,7 +15,9 @@ from pychain.cli.output import print_facts, print_json
 @common_options
 @pass_context
 def command(context: Context) -> None:
-    """Show the version, the kernels in use and the machine: what a report of a fault needs.
+    """Show the version, the native kernels and the platform.
+
+    Include this output in bug reports.
 
     \b
         pychain version

@@ -1,4 +1,4 @@
-"""Words that people type where no command has that name: methods of the API, names from other nodes, and mistakes."""
+"""Handles unknown command names: API methods, names that other nodes use, and typos."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ ELSEWHERE = {
     "walletlock": "wallet lock",
     "walletpassphrase": "wallet unlock",
 }
-"""What other nodes call it -> our command. A node holds no keys, so its API has none of Bitcoin Core's wallet calls."""
+"""Maps names that other nodes use to our commands. Our node holds no keys, so its API has no wallet calls."""
 
 
 def methods() -> dict[str, Method]:
-    """The methods of the API by name, those of development networks included."""
+    """Returns all API methods by name, including those of development networks."""
     from pychain.api.method import table
     from pychain.api.methods.control import GROUPS
 
@@ -47,12 +47,12 @@ def methods() -> dict[str, Method]:
 
 
 def complete_methods(ctx: click.Context, parameter: click.Parameter | None, incomplete: str) -> list[str]:
-    """For completion in the shell: the methods of the API."""
+    """Complete the names of API methods in the shell."""
     return [name for name in METHODS if name.startswith(incomplete)]
 
 
 def other_command(ctx: click.Context, word: str) -> str:
-    """The command that was probably meant, to follow an unknown word: " (did you mean `pychain stop`?)", or nothing."""
+    """Returns a suggestion for an unknown command, such as " (did you mean `pychain stop`?)", or ""."""
     root = ctx.find_root().command
     assert isinstance(root, click.Group)
     known = {name: [name] for name in METHODS} | {name: [command] for name, command in ELSEWHERE.items()}

@@ -189,7 +189,7 @@ def test_rows_on_standard_input_are_read_whole(tmp_path: Path) -> None:
     done = restore(tmp_path, f"{rows}secret\n", "--password-file", "-")
     assert ADDRESS in done.stdout, done.stderr
     refused = restore(tmp_path, rows, "other", "--password-file", "-")
-    assert (refused.returncode, "the password is the end of the mnemonic" in refused.stderr) == (2, True)
+    assert (refused.returncode, "end of the recovery phrase" in refused.stderr) == (2, True)
     assert WORDS[12] not in refused.stderr
 
 
@@ -197,7 +197,7 @@ def test_rows_are_pasted_or_typed_one_after_the_other(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("secret")
     words = ("wallet", "restore", *CHEAP, "--network", "dev", "--password-file", str(tmp_path / "password"))
     with Terminal(*words, "pasted", "--datadir", str(tmp_path / "node")) as terminal:
-        terminal.wait_for("Mnemonic: ")
+        terminal.wait_for("Recovery phrase: ")
         terminal.press(f"{' '.join(WORDS[:12])}\n{' '.join(WORDS[12:])}")  # the last row has no end yet
         terminal.wait_for(WORDS[-1])
         terminal.press("\n")
@@ -205,7 +205,7 @@ def test_rows_are_pasted_or_typed_one_after_the_other(tmp_path: Path) -> None:
     assert ADDRESS in terminal.seen
     with Terminal(*words, "typed", "--datadir", str(tmp_path / "node")) as terminal:
         for start, said in ((0, "words, not 8. Try again."), (8, "Try again."), (16, ADDRESS)):
-            terminal.wait_for("Mnemonic: ")
+            terminal.wait_for("Recovery phrase: ")
             terminal.type(" ".join(WORDS[start : start + 8]))
             terminal.wait_for(said)
 

@@ -122,7 +122,7 @@ class Team:
         files, signers = self.some_copies(member)
         if files:
             result = member("sign", *files, "--yes")
-            assert result.code == 0 or re.search("signed already|everybody has signed", result.err), result.err
+            assert result.code == 0 or re.search("signed already|all required signatures", result.err), result.err
             after = set(self.documents(member, "transfer")[files[0]]["signatures"])
             assert after >= signers
             own = self.node.rpc("validateaddress", member.address)["public_key"]

@@ -103,7 +103,7 @@ def test_no_option_is_ignored(person: People, node: Daemon) -> None:
     (alice.folder / "secret").write_text(f"\ufeff0x{secret.hex()}\r\n")
     assert alice(*pay).json["preimage"] == secret.hex()
     (alice.folder / "secret").write_text("00" * 32)
-    assert "not this one" in alice.refused(*pay)
+    assert "does not match" in alice.refused(*pay)
 
 
 def test_a_private_key_is_no_member(person: People) -> None:

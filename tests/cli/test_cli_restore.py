@@ -52,7 +52,7 @@ def test_an_exported_file_restores_the_same_wallet(user: Member, passphrase: str
         (f"address  {address_at(0, passphrase='Zurich')}", "zurich", "the passphrase is wrong"),
         (f"address  {address_at(0)}", "Zurich", "the passphrase is wrong"),
         (f"address  {address_at(0)[:-1]}", None, "address in the file is invalid"),
-        ("passphrase  Zurich", None, "a passphrase belongs to these words"),
+        ("passphrase  Zurich", None, "has a passphrase"),
         ("passphrase  Zurich", "zurich", "another passphrase"),
         ("passphrase  Zurich", "Zurich ", "another passphrase"),
         ("passphrase  Zurich", "passphrase  Zurich", "another passphrase"),

@@ -90,7 +90,7 @@ def test_ways_with_locks_and_secrets(online: Shell, node: Daemon, addresses: dic
     made = online.ok("wallet", "shared", "create", "vault", "--if", text, *own, "--json").json
     fund(node, made["address"], 10)
     refused = online.fails(1, "wallet", "send", MINER, "1", "--account", "vault", *own)
-    assert all(why in refused for why in ("is locked", "needs the secret", "needs keys"))
+    assert all(why in refused for why in ("is locked", "needs the preimage", "needs keys"))
     Path("secret.txt").write_text(SECRET.hex())
     sent = online.ok("wallet", "send", MINER, "1", "--account", "vault", "--secret-file", "secret.txt", *own).out
     assert node.rpc("getrawtransaction", sent.strip(), True)["shared"]["secret"] == SECRET.hex()

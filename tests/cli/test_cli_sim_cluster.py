@@ -142,7 +142,7 @@ def test_a_cluster_that_is_not_there(shell: Shell, tmp_path: Path, monkeypatch: 
     assert "has no workers" in error
     assert "needs tcp://HOST:PORT" in shell.fails(2, "sim", "sweep", "race", "--seeds", "1", "--scheduler", "here")
     both = ("sim", "sweep", "race", "--seeds", "1..2", "--scheduler", nowhere, "--jobs", "2")
-    assert "--jobs is for this machine" in shell.fails(2, *both)
+    assert "--jobs cannot be used" in shell.fails(2, *both)
 
 
 @pytest.mark.parametrize(

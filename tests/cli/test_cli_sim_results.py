@@ -128,7 +128,7 @@ def test_confidence_intervals_cover_the_mean_as_often_as_they_say() -> None:
     [
         (("--table", "x.txt"), "must end in .csv or .parquet"),
         (("--plot", "x.png", "--panels", "colour"), "there is no 'colour'"),
-        (("--panels", "forks"), "--panels says what --plot FILE shows"),
+        (("--panels", "forks"), "--panels needs --plot"),
         (("--set", "topology=./gone.csv"), "there is no file ./gone.csv"),
         (("--set", "topology=./words.csv"), "./words.csv:3: column 'dials': 'one' is not a number"),
         (("--set", "topology=./rates.csv"), "the first line has to be 'dials,dialled' (topology)"),

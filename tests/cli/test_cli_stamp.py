@@ -82,7 +82,7 @@ def test_one_file_is_stamped_and_checked(shell: Shell, elsewhere: Shell, node: D
     assert alone == told | {"offline": True, "confirmations": 1, "work_on_top": f"{2:064x}"}
     shown = elsewhere.ok("verify", "contract.pdf", "--offline").out
     assert told["sender"] in shown
-    assert "less than a second of a machine of 100 TH/s" in shown
+    assert "less than a second" in shown
 
 
 def test_a_newer_proof_has_more_on_top(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
@@ -119,7 +119,7 @@ def test_proofs_that_would_be_too_large_share_their_headers(
     txid = shell.ok("stamp", *names, "--no-wait", "--json").json["txid"]
     mine(node)
     monkeypatch.setattr("pychain.cli.stamp.MAX_REPEATED_BYTES", 100)
-    assert "keep it beside the proofs" in shell("stamp", *names, "--txid", txid).err
+    assert "next to the proofs" in shell("stamp", *names, "--txid", txid).err
     for name in names:
         assert (tmp_path / f"{name}.proof").stat().st_size < 2000
         assert elsewhere.ok("verify", name, "--offline", "--json").json["txid"] == txid
@@ -259,10 +259,10 @@ def test_a_proof_of_another_network_says_so(
     for network in ("test", "main"):
         other = Shell(capsys, "--network", network, "--datadir", str(tmp_path / "nothing"))
         line = other.fails(1, "verify", "file", "--offline")
-        assert f"the proof is of the network 'dev', not of '{network}'; --network chooses" in line
+        assert f"the proof is for the network 'dev', not for '{network}'; select it with --network" in line
     unknown = json.loads((tmp_path / "file.proof").read_text()) | {"genesis": "ab" * 32}
     (tmp_path / "unknown").write_text(json.dumps(unknown))
-    assert f"is of the chain of genesis {'ab' * 32}, not of 'dev'" in shell.fails(1, "verify", "file", "unknown")
+    assert f"is of the chain of genesis {'ab' * 32}, not for 'dev'" in shell.fails(1, "verify", "file", "unknown")
 
 
 @pytest.mark.parametrize(

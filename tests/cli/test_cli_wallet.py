@@ -155,7 +155,7 @@ def test_an_account_can_be_watched_without_its_key(shell: Shell, monkeypatch: py
     shell.ok("wallet", "watch", "other", other, "--wallet", "watched")
     assert shell.ok("wallet", "address", "--wallet", "watched", "--account", "other").out.strip() == other
     assert "already in the wallet, as 'cold'" in shell.fails(1, "wallet", "watch", "again", cold, "--wallet", "watched")
-    assert "has no mnemonic" in shell.fails(1, "wallet", "export", "--wallet", "watched")
+    assert "has no recovery phrase" in shell.fails(1, "wallet", "export", "--wallet", "watched")
     words = ("wallet", "export", "--wallet", "watched", "--account", "cold")
     assert "is watch-only: its key is not here" in shell.fails(1, *words)
     assert "is watch-only" in shell.fails(1, "wallet", "unlock", "watched")
@@ -287,7 +287,7 @@ def test_a_mistyped_word_is_asked_for_again_and_ctrl_c_makes_no_wallet(tmp_path:
         terminal.wait_for(f"That is not word {number}.")
         assert terminal.number("To confirm, word ") == number
         assert terminal.interrupt() == 1
-    assert "no wallet was made" in terminal.seen
+    assert "no wallet was created" in terminal.seen
     assert not (tmp_path / "node" / "wallets" / "default.json").exists()
 
 
@@ -295,10 +295,10 @@ def test_a_mnemonic_is_typed_until_it_is_right(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("secret")
     words = ("wallet", "restore", *CHEAP, "--network", "dev", "--datadir", str(tmp_path / "node"))
     with Terminal(*words, "--password-file", str(tmp_path / "password")) as terminal:
-        terminal.wait_for("Mnemonic: ")
+        terminal.wait_for("Recovery phrase: ")
         terminal.type(WORDS.replace("cage", "cagey", 1))
         terminal.wait_for("word 3 of 12. Try again.")
-        terminal.wait_for("Mnemonic: ")
+        terminal.wait_for("Recovery phrase: ")
         terminal.type(WORDS)
         assert terminal.end() == 0
     assert address_at(0) in terminal.seen

@@ -56,7 +56,7 @@ CASES = {
         "wallet create new",
         "cold/wallets/new.json",
         lambda path, result: path.exists() and "mnemonic" not in result.out,
-        "no wallet was made, and these words belong to none: ",
+        "no wallet was created, so discard this recovery phrase: ",
     ),
     "import": Case("wallet import old --dev-key 3", "cold/wallets/default.json", _opens("old")),
     "password": Case(
@@ -157,7 +157,10 @@ def test_a_wallet_on_a_full_disk(tmp_path: Path) -> None:
         check=False,
     )
     assert "default.json: No space left on device; nothing was changed: make room there" in done.stderr
-    assert "wallet 'default' is made, but its mnemonic could not be shown (No space left on device)" in done.stderr
+    assert (
+        "wallet 'default' was created, but its recovery phrase could not be shown (No space left on device)"
+        in done.stderr
+    )
     assert "`pychain wallet export --wallet default --datadir .` shows it" in done.stderr
     lines = done.stdout.splitlines()
     assert lines[:5] == ["exit 1", "default.lock", "exit 1", "default.json", "default.lock"]

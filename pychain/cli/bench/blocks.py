@@ -1,4 +1,4 @@
-"""The cost of a block from its bytes to the changed accounts: decode, check with signatures, connect."""
+"""The block validation benchmark: decode a block, check it and its signatures, and connect it."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Signatures = Callable[[ChainSpec, Block], bool]
 
 
 class Accounts:
-    """A state in memory."""
+    """An in-memory account state."""
 
     def __init__(self, accounts: dict[bytes, Account]) -> None:
         self._accounts = accounts
@@ -44,7 +44,7 @@ class Accounts:
 
 
 class Sample:
-    """A block of `transfers` transfers, each from one account to the next, and the state before it."""
+    """A valid block of `transfers` transfers, each from one account to the next, and the state before that block."""
 
     def __init__(self, transfers: int) -> None:
         self.spec = packaged_spec("dev")
@@ -68,7 +68,7 @@ class Sample:
         return new_block(new_header(1, parent.hash, root, parent.time + 1, parent.bits, nonce), transactions)
 
     def connected(self, signatures: Signatures) -> Callable[[int], None]:
-        """The work of connecting it n times, on one thread."""
+        """Returns a function that parses, validates and connects the block n times on one thread."""
 
         def work(count: int) -> None:
             for _ in range(count):
@@ -82,7 +82,7 @@ class Sample:
 
 
 def one_by_one(verify: Callable[[bytes, bytes, bytes], bool]) -> Signatures:
-    """A block's signatures by a verifier that takes a key, a message and a signature."""
+    """Returns a function that checks a block's signatures one at a time with `verify(key, message, signature)`."""
 
     def signatures(spec: ChainSpec, block: Block) -> bool:
         return all(
@@ -93,7 +93,7 @@ def one_by_one(verify: Callable[[bytes, bytes, bytes], bool]) -> Signatures:
 
 
 def together(spec: ChainSpec, block: Block) -> bool:
-    """A block's signatures in one call, read from its bytes in place."""
+    """Verify all signatures of a block in one native call, without copying them out of its bytes."""
     prefix = signing_message(spec.genesis_hash, b"")
     valid = native.verify_transfers(block.raw, block.offsets[1:-1], block.offsets[2:], prefix, threads=1)
     return valid == b"\1" * (block.count - 1)

@@ -1,4 +1,4 @@
-"""The command: runs suites and shows their rows, as a table, as JSON or as a plot."""
+"""The `bench` command: runs the suites and shows the results as a table, as JSON or as a plot."""
 
 from __future__ import annotations
 
@@ -34,26 +34,30 @@ class Report(Struct):
 
 @click.command("bench")
 @click.argument("suites", nargs=-1, type=click.Choice(list(SUITES)), metavar="[mining|hashing|signatures|chain]...")
-@click.option("--seconds", type=click.FloatRange(0.001, 600), default=1.0, show_default=True, help="Time for each row.")
+@click.option(
+    "--seconds", type=click.FloatRange(0.001, 600), default=1.0, show_default=True, help="Duration of each row."
+)
 @click.option(
     "--plot",
     type=FilePath(dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Also draw the rows, as PNG, SVG or PDF by FILE's extension; needs pychain-node[plot].",
+    help="Also plot the results to FILE (.png, .svg or .pdf). Needs pychain-node[plot].",
 )
 @common_options
 @pass_context
 def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Path | None) -> None:
-    """Measure how fast this machine hashes, verifies and validates: each native kernel compared with hashlib,
-    libsodium, OpenSSL and pure Python.
+    """Measure hashing, signature and validation speed.
+
+    Compares each native kernel with hashlib, libsodium, OpenSSL and pure Python.
 
     \b
         pychain bench
         pychain bench mining --seconds 5 --json
         pychain bench signatures --plot signatures.png
-    Measures the CPU time of one thread, five times per row, and shows the median and the spread. A busy machine lowers
-    the results, so the load is shown too. For kernels that search, `cycles` are those of a hash, and the bound is the
-    least number that this CPU allows (docs/kernels.md).
+
+    Measures the CPU time of one thread five times per row, and shows the median and the spread. A busy machine lowers
+    the results, so the load average is shown too. For mining kernels, `cycles` is the CPU cycles per hash, and `of
+    bound` compares that with the minimum that this CPU allows (docs/kernels.md).
     """
     draw = None if plot is None else _drawing(plot)
     cpu, at_start = native.cpu(), load()
@@ -70,7 +74,10 @@ def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Pat
 
 
 def _drawing(path: Path) -> Callable[[Report], None]:
-    """The function that draws into `path`. Raises here, before minutes of work, if drawing is not possible."""
+    """Returns a function that plots a report to `path`.
+
+    Raises UsageError if plotting is not possible, so that the user learns this before minutes of measuring.
+    """
     try:
         from pychain.cli.bench.plot import draw
         from pychain.cli.picture import formats

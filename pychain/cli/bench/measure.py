@@ -1,6 +1,4 @@
-"""Measuring: repeat the same work, and report its rate by the thread's own CPU time, which other work on the machine
-disturbs least.
-"""
+"""Measures the rate of a workload in thread CPU time, which is the clock least affected by other processes."""
 
 from __future__ import annotations
 
@@ -16,7 +14,7 @@ NS = 1e9
 
 
 class Rate(NamedTuple):
-    """Units a second, of all runs."""
+    """The median, minimum and maximum rate of several runs, in units per second."""
 
     median: float
     least: float
@@ -24,9 +22,13 @@ class Rate(NamedTuple):
 
 
 def measure(work: Callable[[int], object], units: int, seconds: float) -> Rate:
-    """The rate of `work(n)`, which does n times `units`: each run is as large as its share of the time allows."""
+    """Time `work` in REPEATS runs that together take about `seconds`, and return its rate.
+
+    work: `work(n)` processes n * `units` units.
+    """
     amount, elapsed = 1, _time(work, 1)
     share = seconds / REPEATS
+    # Calibrate n first, because a very short run is too imprecise to extrapolate from.
     while elapsed < share / 4:
         amount *= max(2, min(16, int(share / max(elapsed, 1e-9)) // 2))
         elapsed = _time(work, amount)
@@ -36,7 +38,7 @@ def measure(work: Callable[[int], object], units: int, seconds: float) -> Rate:
 
 
 def load() -> float | None:
-    """Processes that wanted a core in the last minute, None if the system does not tell."""
+    """Returns the one-minute load average, or None if the system does not provide it."""
     return round(os.getloadavg()[0], 2) if hasattr(os, "getloadavg") else None
 
 

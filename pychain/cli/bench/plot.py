@@ -1,4 +1,4 @@
-"""The rows as a chart: bars on a logarithmic scale, one panel per unit, drawn with matplotlib."""
+"""Plots benchmark results with matplotlib: bars on a logarithmic scale, one panel per unit."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SMALL = 8.5
 
 
 def draw(path: Path, rows: list[Row], title: str) -> None:
-    """Write the chart: a panel per unit, with its benchmarks from top to bottom."""
+    """Save a bar chart of the results to `path`, with one panel per unit."""
     panels = {unit: _lines(list(group)) for unit, group in groupby(rows, key=lambda row: row.unit)}
     heights = [len(lines) * LINE_IN for lines in panels.values()]
     figure = Figure(figsize=(WIDTH_IN, sum(heights) + MARGIN_IN * (1 + len(panels))), layout="constrained")
@@ -33,11 +33,12 @@ def draw(path: Path, rows: list[Row], title: str) -> None:
 
 
 def _lines(rows: list[Row]) -> list[Row | str]:
-    """From top to bottom: each benchmark's name above its rows."""
+    """Returns the lines of a panel from top to bottom: each benchmark's name, followed by its rows."""
     return [line for benchmark, group in groupby(rows, key=lambda row: row.benchmark) for line in (benchmark, *group)]
 
 
 def _panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
+    """Draw one panel: a bar with an error range for each row, and a heading for each benchmark name."""
     rows = {place: line for place, line in enumerate(lines) if isinstance(line, Row)}
     rates = [row.median for row in rows.values()]
     errors = [[row.median - row.min for row in rows.values()], [row.max - row.median for row in rows.values()]]

@@ -1,4 +1,4 @@
-"""The progress of the benchmarks: a bar on standard error while they run, if that is a terminal."""
+"""A progress bar for the benchmarks, shown on standard error if that is a terminal."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pychain.cli.bench.suites import Case
 
 @contextmanager
 def shown(size: int) -> Iterator[Callable[[Case], None]]:
-    """Yields a function to call as each of `size` cases begins. The bar disappears at the end."""
+    """Show a progress bar for `size` cases. Yields a function to call when a case begins."""
     if not sys.stderr.isatty():
         yield lambda case: None
         return

@@ -1,4 +1,4 @@
-"""Measured cases, compared with their baselines."""
+"""Runs benchmark cases and compares each result with its baselines."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pychain.cli.bench.suites import HASHLIB, SUITES, Case, Suite
 
 
 class Row(Struct, kw_only=True):
-    """One measured implementation: units a second over the repeats, and how many times faster than the baselines."""
+    """The result of one implementation: its rate in units per second, and its speedup over each baseline."""
 
     benchmark: str
     name: str
@@ -25,13 +25,13 @@ class Row(Struct, kw_only=True):
     ratio_to_libsodium: float | UnsetType = UNSET
     ratio_to_python: float | UnsetType = UNSET
     cycles: float | UnsetType = UNSET
-    """Of a hash, for kernels that search."""
+    """CPU cycles per hash. Only mining kernels have it."""
     share_of_bound: float | UnsetType = UNSET
-    """Of what this CPU allows such a kernel (docs/kernels.md), 0 to 1."""
+    """The measured rate as a fraction (0 to 1) of the best that this CPU allows (docs/kernels.md)."""
 
 
 class Plan:
-    """The cases of some suites, in their order."""
+    """The cases of the selected suites, in the order in which they run."""
 
     def __init__(self, names: list[str]) -> None:
         self._suites = [(SUITES[name], list(SUITES[name].cases())) for name in names]
@@ -42,7 +42,7 @@ class Plan:
         return sum(len(cases) for _, cases in self._suites)
 
     def run(self, seconds: float, begin: Callable[[Case], None]) -> list[Row]:
-        """Measure each case for that time; `begin` is called before each."""
+        """Measure each case for `seconds`, and return one row per case. Calls `begin` before each case."""
         rows: list[Row] = []
         for suite, cases in self._suites:
             rates: dict[tuple[str, str], Rate] = {}
@@ -65,6 +65,12 @@ def _row(
     rates: dict[tuple[str, str], Rate],
     limits: dict[tuple[str, str], native.SearchBound],
 ) -> Row:
+    """Build the result row of a case, with its ratios to the suite's baselines.
+
+    If the case's benchmark has no baseline, the baseline of the suite's `first` benchmark is used, provided that the
+    units match.
+    """
+
     def ratio(baseline: str) -> float | UnsetType:
         other = rates.get((case.benchmark, baseline))
         if other is None and case.unit == first.unit:
@@ -94,7 +100,7 @@ def _row(
 
 @contextmanager
 def _in_use(case: Case) -> Iterator[None]:
-    """Use the case's kernel for a while, then those from before."""
+    """Select the case's native kernel inside the `with` block, and restore the previous kernels afterwards."""
     if not case.kernel:
         yield
         return

@@ -1,4 +1,4 @@
-"""Numbers of any size in few characters."""
+"""Formats numbers with SI prefixes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ PREFIXES = (" k", " M", " G")
 
 
 def short(number: float) -> str:
-    """Three digits and the prefix of a thousand: 37.4 M, 0.0215, 950."""
+    """Format a number with three significant digits and an SI prefix, such as 37.4 M, 0.0215 or 950."""
     scaled, prefix = float(f"{number:.3g}"), ""
     for larger in PREFIXES:
         if scaled >= 1000:

@@ -1,5 +1,7 @@
-"""The benchmarks: nonce search, hashing of many messages, signature checks, whole blocks; each kernel beside its
-baselines."""
+"""The benchmark suites: nonce search, batch hashing, signature checks and whole blocks.
+
+Each suite measures the native kernels and the baselines that they are compared with.
+"""
 
 from __future__ import annotations
 
@@ -20,24 +22,24 @@ from pychain.wallet.keys import PrivateKey
 
 HEADER = bytes(range(80))
 MESSAGE_BYTES = 200
-"""A transfer with a short memo."""
+"""The size of a transfer with a short memo."""
 BATCH = 64
 """Messages or signatures in one call."""
 BLOCK = 1_000
 """Signatures of a large block, in one call."""
 REFERENCE_BLOCK = 8
-"""Transfers of a block that pure Python verifies in the available time."""
+"""Transfers in the block for the pure Python verifier, which is too slow for a large block."""
 LEAVES = 10_000
 """Transactions of the largest blocks."""
 SLICE = 1 << 24
-"""Hashes of one call to a native search: well under a second of any kernel."""
+"""Hashes per call to a native search. Every kernel finishes them in well under a second."""
 HASHLIB, REFERENCE, PYTHON, LIBSODIUM, OPENSSL = "hashlib", "reference", "python", "libsodium", "openssl"
 
 Work = Callable[[int], object]
 
 
 class Case(NamedTuple):
-    """One implementation at one job: `work(n)` does n times `units` of it."""
+    """One implementation in one benchmark. `work(n)` processes n * `units` units."""
 
     benchmark: str
     name: str
@@ -45,25 +47,26 @@ class Case(NamedTuple):
     work: Work
     units: int = 1
     kernel: bool = False
-    """Whether `name` is a native kernel, to be in use while it is measured."""
+    """Whether `name` is a native kernel, which must be selected while the case is measured."""
     searches: bool = False
-    """Whether that kernel searches, which has a limit on each CPU."""
+    """Whether the kernel searches for nonces. Such a case is also compared with the CPU's theoretical bound."""
 
 
 class Suite(NamedTuple):
-    """Benchmarks with the same baselines: their own rows, or those of the suite's first benchmark if that has the same
-    unit.
+    """A group of benchmarks that are compared with the same baselines.
+
+    A benchmark without its own baseline rows uses those of the suite's first benchmark, if the units match.
     """
 
     cases: Callable[[], Iterator[Case]]
     library: str
-    """The baseline that everyone has."""
+    """The name of the baseline from a common library."""
     python: str
-    """The baseline without any C."""
+    """The name of the pure Python baseline."""
 
 
 def _mining() -> Iterator[Case]:
-    """Double SHA-256 of an 80-byte header, nonce by nonce, on one thread."""
+    """Yields the mining cases: double SHA-256 of an 80-byte header for successive nonces, on one thread."""
 
     def loop(double: Callable[[bytes], bytes]) -> Work:
         def work(count: int) -> None:
@@ -98,7 +101,7 @@ def _mining() -> Iterator[Case]:
 
 
 def _hashing() -> Iterator[Case]:
-    """Double SHA-256 of 200-byte messages, few and many in a call (transaction ids), and of merkle trees."""
+    """Yields the hashing cases: double SHA-256 of 200-byte messages in small and large batches, and merkle roots."""
     message = bytes(MESSAGE_BYTES)
 
     def loop(double: Callable[[bytes], bytes]) -> Work:
@@ -136,9 +139,9 @@ def _hashing() -> Iterator[Case]:
 
 
 def _signatures() -> Iterator[Case]:
-    """Ed25519 checks of 200-byte messages, each with its own key, on one thread: single, in batches, with a bad one.
+    """Yields the Ed25519 cases: single signatures, batches, and a batch with one bad signature.
 
-    The baselines always check one at a time, since they have no batches.
+    Each message has 200 bytes and its own key. The baselines cannot batch, so they check one signature at a time.
     """
     keys = [PrivateKey(sha256(i.to_bytes(4, "little")).digest()) for i in range(BLOCK)]
     messages = [i.to_bytes(4, "little") * (MESSAGE_BYTES // 4) for i in range(BLOCK)]
@@ -177,7 +180,7 @@ def _signatures() -> Iterator[Case]:
 
 
 def _chain() -> Iterator[Case]:
-    """A block from its bytes to the changed accounts, on one thread. The reference gets a small one."""
+    """Yields the cases that decode, validate and connect a block. The pure Python verifier gets a smaller block."""
     large, small = Sample(BLOCK), Sample(REFERENCE_BLOCK)
     name = f"chain, a block of {BLOCK:,} transfers"
     yield Case(name, LIBSODIUM, "transfers/s", large.connected(one_by_one(native.verify_strict)), BLOCK)
@@ -208,7 +211,10 @@ def _openssl(public_key: bytes, message: bytes, signature: bytes) -> bool:
 
 
 def _of_kernels(prefix: str, benchmark: str, unit: str, work: Work, units: int = 1) -> Iterator[Case]:
-    """A job for each native kernel of a kind that this machine has; none where the C core was not built."""
+    """Yields a case for each available native kernel whose name starts with `prefix`.
+
+    Yields nothing without the C core.
+    """
     for name in native.kernels() if native.compiled else []:
         if name.startswith(prefix):
             yield Case(benchmark, name, unit, work, units, kernel=True)

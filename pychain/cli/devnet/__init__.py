@@ -1,6 +1,7 @@
-"""`pychain devnet`: a network of several real nodes on this machine, with real faults.
+"""`pychain devnet`: a network of several node processes on this machine, with fault injection.
 
-`life` starts, shows and stops it, `faults` breaks it, `load` gives it something to do, `logs` shows what it prints.
+`life` starts, shows and stops the network, `faults` injects faults, `load` sends transfers, and `logs` shows the nodes'
+output.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from pychain.cli.devnet.logs import logs
 from pychain.cli.devnet.schedule import run
 
 ALIASES = {"start": "up", "stop": "down", "ls": "status", "ps": "status", "log": "logs"}
-"""Other words that people type for a command."""
+"""Alternative names of the commands."""
 
 
 class _InOrder(click.Group):
@@ -33,7 +34,7 @@ class _InOrder(click.Group):
 @click.group("devnet", cls=_InOrder)
 @common_options
 def command() -> None:
-    """A network of several real nodes on this machine, with faults on demand.
+    """Run a network of nodes on this machine, and inject faults.
 
     \b
     Let three miners race, and watch them fork and agree:
@@ -44,7 +45,8 @@ def command() -> None:
         pychain devnet status
         pychain devnet heal
         pychain devnet down
-    Faults work from any shell, also on a devnet in the foreground of another shell.
+
+    The fault commands work from any shell, even if the devnet runs in the foreground of another shell.
     """
 
 

@@ -1,4 +1,4 @@
-"""`pychain devnet export|import`: a network with its history as one file."""
+"""`pychain devnet export|import`: save and restore a devnet with its chains as one archive."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ file_argument = click.argument("file", type=FilePath(dir_okay=False, path_type=P
 @common_options
 @pass_context
 def export(context: Context, file: Path, chosen: str | None) -> None:
-    """Write a stopped devnet with the chains of all nodes to FILE, without their keys.
+    """Save a stopped devnet to an archive.
+
+    FILE contains the chains of all nodes, but not their keys.
 
     \b
         pychain devnet down
@@ -37,11 +39,13 @@ def export(context: Context, file: Path, chosen: str | None) -> None:
 @common_options
 @pass_context
 def import_(context: Context, file: Path, chosen: str | None) -> None:
-    """Unpack a devnet from FILE into an empty directory; `up` goes on with it.
+    """Unpack a devnet archive into an empty directory.
+
+    Continue the devnet with `pychain devnet up`.
 
     \b
         pychain devnet import quake.tar.gz --dir quake
     """
     record = import_devnet(file, directory_of(chosen))
     command = f"pychain devnet up -n {len(record.nodes)} --network {record.network}{named(chosen)}"
-    say(context, {"nodes": len(record.nodes), "network": record.network}, f"it goes on with: {command}")
+    say(context, {"nodes": len(record.nodes), "network": record.network}, f"continue it with: {command}")

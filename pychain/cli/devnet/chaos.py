@@ -1,4 +1,4 @@
-"""`pychain devnet chaos`: reorganisations again and again, for whoever follows the chain."""
+"""`pychain devnet chaos`: repeated reorganisations, for testing programs that follow the chain."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class DepthType(click.ParamType[tuple[int, int]]):
             return value
         low, _, high = value.partition("..")
         if not (low.isdecimal() and (high or low).isdecimal() and 1 <= int(low) <= int(high or low) <= MAX_DEPTH):
-            self.fail(f"'{value}' is no depth such as 3 or 1..6", param, ctx)
+            self.fail(f"'{value}' is not a depth such as 3 or 1..6", param, ctx)
         return int(low), int(high or low)
 
 
@@ -52,17 +52,20 @@ MAX_DEPTH = 1_000
 @common_options
 @pass_context
 def chaos(context: Context, period_s: float, depth: tuple[int, int], seconds: float | None, chosen: str | None) -> None:
-    """Reorganise a running devnet again and again, to test indexers and wallets.
+    """Cause repeated reorganisations on a running devnet.
+
+    Use this to test indexers and wallets.
 
     \b
         pychain devnet up --network dev --detach
         pychain devnet chaos --every 30s --depth 1..6
-    Each time one node mines a competing branch that wins by its work. Only on development networks; Ctrl-C ends it.
+
+    Each time, a random node mines a competing branch with more work. This needs a development network. Ctrl-C stops it.
     """
 
     async def act(devnet: Devnet) -> None:
         if not context.spec.dev:
-            raise ConfigError(f"only a development network reorganises on demand, and '{context.spec.name}' is none")
+            raise ConfigError(f"'{context.spec.name}' is not a development network; use a devnet with --network dev")
         end = None if seconds is None else time.monotonic() + seconds
         while end is None or time.monotonic() + period_s <= end:
             await asyncio.sleep(period_s)
@@ -75,7 +78,7 @@ def chaos(context: Context, period_s: float, depth: tuple[int, int], seconds: fl
 
 
 async def _reorganise(context: Context, node: DevnetNode, depth: int) -> None:
-    """One competing branch, and a line about it."""
+    """Make `node` replace its last `depth` blocks with a competing branch, and print the outcome."""
     blocks = f"{depth} block{'s' * (depth != 1)}"
     try:
         tip = (await node.client.call("dev_reorg", depth))["blocks"][-1]

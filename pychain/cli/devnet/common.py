@@ -1,4 +1,4 @@
-"""Common parts of the devnet commands: the directory option, nodes as arguments, and how to attach."""
+"""Shared parts of the devnet commands: the --dir option, node arguments, and attaching to a running devnet."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ directory_option = click.option(
     "--dir",
     "chosen",
     metavar="DIR",
-    help="Directory of the devnet (default: `devnet` in the user's data, replaced by each `up`).",
+    help="Directory of the devnet (default: `devnet` in the user data directory, replaced by each `up`).",
 )
 
 
@@ -42,7 +42,7 @@ class NodeType(click.ParamType[int]):
         return int(digits)
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-        """The nodes of the directory that the line names so far."""
+        """Complete the node names of the devnet that the command line selects."""
         record = read_record(directory_of(ctx.params.get("chosen")))
         names = [f"node{index}" for index in range(len(record.nodes) if record else 0)]
         return [CompletionItem(name) for name in names if name.startswith(incomplete)]
@@ -54,19 +54,19 @@ node_argument = click.argument("nodes", metavar="NODE...", type=NODE, nargs=-1, 
 
 
 def directory_of(chosen: str | None) -> Path:
-    """The directory of a command line's devnet."""
+    """Returns the devnet's directory: `chosen`, which is the value of --dir, or the default."""
     if chosen is not None:
         return found(Path(chosen)).absolute()
     return user_directory("pychain", "--dir") / "devnet"
 
 
 def named(chosen: str | None) -> str:
-    """The option with which further commands find the same devnet."""
+    """Returns the ` --dir DIR` text to append to a suggested command, or "" for the default directory."""
     return "" if chosen is None else f" --dir {shlex.quote(chosen)}"
 
 
 def carry_out(main: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine to its end. SIGTERM and a closed terminal interrupt it as Ctrl-C does, and it can clean up."""
+    """Run a coroutine in a new event loop. SIGTERM and SIGHUP cancel it like Ctrl-C, so that it can clean up."""
 
     async def act() -> T:
         task = asyncio.current_task()
@@ -82,7 +82,10 @@ def carry_out(main: Coroutine[Any, Any, T]) -> T:
 
 
 def on_devnet(context: Context, chosen: str | None, action: Callable[[Devnet], Awaitable[T]]) -> T:
-    """Do something to the devnet that runs in a directory. DevnetError if none does."""
+    """Attach to the running devnet, run `action` on it, and return the result.
+
+    Raises DevnetError if none is running.
+    """
     directory = directory_of(chosen)
     if not is_up(directory):
         raise DevnetError(f"no devnet runs in {directory}; `pychain devnet up --detach` starts one")

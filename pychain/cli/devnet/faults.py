@@ -1,4 +1,4 @@
-"""`pychain devnet partition|heal|lag|kill|pause|restart`: faults of a running devnet."""
+"""`pychain devnet partition|heal|lag|kill|pause|restart`: inject faults into a running devnet."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pychain.devnet.network import Devnet
 
 
 def _to_groups(ctx: click.Context, parameter: click.Parameter, value: tuple[str, ...]) -> list[list[int]]:
-    """`0,1`, `2-4` and `node0,node1` as lists of nodes."""
+    """Click callback that parses groups such as `0,1`, `2-4` or `node0,node1` into lists of node indexes."""
     groups = []
     for text in value:
         group: list[int] = []
@@ -33,16 +33,20 @@ def _to_groups(ctx: click.Context, parameter: click.Parameter, value: tuple[str,
 @common_options
 @pass_context
 def partition(context: Context, groups: list[list[int]], chosen: str | None) -> None:
-    """Cut all links between groups of nodes, and restore those within each group.
+    """Split the network into isolated groups of nodes.
+
+    Cuts all links between the groups, and restores the links within each group. Nodes that you do not list form one
+    more group.
 
     \b
-    Two halves of four:
+    Split four nodes into two halves:
         pychain devnet partition 0,1 2,3
-    One node alone (nodes that no group names form one more group):
+    Isolate one node:
         pychain devnet partition 0
-    Five nodes, all isolated:
+    Isolate each of five nodes:
         pychain devnet partition 0 1 2 3 4
-    Nodes lose their connections at once and cannot reconnect until `heal` or another partition.
+
+    Nodes lose their connections at once, and cannot reconnect until `heal` or another partition.
     """
     whole = on_devnet(context, chosen, lambda devnet: devnet.partition(groups))
     text = " | ".join(" ".join(f"node{index}" for index in group) for group in whole)
@@ -54,7 +58,9 @@ def partition(context: Context, groups: list[list[int]], chosen: str | None) -> 
 @common_options
 @pass_context
 def heal(context: Context, chosen: str | None) -> None:
-    """Restore all links and remove all lag. Paused or killed nodes stay so.
+    """Restore all links and remove all lag.
+
+    Paused and killed nodes are not restarted.
 
     \b
         pychain devnet heal
@@ -73,10 +79,10 @@ def heal(context: Context, chosen: str | None) -> None:
     default=0.0,
     help="Maximum random extra delay; the order of bytes is kept.",
 )
-@click.option("--loss", type=click.FloatRange(0, wiring.MAX_LOSS), default=0.0, help="Share of packets to lose.")
+@click.option("--loss", type=click.FloatRange(0, wiring.MAX_LOSS), default=0.0, help="Fraction of packets to drop.")
 @click.option("--bandwidth", metavar="BYTES", type=click.IntRange(0), default=0, help="Bytes per second; 0: no limit.")
-@click.option("--between", metavar="A B", type=NODE, nargs=2, help="Only on the link of these two nodes.")
-@click.option("--one-way", is_flag=True, help="Only from A to B.")
+@click.option("--between", metavar="A B", type=NODE, nargs=2, help="Affect only the link between A and B.")
+@click.option("--one-way", is_flag=True, help="Affect only the direction from A to B.")
 @directory_option
 @common_options
 @pass_context
@@ -90,17 +96,18 @@ def lag(
     one_way: bool,
     chosen: str | None,
 ) -> None:
-    """Delay bytes by MS milliseconds each way, so a ping takes twice as long; 0 removes the lag.
+    """Add latency, packet loss or a bandwidth limit to links.
 
-    Lost packets are sent again by TCP, so they make a link slow by fits and starts.
+    The delay of MS milliseconds applies in each direction, so a ping takes twice MS. TCP retransmits lost packets, so
+    loss shows as irregular stalls.
 
     \b
-    Roughly a world-wide network:
+    Roughly a worldwide network:
         pychain devnet lag 100 --jitter 50
-    One bad link, and one that is bad in one direction:
+    One slow link, and one that is lossy in one direction:
         pychain devnet lag 800 --between 0 1
         pychain devnet lag 50 --loss 0.02 --between 1 2 --one-way
-    No lag again:
+    Remove the lag:
         pychain devnet lag 0
     """
 
@@ -123,7 +130,7 @@ def lag(
 @common_options
 @pass_context
 def kill(context: Context, nodes: tuple[int, ...], chosen: str | None) -> None:
-    """Kill nodes at once, as a power cut would (SIGKILL).
+    """Kill nodes without a clean shutdown (SIGKILL).
 
     \b
         pychain devnet kill 1
@@ -134,12 +141,14 @@ def kill(context: Context, nodes: tuple[int, ...], chosen: str | None) -> None:
 
 @click.command()
 @node_argument
-@click.option("--resume", is_flag=True, help="Resume them.")
+@click.option("--resume", is_flag=True, help="Resume paused nodes.")
 @directory_option
 @common_options
 @pass_context
 def pause(context: Context, nodes: tuple[int, ...], resume: bool, chosen: str | None) -> None:
-    """Pause nodes (SIGSTOP): they keep their connections and answer nothing. --resume continues them.
+    """Pause nodes (SIGSTOP), or resume them.
+
+    A paused node keeps its connections open but does not respond.
 
     \b
         pychain devnet pause 2
@@ -157,11 +166,12 @@ def pause(context: Context, nodes: tuple[int, ...], resume: bool, chosen: str | 
 @common_options
 @pass_context
 def restart(context: Context, nodes: tuple[int, ...], chosen: str | None) -> None:
-    """Restart nodes on their old data and ports, with their links, mining if they mined before.
+    """Restart nodes with their data, ports and links.
 
     \b
         pychain devnet restart 1
-    A node that is still running is stopped cleanly first.
+
+    A running node is stopped cleanly first. A node that was mining continues to mine.
     """
     _to_each(context, chosen, nodes, lambda devnet: devnet.restart, "restarted")
 
@@ -173,7 +183,7 @@ def _to_each(
     action: Callable[[Devnet], Callable[[int], Awaitable[None]]],
     done: str,
 ) -> None:
-    """Do the same to several nodes; to none of them if one does not exist."""
+    """Apply `action` to each node, and print `done`. If any index does not exist, no node is affected."""
     distinct = list(dict.fromkeys(nodes))
 
     async def act(devnet: Devnet) -> None:

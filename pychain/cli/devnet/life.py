@@ -32,12 +32,14 @@ DEV_INTERVAL_S = 1.0
 """Mean seconds between blocks on dev networks, whose proof of work would allow thousands a second."""
 SHORT_HASH = 16
 MANY_NODES, MANY = 17, "random:8"
-"""From so many nodes on, a mesh would mostly carry what its nodes know already: 50 of them use three times the CPU
-time. Eight is what Bitcoin's nodes dial."""
+"""The node count from which the default topology is MANY instead of a mesh, and that topology.
+
+A large mesh mostly carries duplicates: 50 nodes use three times the CPU time. Bitcoin nodes also dial eight peers.
+"""
 
 
 def _known(_context: click.Context, _parameter: click.Parameter, topology: str | None) -> str | None:
-    """Refuse a topology that does not exist."""
+    """Click callback that rejects an unknown topology."""
     try:
         if topology is not None:
             named_links(topology, 1)
@@ -68,10 +70,10 @@ def _known(_context: click.Context, _parameter: click.Parameter, topology: str |
     "interval_s",
     type=click.FloatRange(0, 1e6),
     metavar="S",
-    help="On dev networks: mean seconds between blocks of all nodes together (1).",
+    help="On dev networks: mean seconds between blocks across all nodes (default: 1).",
 )
 @click.option("--for", "seconds", type=click.FloatRange(0), metavar="SECONDS", help="Stop after this time.")
-@click.option("--detach", is_flag=True, help="Leave the nodes running; `down` stops them.")
+@click.option("--detach", is_flag=True, help="Run the nodes in the background; `down` stops them.")
 @view_option
 @directory_option
 @common_options
@@ -89,7 +91,7 @@ def up(
     view: bool,
     chosen: str | None,
 ) -> None:
-    """Start nodes, connect them, let them mine, and show their state.
+    """Start a devnet and show its nodes as they mine.
 
     \b
         pychain devnet up -n 3
@@ -97,11 +99,12 @@ def up(
         pychain devnet up -n 8 --view
         pychain devnet up -n 2 --network dev --no-mine --detach
         pychain devnet up --network dev --mine-interval 10
-    Ends with Ctrl-C or after --for: mining stops, all nodes must then agree on one tip, and on each of them the
-    accounts must hold exactly what was issued.
+
+    The devnet runs until Ctrl-C or the end of --for. Mining then stops, and two checks run: all nodes must agree on one
+    tip, and on each node the balances must add up to the coins issued.
     """
     if detach and view:
-        raise click.UsageError("a detached devnet is shown by `pychain devnet view`")
+        raise click.UsageError("--view cannot be used with --detach; run `pychain devnet view` afterwards")
     network = lasting(context.options.setdefault("network", DEFAULT_NETWORK))
     directory = directory_of(chosen)
     fresh = chosen is None or read_record(directory) is None
@@ -129,13 +132,18 @@ def up(
 
 
 def _plugin_options(context: Context) -> tuple[str, ...]:
-    """The nodes' options for the user's rules, wherever they are restarted from."""
+    """Returns the --plugin options for the nodes.
+
+    The paths are absolute, so that a restart works from any directory.
+    """
     return tuple(chain.from_iterable(("--plugin", os.path.abspath(each)) for each in context.plugins))
 
 
 def _interval_options(spec: ChainSpec, interval_s: float | None, count: int) -> tuple[str, ...]:
-    """The nodes' option for the time between blocks, where proof of work does not set it: each node finds its share of
-    the blocks. ConfigError on other networks."""
+    """Returns the --mine-interval option that makes `count` nodes together find one block per `interval_s`.
+
+    Only dev networks have this option. Raises ConfigError if an interval is given for another network.
+    """
     if not spec.dev:
         if interval_s is not None:
             raise ConfigError(f"--mine-interval is only for dev networks, and '{spec.name}' is not one")
@@ -144,7 +152,7 @@ def _interval_options(spec: ChainSpec, interval_s: float | None, count: int) -> 
 
 
 def _hints(spec: ChainSpec, directory: Path, chosen: str | None) -> Hints:
-    """Commands to type in another terminal."""
+    """Returns suggested commands to try in another terminal, each with a description."""
     here, datadir = named(chosen), shlex.quote(str(directory / "node0"))
     funded = ("use funded coins", f"pychain wallet import faucet --dev-key 0 --datadir {datadir}")
     return [
@@ -184,7 +192,7 @@ def _print_nodes(context: Context, devnet: Devnet) -> None:
 @common_options
 @pass_context
 def status(context: Context, chosen: str | None) -> None:
-    """Show which nodes run, are paused or dead, the tips of their chains, and which links are cut or slow.
+    """Show each node's state and tip, and any faulty links.
 
     \b
         pychain devnet status
@@ -196,7 +204,7 @@ def status(context: Context, chosen: str | None) -> None:
             links = await devnet.links()
             faults = wiring.describe(links, devnet.plan.count)
         except DevnetError:
-            links, faults = [], [f"the relay is gone; `pychain devnet heal{named(chosen)}` starts a new one"]
+            links, faults = [], [f"the relay is not running; `pychain devnet heal{named(chosen)}` starts a new one"]
         nodes = await look_at(devnet, links)
         return nodes, [*faults, *(node.absence for node in nodes if node.absence is not None)]
 
@@ -227,7 +235,9 @@ def status(context: Context, chosen: str | None) -> None:
 @common_options
 @pass_context
 def view(context: Context, chosen: str | None) -> None:
-    """Show a running devnet in a browser, until Ctrl-C: who is on which tip, and how blocks travel.
+    """Show a running devnet in a browser.
+
+    The view shows each node's tip and how blocks propagate. Ctrl-C closes the view and leaves the nodes running.
 
     \b
         pychain devnet up -n 8 --detach
@@ -236,7 +246,7 @@ def view(context: Context, chosen: str | None) -> None:
 
     async def act(devnet: Devnet) -> None:
         async with devnet_viewed(devnet.plan.directory, devnet.plan.spec) as (_, url):
-            click.echo(f"network view: {url} (Ctrl-C ends it, the nodes go on)")
+            click.echo(f"network view: {url} (Ctrl-C closes it; the nodes keep running)")
             await asyncio.Event().wait()
 
     on_devnet(context, chosen, act)
@@ -247,7 +257,9 @@ def view(context: Context, chosen: str | None) -> None:
 @common_options
 @pass_context
 def down(context: Context, chosen: str | None) -> None:
-    """Stop the nodes of a devnet, and no other process; one in the foreground ends with them.
+    """Stop the devnet.
+
+    A `pychain devnet up` that runs in the foreground exits too. No other process is affected.
 
     \b
         pychain devnet down
@@ -257,6 +269,7 @@ def down(context: Context, chosen: str | None) -> None:
 
 
 async def _leave_running(devnet: Devnet, *, mine: bool, fresh: bool) -> None:
+    """Start the devnet and detach from it. If that fails, the nodes are stopped again."""
     await devnet.start(fresh=fresh, detached=True)
     try:
         if mine:
@@ -268,5 +281,5 @@ async def _leave_running(devnet: Devnet, *, mine: bool, fresh: bool) -> None:
 
 
 def lasting(network: str) -> str:
-    """A network's name, or an absolute path to its file: nodes may be restarted from another directory."""
+    """Returns a network name unchanged, or a spec's path made absolute, so that restarts work from any directory."""
     return str(Path(network).expanduser().absolute()) if "/" in network or network.endswith(".toml") else network

@@ -1,4 +1,4 @@
-"""`pychain devnet load`: transfers between the nodes' keys, and their outcome."""
+"""`pychain devnet load`: send transfers between the nodes' keys, and measure their latency."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from pychain.devnet.network import Devnet
     default=10.0,
     show_default=True,
     metavar="N",
-    help="Transfers per second, of all nodes together.",
+    help="Transfers per second, across all nodes.",
 )
 @click.option(
     "--seconds",
@@ -42,13 +42,14 @@ from pychain.devnet.network import Devnet
 @common_options
 @pass_context
 def load(context: Context, rate: float, seconds: float, wait_s: float, chosen: str | None) -> None:
-    """Send transfers between the nodes' keys, and report how many were mined and how fast.
+    """Send transfers and measure how fast they are mined.
 
     \b
         pychain devnet load
         pychain devnet load --rate 100 --seconds 60 --json
-    Each key pays through its own node, and may have 64 pending transfers. On `dev` the keys are funded; on other
-    networks they spend what their nodes have mined, once the first rewards are mature.
+
+    The transfers go between the nodes' keys. Each key pays through its own node, and may have 64 pending transfers. On
+    `dev` the keys are already funded. On other networks they spend their mining rewards, once those are mature.
     """
 
     async def act(devnet: Devnet) -> Report:
@@ -80,7 +81,7 @@ def _print(report: Report) -> None:
 def _latency(latency: Latency | None) -> str:
     if latency is None:
         return ""
-    return f", in ms: half {latency.p50:,.0f}, 90% {latency.p90:,.0f}, 99% {latency.p99:,.0f}, all {latency.max:,.0f}"
+    return f", in ms: p50 {latency.p50:,.0f}, p90 {latency.p90:,.0f}, p99 {latency.p99:,.0f}, max {latency.max:,.0f}"
 
 
 def _most_common(report: Report) -> str:

@@ -1,4 +1,4 @@
-"""`pychain devnet logs`: what the nodes print."""
+"""`pychain devnet logs`: show the nodes' output."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pychain.devnet.record import the_record
 
 @click.command()
 @click.argument("nodes", metavar="[NODE]...", type=NODE, nargs=-1)
-@click.option("-f", "--follow", is_flag=True, help="Go on with new lines until Ctrl-C.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
 @click.option(
     "-n",
     "--lines",
@@ -24,18 +24,19 @@ from pychain.devnet.record import the_record
     type=click.IntRange(0),
     default=20,
     show_default=True,
-    help="Lines of each log to begin with.",
+    help="Number of recent lines to show from each log.",
 )
 @directory_option
 @common_options
 @pass_context
 def logs(context: Context, nodes: tuple[int, ...], follow: bool, count: int, chosen: str | None) -> None:
-    """Show the last lines of the nodes' logs: of all nodes, or of those named, running or not.
+    """Show the logs of all nodes, or of the given nodes.
 
     \b
         pychain devnet logs 1
         pychain devnet logs 0 1 -f
-    The whole logs are in the devnet's directory, as node0/output.log and so on.
+
+    This also works for stopped nodes. The full logs are in the devnet's directory, for example node0/output.log.
     """
     directory = directory_of(chosen)
     there = the_record(directory).nodes

@@ -1,7 +1,7 @@
-"""`pychain doctor`: what keeps a node from running well, and what to do about it.
+"""`pychain doctor`: diagnose problems with a node, and suggest fixes.
 
-`finding` is what a check returns, `machine` checks the program and the machine, `files` the data directory, `ports` who
-listens where, `running` the node itself.
+`finding` defines the result of a check. `machine` checks the installation and the machine, `files` the data directory,
+`ports` the listening ports, and `running` a running node.
 """
 
 from __future__ import annotations
@@ -22,12 +22,16 @@ from pychain.daemon.datadir import is_in_use
 @common_options
 @pass_context
 def command(context: Context) -> None:
-    """Check program, machine, files, ports and node: a line each, with what to do. Exit code 1 if something is wrong.
+    """Diagnose problems with the node and its machine.
+
+    Checks the installation, the machine, the data directory, the ports and the node. Prints one line per check, with
+    advice if it fails.
 
     \b
         pychain doctor
         pychain doctor --network test --json
-    It works with and without a running node, and changes nothing.
+
+    It works with or without a running node, and changes nothing. The exit code is 1 if a check fails.
     """
     settings = context.settings
     findings = [*check_machine(settings.spec), *check_files(settings.datadir)]

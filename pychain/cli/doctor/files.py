@@ -1,4 +1,4 @@
-"""The data directory: who may use it, what a killed node left there, and space on its disk."""
+"""Checks of the data directory: permissions, signs of an unclean shutdown, and free disk space."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pychain.daemon.datadir import is_in_use
 LEAST_FREE_BYTES = 1_000_000_000
 """A node that runs out of space stops."""
 MAX_FILES = 10_000
-"""Files that are looked at; a data directory has hundreds."""
+"""Maximum number of files whose permissions are checked. A data directory has hundreds."""
 _OTHERS_WRITE = stat.S_IWGRP | stat.S_IWOTH
 _OTHERS = stat.S_IRWXG | stat.S_IRWXO
 
@@ -24,7 +24,7 @@ _OTHERS = stat.S_IRWXG | stat.S_IRWXO
 def check_files(directory: Path) -> Iterator[Finding]:
     """Check a data directory and its disk."""
     if not directory.exists():
-        yield fine("data", f"{directory} will be made by the first start")
+        yield fine("data", f"{directory} will be created when the node first starts")
     else:
         yield _access(directory)
         yield _secrets(directory)
@@ -34,12 +34,15 @@ def check_files(directory: Path) -> Iterator[Finding]:
 
 
 def _access(directory: Path) -> Finding:
-    """Files of another user are what remains when a node was once started as root."""
+    """Check that this user can write to the data directory and its files, and that others cannot write to the
+    directory.
+    """
     mode = directory.stat().st_mode
     if not directory.is_dir():
-        return wrong("data", f"{directory} is no directory", "move it away, or choose another with --datadir")
+        return wrong("data", f"{directory} is not a directory", "move it away, or choose another with --datadir")
     if not os.access(directory, os.R_OK | os.W_OK | os.X_OK):
         return wrong("data", f"you may not write to {directory}", "run as its owner, or choose another with --datadir")
+    # A node that was once started as root leaves files that belong to root.
     for path in islice(directory.rglob("*"), MAX_FILES):
         if not path.is_symlink() and path.exists() and not os.access(path, os.R_OK | os.W_OK):
             return wrong("data", f"you may not write to {path}", f"sudo chown -R {os.getuid()} {directory}")
@@ -49,7 +52,7 @@ def _access(directory: Path) -> Finding:
 
 
 def _secrets(directory: Path) -> Finding:
-    """Wallets are encrypted, but a weak password can be guessed by whoever has the file."""
+    """Check that the wallet files are private. They are encrypted, but a weak password can be cracked offline."""
     wallets = sorted((directory / "wallets").glob("*.json"))
     for path in wallets:
         if path.stat().st_mode & _OTHERS:
@@ -58,9 +61,10 @@ def _secrets(directory: Path) -> Finding:
 
 
 def _space(directory: Path) -> Finding:
+    """Check the free space on the disk that holds the data directory, or will hold it."""
     place = next(path for path in (directory, *directory.parents) if path.exists())
     free = shutil.disk_usage(place).free
     shown = f"{free / 1e9:,.1f} GB free"
     if free >= LEAST_FREE_BYTES:
         return fine("disk", shown)
-    return wrong("disk", f"only {shown}", "make room, or let the node keep fewer blocks with --prune-mb")
+    return wrong("disk", f"only {shown}", "free some space, or let the node keep fewer blocks with --prune-mb")

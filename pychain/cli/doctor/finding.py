@@ -6,7 +6,7 @@ from msgspec import Struct
 
 
 class Finding(Struct, frozen=True):
-    """One line of the report. `advice`: what to do, empty where all is well."""
+    """The result of one check. `advice` says how to fix a failure, and is empty if the check passed."""
 
     check: str
     ok: bool
@@ -15,10 +15,10 @@ class Finding(Struct, frozen=True):
 
 
 def fine(check: str, message: str) -> Finding:
-    """All is well."""
+    """Returns the finding of a check that passed."""
     return Finding(check, True, message)
 
 
 def wrong(check: str, message: str, advice: str) -> Finding:
-    """Something is wrong."""
+    """Returns the finding of a check that failed."""
     return Finding(check, False, message, advice)

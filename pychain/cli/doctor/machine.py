@@ -1,4 +1,4 @@
-"""The program and its machine: the core, the settings in the environment, the clock, descriptors."""
+"""Checks of the installation and the machine: the C core, environment variables, the clock and file descriptors."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from pychain.cli.doctor.finding import Finding, fine, wrong
 from pychain.daemon.settings import unknown_variables
 
 FEW_DESCRIPTORS = 1_024
-"""With fewer a node refuses peers and clients that it has slots for."""
+"""Below this limit, a node refuses peers and clients although it has free slots."""
 
 
 def check_machine(spec: ChainSpec) -> Iterator[Finding]:
-    """Check what concerns every node on this machine."""
+    """Run the checks that apply to every node on this machine."""
     if native.compiled:
         yield fine("core", f"built; it uses {native.kernel}")
     else:
@@ -27,7 +27,9 @@ def check_machine(spec: ChainSpec) -> Iterator[Finding]:
             "install a C compiler, then `pip install --force-reinstall --no-cache-dir` this package again",
         )
     for name in unknown_variables():
-        yield wrong("environment", f"{name} is no setting", "correct or unset it; `pychain node --help` lists settings")
+        yield wrong(
+            "environment", f"{name} is not a setting", "correct or unset it; `pychain node --help` lists settings"
+        )
     yield _clock(spec)
     yield _descriptors()
 
@@ -37,7 +39,7 @@ def _clock(spec: ChainSpec) -> Finding:
     shown = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(now))
     if spec.genesis_time <= now <= U32_MAX:
         return fine("clock", shown)
-    return wrong("clock", f"it says {shown}, outside the time of this chain", "set it, or let NTP do so")
+    return wrong("clock", f"the time {shown} is not valid for this chain", "set the clock, or enable NTP")
 
 
 def _descriptors() -> Finding:

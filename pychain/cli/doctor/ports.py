@@ -1,4 +1,4 @@
-"""The ports that a node will listen on: free, or taken by whom."""
+"""Checks that the node's ports are free, and finds the processes that use them."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from pychain.daemon.listeners import bind_listeners
 from pychain.daemon.settings import Settings
 
 _LISTENING = "0A"
-"""The state in /proc/net/tcp."""
+"""The code of the LISTEN state in /proc/net/tcp."""
 
 
 def check_ports(settings: Settings) -> Iterator[Finding]:
-    """Each port that the next start needs."""
+    """Try to bind each port that the node needs, and yield a finding for each."""
     options = settings.options
     wanted = [
         ("peers", settings.listen, settings.p2p_port, "--p2p-port"),
@@ -23,7 +23,7 @@ def check_ports(settings: Settings) -> Iterator[Finding]:
         ("miners", (options.stratum_host,), options.stratum_port, "--stratum-port"),
     ]
     for purpose, hosts, port, option in wanted:
-        if not port or not hosts:  # none, or any free one
+        if not port or not hosts:  # disabled, or any free port
             continue
         name = f"port {port}"
         try:
@@ -38,7 +38,7 @@ def check_ports(settings: Settings) -> Iterator[Finding]:
 
 
 def _holder(port: int) -> str:
-    """The process that listens on a port: pid and command, as far as the system tells; empty if it does not."""
+    """Returns the pid and command of the process that listens on `port`, or "" if /proc does not show it."""
     sockets = {f"socket:[{inode}]" for inode in _inodes(port)}
     for process in Path("/proc").glob("[0-9]*"):
         try:
@@ -51,6 +51,7 @@ def _holder(port: int) -> str:
 
 
 def _inodes(port: int) -> Iterator[str]:
+    """Yields the inode numbers of the TCP sockets that listen on `port`."""
     for table in ("/proc/net/tcp", "/proc/net/tcp6"):
         try:
             rows = Path(table).read_text().splitlines()[1:]

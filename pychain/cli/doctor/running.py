@@ -1,4 +1,4 @@
-"""The node that runs in the data directory: whether it answers, its peers, its clock against theirs, its warnings."""
+"""Checks of a running node: its API, its version, its warnings, its peers, and its clock offset from them."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from pychain.client import Client
 from pychain.client.results import ChainInfo, Peer
 
 MAX_OFFSET_S = 600
-"""Between the clocks of nodes. Blocks may be two hours ahead, so there is time to set the clock."""
+"""Largest accepted clock offset from the peers. Blocks may be two hours ahead, so this warns well in time."""
 
 
 def check_node(context: Context) -> Iterator[Finding]:
-    """Ask the running node."""
+    """Query the running node, and yield the findings."""
 
     async def ask(node: Client) -> tuple[ChainInfo, list[Peer]]:
         return await node.chain_info(), await node.peers()
@@ -25,13 +25,13 @@ def check_node(context: Context) -> Iterator[Finding]:
     try:
         chain, peers = context.ask(ask)
     except PychainError as error:
-        yield wrong("node", f"it runs, but {error}", "`pychain logs` shows what it does")
+        yield wrong("node", f"it runs, but {error}", "`pychain logs` shows its log")
         return
     if outdated := context.outdated_node():
-        yield wrong("version", outdated, "`pychain stop` ends it, `pychain node` starts the new one")
+        yield wrong("version", outdated, "run `pychain stop`, then `pychain node`")
     yield fine("node", f"it runs at height {chain.blocks:,}; sync: {describe_sync(chain)}")
     if chain.warnings:
-        yield wrong("node", "it warns", chain.warnings)
+        yield wrong("node", "it has warnings", chain.warnings)
     if peers:
         yield fine("peers", f"{len(peers)}")
         yield from _clocks([peer.timeoffset for peer in peers if peer.timeoffset is not None])
@@ -40,7 +40,10 @@ def check_node(context: Context) -> Iterator[Finding]:
 
 
 def _clocks(offsets: list[int]) -> Iterator[Finding]:
-    """The median, so that one peer alone can say nothing false."""
+    """Check the median of the peers' clock offsets.
+
+    The median keeps one peer with a wrong clock from causing a warning.
+    """
     if not offsets:
         return
     offset = round(median(offsets))
@@ -48,4 +51,4 @@ def _clocks(offsets: list[int]) -> Iterator[Finding]:
         yield fine("peers' clocks", f"within {abs(offset)} s of this machine's")
     else:
         way = "behind" if offset > 0 else "ahead of"
-        yield wrong("peers' clocks", f"this machine's is {abs(offset):,} s {way} theirs", "set it, or let NTP do so")
+        yield wrong("peers' clocks", f"this machine is {abs(offset):,} s {way} them", "set the clock, or enable NTP")

@@ -1,4 +1,4 @@
-"""`pychain sim`: its commands."""
+"""The `pychain sim` group, and its commands `list`, `run`, `record` and `replay`."""
 
 from __future__ import annotations
 
@@ -50,7 +50,9 @@ from pychain.testing.netview.recording import Recording
 @click.group("sim")
 @common_options
 def command() -> None:
-    """Networks of real nodes in one process, in virtual time. The same seed gives the same run, event by event.
+    """Simulate networks of real nodes in virtual time.
+
+    All nodes run in one process. The same seed gives the same run, event by event.
 
     \b
         pychain sim list
@@ -63,7 +65,7 @@ def command() -> None:
 @common_options
 @pass_context
 def list_(context: Context) -> None:
-    """List the scenarios, and their parameters with defaults.
+    """List the scenarios with their parameters and defaults.
 
     \b
         pychain sim list
@@ -98,11 +100,9 @@ def _print_parameters(parameters: Sequence[Parameter]) -> None:
 @command.command()
 @scenario_argument
 @run_options
-@click.option("--trace", type=file_path, metavar="FILE", help="Write a record of the run, for `replay`.")
-@click.option(
-    "--table", type=file_path, metavar="FILE", help="Write a line for each block, as CSV or Parquet by FILE's ending."
-)
-@click.option("--plot", type=file_path, metavar="FILE", help="Plot the run, as PNG, SVG or PDF by FILE's ending.")
+@click.option("--trace", type=file_path, metavar="FILE", help="Record the run to FILE, for `replay`.")
+@click.option("--table", type=file_path, metavar="FILE", help="Write one row per block to FILE (.csv or .parquet).")
+@click.option("--plot", type=file_path, metavar="FILE", help="Plot the run to FILE (.png, .svg or .pdf).")
 @panels_option
 @report_option
 @view_option
@@ -122,7 +122,9 @@ def run(
     view: bool,
     **shorthands: str | None,
 ) -> None:
-    """Play a scenario to its end, and check that all nodes agree and their balances are correct.
+    """Run a scenario or a fault schedule.
+
+    At the end, it checks that all nodes agree and that their balances are correct.
 
     \b
         pychain sim run race --seed 7
@@ -135,13 +137,16 @@ def run(
         pychain sim run partition --view
         pychain sim run race --set blocks=300 --plot race.png --table race.parquet
         pychain sim run earthquake.toml --report quake
-    `pychain sim list` names the scenarios and their parameters. The exit code is 1 if a check fails.
+
+    `pychain sim list` shows the scenarios and their parameters. The exit code is 1 if a check fails.
     """
     given = assignments(settings, shorthands)
     recording = Recording(Path(scenario).stem) if view else None
     if scenario.endswith(SUFFIX):
         if given or trace or table or plot:
-            raise click.UsageError("a fault schedule has its parameters in its file, and no trace, table or plot")
+            raise click.UsageError(
+                "a fault schedule takes parameters only from its file, and has no trace, table or plot"
+            )
         with shown_after(context, recording):
             run_file(context, Path(scenario), "virtual", seed, reports, recording)
         return
@@ -178,7 +183,7 @@ def _play(
     recording: Recording | None,
     detailed: bool = False,
 ) -> tuple[Choice, Run, Series | None]:
-    """Play one run. `detailed`: whether its series are wanted."""
+    """Run a scenario once. Returns the chosen scenario, the run, and its time series if `detailed` is set."""
     choice = choose(scenario, {name: [value] for name, value in given.items()}, context.plugins)
     chosen = choice.scenario
     recorders: list[SeriesRecorder] = []
@@ -196,6 +201,7 @@ def _play(
 
 
 def _conclude(context: Context, chosen: Scenario[Any], report: Report) -> None:
+    """Print a run's report. Raises RunFailedError, with the command that reproduces the run, if a check failed."""
     if context.json:
         print_json(as_json(report, chosen))
     else:
@@ -221,7 +227,9 @@ def record(
     settings: tuple[str, ...],
     **shorthands: str | None,
 ) -> None:
-    """Play a scenario or a fault schedule, and write the network view of it as one HTML file that needs nothing else.
+    """Run a simulation and save its network view as HTML.
+
+    SCENARIO may also be a fault schedule. FILE is self-contained, so it opens in any browser.
 
     \b
         pychain sim record partition partition.html --seed 3
@@ -232,7 +240,7 @@ def record(
     recording = Recording(Path(scenario).stem)
     if scenario.endswith(SUFFIX):
         if given:
-            raise click.UsageError("a fault schedule has its parameters in its file")
+            raise click.UsageError("a fault schedule takes parameters only from its file")
         run_file(context, Path(scenario), "virtual", seed, None, recording)
     else:
         choice, done, _ = _play(context, scenario, seed, given, recording)
@@ -246,13 +254,16 @@ def record(
 @common_options
 @pass_context
 def replay(context: Context, file: Path, view: bool) -> None:
-    """Repeat a recorded run and compare: identical, or when it first diverged.
+    """Repeat a recorded run, and check that it is identical.
+
+    If it is not, the error says when the runs first diverged.
 
     \b
         pychain sim run churn --seed 3 --trace churn.trace
         pychain sim replay churn.trace
         pychain sim replay churn.trace --view
-    Plug-in files of the run must be unchanged; --plugin gives them from another place.
+
+    The run's plugin files must be unchanged. If they have moved, give their new paths with --plugin.
     """
     with file.open("rb") as stream, naming(file):
         recorded_run = decode_record(stream.read(MAX_RECORD_BYTES + 1))
@@ -268,7 +279,7 @@ def replay(context: Context, file: Path, view: bool) -> None:
 
 
 def _compare(context: Context, before: Record, done: Run) -> None:
-    """Print whether a run was as recorded. RunFailedError if it was not."""
+    """Print whether a replay matches its record. Raises RunFailedError if it diverged."""
     apart = difference(before, record_of(done))
     if context.json:
         print_json({"identical": apart is None, "difference": apart, "digest": done.report.digest})

@@ -1,4 +1,4 @@
-"""`pychain sim compare`: one fault schedule in both runtimes, and where they differ."""
+"""`pychain sim compare`: run one fault schedule on real processes and in virtual time, and compare the results."""
 
 from __future__ import annotations
 
@@ -24,14 +24,17 @@ if TYPE_CHECKING:
 @common_options
 @pass_context
 def compare(context: Context, file: Path, seeds: str) -> None:
-    """Run a fault schedule with processes and in virtual time, and show where the outcomes differ by more than the
-    seeds do among themselves.
+    """Compare a schedule's real and simulated results.
+
+    Runs a fault schedule on real processes and in virtual time. A metric differs if the two runtimes are further apart
+    than the seeds are from each other.
 
     \b
         pychain sim compare earthquake.toml --seeds 1..5
-    The real runs take as long as the schedule, one after the other. The exit code is 1 if something differs.
+
+    The real runs are sequential, and each takes as long as the schedule. The exit code is 1 if a metric differs.
     """
-    from pychain.testing.report import compare as compared  # both runtimes: only this command needs them
+    from pychain.testing.report import compare as compared  # imported late, since it loads both runtimes
     from pychain.testing.schedule import read_schedule
     from pychain.testing.session import run
 
@@ -57,7 +60,7 @@ def compare(context: Context, file: Path, seeds: str) -> None:
             )
             for each in differences
         ]
-        print_table(["figure", "real", "virtual", ""], rows)
+        print_table(["metric", "real", "virtual", ""], rows)
     wrong = [each.figure for each in differences if each.differs]
     if wrong:
         raise ScheduleFailedError(f"the runtimes differ in {', '.join(wrong)}")

@@ -1,4 +1,4 @@
-"""Completion in the shell: scenarios, their parameters, and the rules and participants that a parameter can name."""
+"""Shell completion for scenarios, their parameters, and the rules and participants that a parameter can name."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from pychain.sim.scenarios import SCENARIOS
 
 
 def complete_scenarios(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """The names of scenarios."""
+    """Complete the names of scenarios."""
     return [name for name in SCENARIOS.names() if name.startswith(incomplete)]
 
 
 def complete_settings(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """`KEY=` for each parameter of the line's scenario; behind it the names that it can have."""
+    """Complete --set with `KEY=` for the scenario's parameters, and after the `=` with the names of its choices."""
     scenario = _scenario(ctx)
     if scenario is None:
         return []
@@ -28,13 +28,14 @@ def complete_settings(ctx: click.Context, parameter: click.Parameter, incomplete
 
 
 def complete_names(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """For an option that is short for a parameter: the names that the parameter can have."""
+    """Complete a shorthand option such as --retarget with the names that its parameter accepts."""
     scenario = _scenario(ctx)
     known = [] if scenario is None or parameter.name is None else _names(scenario, parameter.name)
     return [name for name in known if name.startswith(incomplete)]
 
 
 def _scenario(ctx: click.Context) -> Scenario[Any] | None:
+    """Returns the built-in scenario that the command line names so far, or None."""
     typed = ctx.params.get("scenario") or "".join(ctx.args[:1])  # not parsed yet if an option still lacks its value
     try:
         return SCENARIOS.named(typed)

@@ -1,4 +1,4 @@
-"""Options that several commands of `pychain sim` take."""
+"""Options that several `pychain sim` commands share."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ def shorthand_options(command: Command) -> Command:
 
 
 panels_option = click.option(
-    "--panels", metavar="NAME,...", help=f"What to plot: names of figures, or {', '.join(SERIES_PANELS)}."
+    "--panels", metavar="NAME,...", help=f"Panels to plot: names of metrics, or {', '.join(SERIES_PANELS)}."
 )
 
 
 def run_options(command: Command) -> Command:
-    """Add the options that say which run of a scenario is meant."""
+    """Add the options that select one run of a scenario: --seed, --set and its shorthands."""
     for option in (
         shorthand_options,
         click.option(
@@ -44,7 +44,7 @@ def run_options(command: Command) -> Command:
             "settings",
             multiple=True,
             metavar="KEY=VALUE",
-            help="A parameter; may be repeated.",
+            help="Set a parameter; may be repeated.",
             shell_complete=complete_settings,
         ),
         click.option("--seed", type=int, help="Seed of all random choices (default: 0, or a schedule's own)."),
@@ -54,7 +54,7 @@ def run_options(command: Command) -> Command:
 
 
 def check_plot(path: Path) -> None:
-    """UsageError if nothing could be plotted into a file; called before minutes of work."""
+    """Raise UsageError if a plot cannot be written to `path`. Call it before the runs, which may take minutes."""
     try:
         import pychain.cli.sim.plot  # noqa: F401
         from pychain.cli.picture import formats
@@ -66,16 +66,22 @@ def check_plot(path: Path) -> None:
 def checked_panels(
     plot: Path | None, text: str | None, usual: Iterable[str], headline: Iterable[str] = ()
 ) -> list[str]:
-    """The panels of a plot, as given or else the usual ones; none without a plot. UsageError if a name is unknown, or
-    nothing could be plotted."""
+    """Returns the names of the panels to plot, or [] if no plot was requested.
+
+    Raises UsageError if a name is unknown or the plot cannot be written.
+
+    text: the value of --panels.
+    usual: the default panels.
+    headline: the scenario's main metrics, which are valid names too.
+    """
     if plot is None:
         if text is not None:
-            raise click.UsageError("--panels says what --plot FILE shows")
+            raise click.UsageError("--panels needs --plot FILE")
         return []
     check_plot(plot)
     known = list(dict.fromkeys([*SERIES_PANELS, *headline, *Figures.__struct_fields__]))
     chosen = list(usual) if text is None else text.split(",")
     for name in chosen:
         if name not in known:
-            raise click.UsageError(f"--panels: there is no '{name}', but {', '.join(known)}")
+            raise click.UsageError(f"--panels: there is no '{name}'; choose from {', '.join(known)}")
     return chosen

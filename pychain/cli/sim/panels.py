@@ -1,6 +1,6 @@
-"""Panels of series: propagation, reorganisations, difficulty, traffic, and the tree of forks.
+"""The plot panels that show series: propagation, reorganisations, difficulty, traffic and the fork tree.
 
-Nothing here imports matplotlib, as the command line names the panels in its help.
+This module must not import matplotlib, because the commands import it to list the panels in their help.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ LEGEND_SIZE = 8.5
 
 
 class Line(NamedTuple):
-    """The runs with one choice of parameters."""
+    """One line in a panel: the runs that have the same parameter values."""
 
     label: str
     runs: Sequence[Series]
 
 
 class Panel(NamedTuple):
-    """A panel that needs more than figures."""
+    """A panel that is drawn from series instead of from a single metric."""
 
     about: str
     draw: Callable[[Axes, Sequence[Line]], None]
@@ -44,23 +44,25 @@ class Band(NamedTuple):
 
 
 def band(columns: Sequence[Sequence[float]]) -> Band:
-    """From a row of values for each run, as far as all runs have them."""
+    """Returns the mean and confidence margin at each index of several runs' values, up to the shortest run's length."""
     places = list(zip(*columns, strict=False))
     return Band([statistics.fmean(place) for place in places], [margin(place) or 0 for place in places])
 
 
 def _propagation(axes: Axes, lines: Sequence[Line]) -> None:
+    """Plot the share of nodes that have a block against the time since it was found."""
     for label, runs in lines:
         means, margins = band([run.spread_ms for run in runs if run.spread_ms])
         percent = range(len(means))
         (drawn,) = axes.plot(means, percent, label=label, lw=1)
         low, high = _edges(means, margins)
         axes.fill_betweenx(percent, low, high, color=drawn.get_color(), alpha=BAND, lw=0)
-    axes.set(xlabel="ms since a block was found", ylabel="% of nodes with it", xlim=(0, None))
+    axes.set(xlabel="ms since a block was found", ylabel="% of nodes reached", xlim=(0, None))
     _legend(axes, lines)
 
 
 def _reorganisations(axes: Axes, lines: Sequence[Line]) -> None:
+    """Plot the mean number of reorganisations per run for each depth."""
     deepest = max([len(run.depths) for _, runs in lines for run in runs], default=0)
     for place, (label, runs) in enumerate(lines):
         padded = [[*run.depths, *[0] * (deepest - len(run.depths))] for run in runs]
@@ -68,7 +70,7 @@ def _reorganisations(axes: Axes, lines: Sequence[Line]) -> None:
         width = 0.8 / len(lines)
         depths = [depth + width * (place - (len(lines) - 1) / 2) for depth in range(1, deepest + 1)]
         axes.bar(depths, means, width, yerr=margins, label=label, error_kw={"lw": 0.8})
-    axes.set(xlabel="blocks taken back", ylabel="reorganisations a run", xticks=range(1, min(deepest, 20) + 1))
+    axes.set(xlabel="depth in blocks", ylabel="reorganisations per run", xticks=range(1, min(deepest, 20) + 1))
     _legend(axes, lines)
 
 
@@ -87,12 +89,12 @@ def _traffic(axes: Axes, lines: Sequence[Line]) -> None:
         means, margins = band(columns)
         times = [place * span_s for place in range(len(means))]
         _banded(axes, label, times, Band([each / 1000 for each in means], [each / 1000 for each in margins]))
-    axes.set(xlabel="virtual seconds", ylabel="kB/s that a host sends", ylim=(0, None))
+    axes.set(xlabel="virtual seconds", ylabel="kB/s sent per host", ylim=(0, None))
     _legend(axes, lines)
 
 
 def _forks(axes: Axes, lines: Sequence[Line]) -> None:
-    """The blocks of the first run: those of the final chain on a line, stale branches beside it."""
+    """Plot the block tree of the first run, with the final chain on one line and stale branches above it."""
     blocks = {block.hash: block for block in _in_order(lines[0].runs[0])}
     lanes: dict[str, int] = {}
     taken: dict[tuple[int, int], None] = {}
@@ -115,8 +117,8 @@ def _forks(axes: Axes, lines: Sequence[Line]) -> None:
 
 SERIES_PANELS: Mapping[str, Panel] = MappingProxyType(
     {
-        "propagation": Panel("how long blocks take to how many nodes", _propagation),
-        "reorganisations": Panel("how deep they are", _reorganisations),
+        "propagation": Panel("share of nodes that a block reaches over time", _propagation),
+        "reorganisations": Panel("number of reorganisations by depth", _reorganisations),
         "difficulty": Panel("by height", _difficulty),
         "traffic": Panel("over time", _traffic),
         "forks": Panel("the tree of blocks of the first run", _forks),
@@ -125,17 +127,18 @@ SERIES_PANELS: Mapping[str, Panel] = MappingProxyType(
 
 
 def _in_order(run: Series) -> list[Found]:
-    """The blocks, parents before children."""
+    """Returns a run's blocks sorted by height, so that parents come before their children."""
     return sorted(run.blocks, key=lambda block: (block.height, block.time_s))
 
 
 def _wider(run: Series, span_s: float) -> list[float]:
-    """The traffic for spans that are as long or longer, by a power of two."""
+    """Resample a run's traffic to intervals of `span_s`, which is a power-of-two multiple of the run's own interval."""
     several = round(span_s / run.span_s)
     return [sum(run.traffic[place : place + several]) / several for place in range(0, len(run.traffic), several)]
 
 
 def _banded(axes: Axes, label: str, places: Sequence[float], values: Band) -> None:
+    """Plot a line of means with a shaded confidence band."""
     (drawn,) = axes.plot(places, values.means, label=label, lw=1)
     low, high = _edges(*values)
     axes.fill_between(places, low, high, color=drawn.get_color(), alpha=BAND, lw=0)

@@ -1,6 +1,7 @@
-"""Results as a plot: a panel for each figure, over the first swept parameter, and for each series.
+"""Plots simulation results, with one panel per metric or series.
 
-What comes from several seeds is a mean with its 95 % confidence interval.
+A metric is plotted against the first swept parameter. Results of several seeds are shown as a mean with its 95 %
+confidence interval.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ DRAWERS: Mapping[str, Callable[[Axes, Sequence[Line]], None]] = MappingProxyType
 
 
 class Drawing(Struct, frozen=True):
-    """The results to draw. series: of the runs of each row of the sweep, if a panel needs them."""
+    """The results to plot. `series` holds the runs' series for each row of the sweep, if a panel needs them."""
 
     sweep: Sweep
     reports: Sequence[Report]
@@ -39,7 +40,7 @@ class Drawing(Struct, frozen=True):
 
 
 def draw(path: Path, drawing: Drawing, panels: Sequence[str]) -> None:
-    """Write the plot with these panels: names of figures, or of SERIES_PANELS."""
+    """Save a plot with the given panels, each of which names a metric or an entry of SERIES_PANELS."""
     sweep, rows = drawing.sweep, drawing.sweep.rows
     width, height = PANEL_IN
     figure = Figure(figsize=(width, height * len(panels)), layout="constrained")
@@ -60,7 +61,7 @@ def draw(path: Path, drawing: Drawing, panels: Sequence[str]) -> None:
 
 
 def _source(drawing: Drawing) -> str:
-    """The line that repeats the plot: version, parameters, files, and one digest over those of all runs."""
+    """Returns the text that identifies a plot's source: version, parameters, plugins and a digest of all runs."""
     report = drawing.reports[0]
     swept = drawing.sweep.rows[0].parameters
     settings = [f"{name}={value}" for name, value in report.parameters.items() if name not in swept]
@@ -73,7 +74,7 @@ def _source(drawing: Drawing) -> str:
 
 
 def _figure_panel(axes: Axes, name: str, rows: Sequence[Row]) -> None:
-    """Plot a line for each choice of the parameters except the first."""
+    """Plot a metric against the first swept parameter, with one line per combination of the other parameters."""
     lines: dict[str, list[Row]] = {}
     for row in rows:
         rest = list(row.parameters.items())[1:]
@@ -100,5 +101,5 @@ def _style(axes: Axes) -> None:
 
 
 def _place(row: Row) -> Value:
-    """The position on the horizontal axis: the first parameter's value."""
+    """Returns a row's position on the horizontal axis, which is the value of its first parameter."""
     return next(iter(row.parameters.values()), "")

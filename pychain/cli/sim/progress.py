@@ -1,7 +1,8 @@
-"""The progress of runs and sweeps: a line on standard error, redrawn in place, if that is a terminal; otherwise a sweep
-writes a line each minute.
+"""Shows the progress of runs and sweeps on standard error.
 
-race, seed 7 ━━━━━━━━━━ 42% height 12 of 30, virtual 0:01:02, 12,345 events, 0:00:05 left
+A terminal gets one line that is redrawn in place. Otherwise a sweep logs one line per minute.
+
+    race, seed 7 ━━━━━━━━━━ 42% height 12 of 30, virtual 0:01:02, 12,345 events, 0:00:05 left
 """
 
 from __future__ import annotations
@@ -22,15 +23,15 @@ from pychain.sim.play import Report
 REDRAW_S = 0.1
 LINE_S = 60
 WIDE = 100
-"""Columns from which on there is room for a bar."""
+"""Minimum terminal width for showing the bar."""
 
 Tell = Callable[[int, int, float, int], None]
-"""Called with how much is done, of how much, the virtual seconds and the events so far."""
+"""A progress callback. Its arguments are (done, total, virtual seconds, events)."""
 
 
 @contextmanager
 def run_progress(what: str) -> Iterator[Progress]:
-    """The progress of one run: yields a function for `play`, which calls it often."""
+    """Show the progress of one run. Yields the callback for `play`, which redraws at most every REDRAW_S."""
     drawn = 0.0
     with _bar(what, "height") as tell:
 
@@ -45,7 +46,7 @@ def run_progress(what: str) -> Iterator[Progress]:
 
 @contextmanager
 def sweep_progress(what: str, runs: int) -> Iterator[Callable[[Report], None]]:
-    """The progress of a sweep: yields a function to call with the report of each run."""
+    """Show the progress of a sweep. Yields a function to call with the report of each finished run."""
     reports: list[Report] = []
     with _bar(what, "run") if sys.stderr.isatty() else _lines(what) as tell:
 
@@ -59,7 +60,7 @@ def sweep_progress(what: str, runs: int) -> Iterator[Callable[[Report], None]]:
 
 @contextmanager
 def _lines(what: str) -> Iterator[Tell]:
-    """Progress for a log: a line each minute."""
+    """Yields a progress callback that logs at most one line per minute."""
     begin = told = time.monotonic()
 
     def tell(done: int, total: int, virtual_s: float, events: int) -> None:
@@ -75,6 +76,7 @@ def _lines(what: str) -> Iterator[Tell]:
 
 @contextmanager
 def _bar(what: str, unit: str) -> Iterator[Tell]:
+    """Yields a progress callback that draws a bar, or does nothing if standard error is not a terminal."""
     if not sys.stderr.isatty():
         yield lambda done, total, virtual_s, events: None
         return
@@ -101,5 +103,5 @@ def _bar(what: str, unit: str) -> Iterator[Tell]:
 
 
 def duration(virtual_s: float) -> str:
-    """A span of time, in hours, minutes and seconds."""
+    """Format seconds as H:MM:SS."""
     return str(timedelta(seconds=round(virtual_s)))

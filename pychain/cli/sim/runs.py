@@ -1,4 +1,4 @@
-"""Single runs: the report as a table, and the speed."""
+"""Prints the report and the speed of a simulation run."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from pychain.sim.sweep.results import number
 
 
 def print_report(report: Report) -> None:
-    """Print the report as a table, without conditions that are as usual."""
+    """Print a run's report. Network conditions that have their default value are omitted."""
     usual = values(Conditions())
     figures = {} if report.figures is None else asdict(report.figures)
     print_facts(
@@ -42,12 +42,12 @@ def print_report(report: Report) -> None:
 
 @contextmanager
 def timed() -> Iterator[Callable[[int, float], None]]:
-    """Yields a function to call after some runs, with their events and virtual seconds: it prints their speed."""
+    """Start a timer. Yields a function that takes the events and virtual seconds run, and prints the speed."""
     begin = time.monotonic()
 
     def progress(events: int, virtual_s: float) -> None:
         took = max(time.monotonic() - begin, 1e-6)
-        rates = f"{events / took:,.0f} events/s, {virtual_s / took:,.0f} virtual seconds a second"
+        rates = f"{events / took:,.0f} events/s, {virtual_s / took:,.0f} virtual seconds per second"
         click.echo(f"{events:,} events in {took:.1f} s: {rates}", err=True)
 
     yield progress

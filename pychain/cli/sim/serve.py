@@ -23,11 +23,15 @@ if TYPE_CHECKING:
 
 MOST_NODES = 64
 SERVED_LOOK_S = 1.0
-"""A schedule's steps at a height come at most this much later."""
+"""Polling interval of a schedule's steps that wait for a height. They start at most this late."""
 
 
 class World(NamedTuple):
-    """The served network. move: lets time pass. close: ends what moves with it."""
+    """The simulated network that is served.
+
+    move: advances virtual time by the given seconds.
+    close: stops the scenario's thread, if there is one.
+    """
 
     net: Network
     runtime: VirtualNetwork
@@ -37,21 +41,25 @@ class World(NamedTuple):
 
 @click.command()
 @click.argument("scenario", required=False, metavar="[SCENARIO|FILE.toml]", shell_complete=complete_scenarios)
-@click.option("-n", "--nodes", type=click.IntRange(1, MOST_NODES), help="Number of nodes (default: 3, or as it says).")
+@click.option(
+    "-n", "--nodes", type=click.IntRange(1, MOST_NODES), help="Number of nodes (default: 3, or the scenario's)."
+)
 @click.option("--topology", help="mesh (default), line, ring, star, apart, or random:K.")
 @click.option("--seed", type=int, help="Seed of all random choices (default: 0, or a schedule's own).")
 @click.option("--speed", type=click.FloatRange(0), default=0.0, help="Virtual seconds per second.")
-@click.option("--paused", is_flag=True, help="Let time pass only when told; so it is without --speed.")
+@click.option("--paused", is_flag=True, help="Advance time only on request (default unless --speed is given).")
 @click.option("--blocks", "interval_s", type=click.FloatRange(0.1), metavar="S", help="Mean seconds between blocks.")
 @click.option(
     "--set",
     "settings",
     multiple=True,
     metavar="KEY=VALUE",
-    help="A parameter of the scenario; may be repeated.",
+    help="Set a scenario parameter; may be repeated.",
     shell_complete=complete_settings,
 )
-@click.option("--port", type=click.IntRange(0, 65000), default=0, help="Control port; the nodes get those after it.")
+@click.option(
+    "--port", type=click.IntRange(0, 65000), default=0, help="Control port; the nodes use the ports after it."
+)
 @common_options
 @pass_context
 def serve(
@@ -66,27 +74,31 @@ def serve(
     settings: tuple[str, ...],
     port: int,
 ) -> None:
-    """Serve simulated nodes: each on a port, with JSON-RPC, REST, events and the explorer.
+    """Serve simulated nodes on real ports.
+
+    Each node has its own port with JSON-RPC, REST, events and the explorer.
 
     \b
         pychain sim serve -n 3 --seed 7 --port 8800
         curl -u LOGIN -d '{"seconds": 60}' http://127.0.0.1:8800/world/run
         pychain sim serve earthquake.toml --speed 10
         pychain sim serve partition --nodes 8
-    They are of the network `dev` and do as they are told, or live through a fault schedule or a scenario. Time stands
-    still between calls: a call runs the simulation until its answer is there. The control port lets time pass and
-    breaks the network (GET /world, POST /world/run, until, partition, heal, lag, kill, restart, fork). The same calls
-    with the same seed give the same digest.
+
+    The nodes use the network `dev`. Control them over HTTP, or give a fault schedule or a scenario.
+
+    Without --speed, virtual time is paused between calls, and a call runs the simulation until its result is ready. The
+    control port advances time and injects faults (GET /world, POST /world/run, until, partition, heal, lag, kill,
+    restart, fork). The same calls with the same seed give the same digest.
     """
     if paused and speed:
-        raise click.UsageError("a paused simulation has no --speed")
+        raise click.UsageError("--speed cannot be used with --paused")
     if scenario is None:
         world = _plain(nodes or 3, topology or "mesh", seed or 0, interval_s)
     elif topology is not None or interval_s is not None:
         raise click.UsageError("--topology and --blocks are for networks without a scenario")
     elif scenario.endswith(SUFFIX):
         if nodes is not None or settings:
-            raise click.UsageError("a fault schedule has its parameters in its file")
+            raise click.UsageError("a fault schedule takes parameters only from its file")
         world = _schedule(context, Path(scenario), seed)
     else:
         world = _scenario(context, scenario, seed or 0, assignments(settings, {"nodes": nodes}))
@@ -97,7 +109,7 @@ def serve(
 
 
 def _plain(nodes: int, topology: str, seed: int, interval_s: float | None) -> World:
-    """Nodes that do as they are told."""
+    """Build a network without a scenario. Its nodes mine by themselves only if `interval_s` is given."""
     from pychain.chain.spec import packaged_spec
     from pychain.devnet.topology import links_of
     from pychain.testing.networks import Network  # only this command needs the kit
@@ -108,12 +120,12 @@ def _plain(nodes: int, topology: str, seed: int, interval_s: float | None) -> Wo
     if interval_s is not None:
         for node in net:
             node.call("dev_automine", interval_s * nodes)
-            net.sleep(interval_s)  # one after the other, or they would find their blocks at the same moments
+            net.sleep(interval_s)  # staggered, so that the nodes do not find blocks at the same moment
     return World(net, runtime, net.sleep)
 
 
 def _schedule(context: Context, file: Path, seed: int | None) -> World:
-    """The network of a fault schedule. What the file plans happens as time passes."""
+    """Build the network of a fault schedule. The schedule's steps run as virtual time advances."""
     from pychain.daemon.settings import load_spec
     from pychain.sim.participants import PARTICIPANTS
     from pychain.system.plugins import load_plugins
@@ -135,14 +147,14 @@ def _schedule(context: Context, file: Path, seed: int | None) -> World:
 
 
 def _scenario(context: Context, scenario: str, seed: int, given: Mapping[str, str]) -> World:
-    """The nodes of a scenario, which goes on as time passes; at its end they stay."""
+    """Build the network of a scenario, which runs as virtual time advances. The nodes stay up after it ends."""
     from pychain.sim.play import play
     from pychain.testing.networks import Network
     from pychain.testing.sim_server.gate import Gate
     from pychain.testing.virtual import VirtualNetwork
 
     choice = choose(scenario, {name: [value] for name, value in given.items()}, context.plugins)
-    choice.scenario.read(choice.given, choice.plugins)  # a mistake is told here, and not in the scenario's thread
+    choice.scenario.read(choice.given, choice.plugins)  # validate here, not in the scenario's thread
     gate = Gate(lambda watch: play(choice.scenario, seed, choice.given, plugins=choice.plugins, watch=watch))
     runtime = VirtualNetwork(gate.world, move=gate.pass_for)
     net = Network(runtime)
@@ -150,7 +162,7 @@ def _scenario(context: Context, scenario: str, seed: int, given: Mapping[str, st
 
 
 async def _serve(context: Context, world: World, speed: float, port: int) -> None:
-    """Serve until a signal."""
+    """Start the control server, print the URLs, and serve until a stop signal arrives."""
     from pychain.testing.control import ControlSite
 
     net, runtime = world.net, world.runtime

@@ -1,4 +1,4 @@
-"""`pychain sim shrink`: the smallest part of a fault schedule that still fails."""
+"""`pychain sim shrink`: minimise a failing fault schedule."""
 
 from __future__ import annotations
 
@@ -20,11 +20,14 @@ from pychain.system.plugins import load_plugins
 @common_options
 @pass_context
 def shrink(context: Context, file: Path, seed: int | None) -> None:
-    """Reduce a failing fault schedule to the fewest steps and nodes, in virtual time.
+    """Minimise a failing fault schedule.
+
+    Removes steps and nodes as long as the schedule still fails in virtual time.
 
     \b
         pychain sim shrink earthquake.toml --seed 7
-    Writes earthquake-small.toml, and test_earthquake.py, which fails until the bug is repaired.
+
+    Writes earthquake-small.toml, and the test test_earthquake.py, which fails until the bug is fixed.
     """
     from pychain.sim.participants import PARTICIPANTS
     from pychain.testing.schedule import Schedule, as_toml, read_schedule  # only this command needs them

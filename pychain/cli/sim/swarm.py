@@ -1,4 +1,4 @@
-"""`pychain sim swarm`: many random configurations, chosen by what earlier ones have come to."""
+"""`pychain sim swarm`: coverage-guided search through random configurations."""
 
 from __future__ import annotations
 
@@ -16,23 +16,26 @@ from pychain.sim.sweep.results import RunFailedError, repeated
 from pychain.sim.world import World
 
 REPORT_RUNS = 100
-"""A line of progress comes after so many runs."""
+"""Runs between two progress lines."""
 
 
 @click.command()
-@click.option("--runs", type=click.IntRange(1), default=100, show_default=True, help="Configurations to play.")
-@click.option("--seed", type=int, default=0, show_default=True, help="Seed of the choice of configurations.")
+@click.option("--runs", type=click.IntRange(1), default=100, show_default=True, help="Configurations to run.")
+@click.option("--seed", type=int, default=0, show_default=True, help="Seed for choosing configurations.")
 @common_options
 @pass_context
 def swarm(context: Context, runs: int, seed: int) -> None:
-    """Hunt for faults: play the scenario `swarm` again and again, and prefer configurations like those that have
-    brought nodes into new states or to new answers.
+    """Search for bugs with random configurations.
+
+    Runs the scenario `swarm` repeatedly. The search is coverage-guided: it prefers configurations similar to those that
+    reached new node states or responses.
 
     \b
         pychain sim swarm --runs 100
         pychain sim swarm --runs 10000 --seed 7
-    It uses one core; start it several times with different seeds. Each failure is printed with the command that
-    repeats it, and then the exit code is 1.
+
+    It uses one core, so start several with different seeds to use more. Each failure is printed with the command that
+    reproduces it, and makes the exit code 1.
     """
     guide, failures, began = Guide(seed), dict[str, list[str]](), time.monotonic()
     for number in range(1, runs + 1):

@@ -26,7 +26,7 @@ from pychain.system.cpus import usable_cpus
 
 @click.command()
 @scenario_argument
-@click.option("--seeds", required=True, metavar="A..B", help="The seeds, both ends included.")
+@click.option("--seeds", required=True, metavar="A..B", help="Range of seeds, inclusive.")
 @click.option(
     "--set",
     "settings",
@@ -39,16 +39,16 @@ from pychain.system.cpus import usable_cpus
 @click.option(
     "--against",
     metavar="KEY=VALUE",
-    help="Also play this value, and show how much the others differ from it, seed by seed.",
+    help="Also run this baseline, and show the paired difference from it.",
     shell_complete=complete_settings,
 )
 @click.option(
     "--until",
     type=click.FloatRange(min=0, min_open=True),
     metavar="X",
-    help="End once the first figure is known to ±X. --seeds has the most seeds.",
+    help="Stop once the first metric is known to ±X; --seeds is the maximum.",
 )
-@click.option("--jobs", type=click.IntRange(1, 256), help="Processes (default: one for each core).")
+@click.option("--jobs", type=click.IntRange(1, 256), help="Processes (default: one per core).")
 @click.option(
     "--scheduler",
     metavar="tcp://HOST:PORT",
@@ -60,13 +60,13 @@ from pychain.system.cpus import usable_cpus
     "table",
     type=file_path,
     metavar="FILE",
-    help="Also write a line for each run, as CSV or Parquet by FILE's ending.",
+    help="Also write one row per run to FILE (.csv or .parquet).",
 )
 @click.option(
     "--plot",
     type=file_path,
     metavar="FILE",
-    help="Also plot the figures, as PNG, SVG or PDF by FILE's ending; needs pychain-node[sim].",
+    help="Also plot the metrics to FILE (.png, .svg or .pdf); needs pychain-node[sim].",
 )
 @panels_option
 @common_options
@@ -86,7 +86,9 @@ def sweep(
     panels: str | None,
     **shorthands: str | None,
 ) -> None:
-    """Play a scenario with many seeds and parameters: the mean of each figure, with its 95 % confidence interval.
+    """Run a scenario with many seeds and parameter values.
+
+    Shows the mean of each metric with its 95 % confidence interval.
 
     \b
         pychain sim sweep race --seeds 1..20
@@ -137,7 +139,14 @@ def _in_rounds(
     cells: Sequence[Cell],
     run: Callable[[Sequence[Cell]], list[Outcome]],
 ) -> tuple[list[list[Outcome]], Sweep]:
-    """The outcomes of each row with as many seeds as the precision needs, or with all, and their summary."""
+    """Run the sweep, and return the outcomes of each row together with their summary.
+
+    With `until`, seeds are added in rounds until the first metric's confidence margin is at most `until`, or the seeds
+    run out.
+
+    compared: the parameter of --against.
+    numbers: the seeds.
+    """
     figure = choice.scenario.headline[0]
     rows: list[list[Outcome]] = [[] for _ in cells[:: len(numbers)]]
     played, wanted = 0, len(numbers) if until is None else FIRST_SEEDS
@@ -156,13 +165,13 @@ def _in_rounds(
 
 
 def _run(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: str | None) -> list[Outcome]:
-    """Do all runs, here or on a cluster."""
+    """Run all cells in local processes, or on the Dask cluster of `scheduler`."""
     if scheduler is None:
         with sweep_progress(name, len(cells)) as done, timed() as ended:
             outcomes = run_all(cells, jobs or usable_cpus(), done)
     else:
         if jobs is not None:
-            raise click.UsageError("--jobs is for this machine; a cluster has the workers that it has")
+            raise click.UsageError("--jobs cannot be used with --scheduler, which uses all workers of the cluster")
         from pychain.sim.sweep.cluster import check_scheduler, run_on_cluster
 
         check_scheduler(scheduler)
@@ -173,6 +182,7 @@ def _run(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: str | No
 
 
 def _print(result: Sweep, headline: tuple[str, ...]) -> None:
+    """Print the sweep as a table of its headline metrics, followed by the failed runs."""
     swept = list(result.rows[0].parameters)
     first, *others = headline
     more = [name for name in ("adjusted", "difference") if any(getattr(row, name) for row in result.rows)]
@@ -195,7 +205,7 @@ def _print(result: Sweep, headline: tuple[str, ...]) -> None:
 
 
 def _told(measure: Measure | None) -> str:
-    """The mean, and half of its confidence interval."""
+    """Format a measure as "mean ± margin"."""
     if measure is None:
         return ""
     return number(measure.mean) + ("" if measure.margin is None else f" ± {number(measure.margin)}")

@@ -1,7 +1,7 @@
-"""Results as tables: a line for each run, or for each block of one run, as CSV or Parquet by the file's name.
+"""Writes results as CSV or Parquet, with one row per run or per block.
 
-Each line has what repeats its run: version and digest of the program, scenario, seed, parameters and users' files, and
-the digest of its events.
+Each row has what is needed to reproduce its run: the program's version and digest, the scenario, the seed, the
+parameters, the plugins, and the digest of the run's events.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ Line = Mapping[str, object]
 PARQUET = ".parquet"
 ENDINGS = (".csv", PARQUET)
 _FORMULA = ("=", "+", "-", "@", "\t", "\r")
-"""How a formula begins for spreadsheets."""
+"""The prefixes that make a spreadsheet treat a cell as a formula."""
 
 
 def check_table(option: str, path: Path) -> None:
-    """UsageError if no table could be written to a file; called before minutes of work."""
+    """Raise UsageError if a table cannot be written to `path`. Call it before the runs, which may take minutes."""
     check_directory(option, path)
     if path.suffix not in ENDINGS:
         raise click.UsageError(f"{option} {path}: the file name must end in {' or '.join(ENDINGS)}")
@@ -42,7 +42,7 @@ def check_table(option: str, path: Path) -> None:
 
 
 def write_runs(path: Path, reports: Iterable[Report]) -> None:
-    """Write a line for each run: what it was, whether it failed, and its figures."""
+    """Write one row per run, with its identity, its number of failures and its metrics."""
     _write(
         path,
         [
@@ -59,11 +59,12 @@ def write_runs(path: Path, reports: Iterable[Report]) -> None:
 
 
 def write_blocks(path: Path, report: Report, series: Series) -> None:
-    """Write a line for each block that was found in a run."""
+    """Write one row per block that was found in a run."""
     _write(path, [{**asdict(block), **_identity(report)} for block in series.blocks] or [_identity(report)])
 
 
 def _identity(report: Report) -> dict[str, object]:
+    """Returns the columns that identify a run and allow reproducing it."""
     return {
         "scenario": report.scenario,
         "version": report.version,
@@ -90,7 +91,7 @@ def _csv(columns: list[str], lines: Sequence[Line]) -> bytes:
 
 
 def _as_text(value: object) -> object:
-    """A text that spreadsheets would take for a formula, such as the name of a file, with the mark that prevents it."""
+    """Put an apostrophe before a string that a spreadsheet would execute as a formula."""
     return f"'{value}" if isinstance(value, str) and value.startswith(_FORMULA) else value
 
 

@@ -1,7 +1,7 @@
-"""`pychain wallet`: wallets of the data directory, and payments from them through its node.
+"""`pychain wallet`: manage the wallets in the data directory, and pay from them through its node.
 
-`create` creates wallets and accounts, `restoring` brings them back, `accounts` shows them, `paying` and `bumping` move
-coins, `transfers` does it through files, `shared` has multisig accounts, and `backup` protects the secrets.
+`create` and `restoring` create and restore wallets, `accounts` shows them, `paying` and `bumping` send payments,
+`transfers` signs and sends transfer files, `shared` handles multisig accounts, and `backup` protects the secrets.
 """
 
 from __future__ import annotations
@@ -29,18 +29,20 @@ class _InOrder(click.Group):
 @click.group("wallet", cls=_InOrder)
 @common_options
 def command() -> None:
-    """Keys, balances, payments.
+    """Manage keys, balances and payments.
 
     \b
-    Make a wallet, show its address, and pay from it:
+    Create a wallet, show its address, and pay from it:
         pychain wallet create
         pychain wallet address
         pychain wallet send tpyc1... 2.5 --memo 'invoice 17'
         pychain wallet history
-    Copy it to a safe place, and bring it back from the copy or from its words:
+    Back it up, and restore it from the backup or its recovery phrase:
         pychain wallet backup
         pychain wallet restore
-    Wallets are files in the data directory, encrypted with a password; only paying needs it.
+
+    Wallets are password-encrypted files in the data directory. Viewing addresses, balances and history needs no
+    password.
     """
 
 

@@ -1,7 +1,7 @@
-"""Searches the chain for the accounts of a recovery phrase: those that were used, and published shared accounts.
+"""Searches the chain for the used accounts and the published shared accounts of a recovery phrase.
 
-Anybody can lengthen an account's history, so every history is read to its end. A search that could not see the whole
-chain says so.
+Anybody can add entries to an account's history, so every history is read to its end. A search that could not cover the
+whole chain reports why.
 """
 
 from __future__ import annotations
@@ -45,14 +45,14 @@ class Found:
 
 
 def search_accounts(context: Context, keys: Sequence[bytes]) -> Found:
-    """Searches the node's chain for these public keys. It raises nothing, because a wallet needs no node."""
+    """Search the node's chain for these public keys. Errors are recorded in the result, so a restore needs no node."""
     found = Found()
     try:
         context.endpoint()
     except UnreachableError:
         return Found(has_node=False)
     except (PychainError, OSError):
-        pass  # the question below fails in the same way, and is reported
+        pass  # the query below fails in the same way, and is reported
     try:
         context.ask(lambda node: _search(node, context, keys, found))
     except (PychainError, OSError) as error:
@@ -89,6 +89,7 @@ async def _search(node: Client, context: Context, keys: Sequence[bytes], found: 
 
 
 async def _batch(node: Client, calls: Sequence[Call]) -> list[Any]:
+    """Send calls in batches, and return their results in order. Raises RefusedError if the node refuses any call."""
     results = [each for at in range(0, len(calls), _BATCH) for each in await node.batch(calls[at : at + _BATCH])]
     for result in results:
         if isinstance(result, RefusedError):
@@ -97,7 +98,7 @@ async def _batch(node: Client, calls: Sequence[Call]) -> list[Any]:
 
 
 async def _published(node: Client, address: str, members: frozenset[bytes]) -> list[Condition]:
-    """Returns the conditions with one of these members in the memos of an account's whole history, oldest first."""
+    """Returns the conditions in the memos of an account's history that include one of `members`, oldest first."""
     for _ in range(_TRIES):
         conditions: list[Condition] = []
         before = None

@@ -26,7 +26,7 @@ INCOMING_LISTED = 1_000
 @common_options
 @pass_context
 def list_(context: Context) -> None:
-    """All wallets and their accounts.
+    """List all wallets and their accounts.
 
     \b
         pychain wallet list
@@ -54,12 +54,12 @@ def list_(context: Context) -> None:
 @click.command()
 @wallet_option
 @account_option
-@click.option("--new", "new_label", metavar="LABEL", help="Make a new account with this label.")
+@click.option("--new", "new_label", metavar="LABEL", help="Create a new account with this label.")
 @password_option
 @common_options
 @pass_context
 def address(context: Context, name: str, label: str | None, new_label: str | None, password_file: str | None) -> None:
-    """Show an account's address, for others to pay to.
+    """Show an account's receiving address.
 
     \b
         pychain wallet address
@@ -69,7 +69,7 @@ def address(context: Context, name: str, label: str | None, new_label: str | Non
     if new_label is None:
         account = keystore.load(name).account(label)
     else:
-        warn_unused("with --new, which makes another account", "label")
+        warn_unused("with --new, which creates another account", "label")
         password = password_of(keystore.load(name), password_file)
         account = add_account(context, name, password, lambda wallet: wallet.with_derived(new_label))
     if context.json:
@@ -79,7 +79,7 @@ def address(context: Context, name: str, label: str | None, new_label: str | Non
 
 
 class _Balance(Account, frozen=True, kw_only=True):
-    """With a field that nodes of version 0.1 do not have: 0 would be wrong."""
+    """An Account whose `incoming` is required. Nodes of version 0.1 omit it, and a default of 0 would be wrong."""
 
     incoming: int
     incoming_is_partial: bool = False
@@ -95,8 +95,9 @@ def balance(context: Context, name: str) -> None:
     \b
         pychain wallet balance
         pychain wallet balance --wallet savings --json
-    Available is the balance less what pending payments spend. Immature are mining rewards that are not credited yet.
-    Incoming is what pending payments of others bring, once they are mined.
+
+    `available` is the balance minus pending outgoing payments. `immature` is mining rewards that are not credited yet.
+    `incoming` is pending payments from others.
     """
     names = context.keystore.load(name).accounts
 
@@ -121,23 +122,25 @@ def balance(context: Context, name: str) -> None:
 
 
 def _has_unlisted_incoming(entries: Sequence[HistoryEntry]) -> bool:
+    """Returns True if the pending incoming entries reach the node's limit, so that more may exist."""
     return sum(not entry.confirmations and entry.direction != "out" for entry in entries) >= INCOMING_LISTED
 
 
 @click.command()
 @wallet_option
 @account_option
-@click.option("--limit", type=click.IntRange(1, 1000), default=20, show_default=True, help="The last N entries.")
+@click.option("--limit", type=click.IntRange(1, 1000), default=20, show_default=True, help="Entries to show.")
 @click.option("--before", metavar="TXID", help="Show the entries before this one.")
 @common_options
 @pass_context
 def history(context: Context, name: str, label: str | None, limit: int, before: str | None) -> None:
-    """Show an account's payments and rewards, the newest first.
+    """Show an account's payments and rewards, newest first.
 
     \b
         pychain wallet history
         pychain wallet history --account rent --limit 100
         pychain wallet history --json
+
     Pending payments come first, with 0 confirmations.
     """
     own = address_of(context, context.keystore.load(name).account(label))
@@ -169,10 +172,11 @@ def history(context: Context, name: str, label: str | None, limit: int, before: 
     if _has_unlisted_incoming(entries):
         click.echo(f"The node lists only the newest {INCOMING_LISTED:,} pending payments to an account.", err=True)
     if pruned:
-        click.echo(f"This node has pruned the blocks below {pruned}: what they had is not shown.", err=True)
+        click.echo(f"This node has pruned the blocks below {pruned}, so their entries are not shown.", err=True)
 
 
 def _shown(entry: HistoryEntry, names: Mapping[str, str]) -> tuple[object, ...]:
+    """Returns the table row of a history entry. `names` maps addresses to the names to show instead."""
     return (
         table_moment(entry.time),
         entry.direction,
@@ -186,7 +190,7 @@ def _shown(entry: HistoryEntry, names: Mapping[str, str]) -> tuple[object, ...]:
 
 
 def _row(accounts: Sequence[Account]) -> tuple[object, ...]:
-    """The sums over all accounts."""
+    """Returns the cells of a balance row, summed over `accounts`."""
     return (
         coins(sum(account.balance for account in accounts)),
         coins(sum(account.available for account in accounts)),

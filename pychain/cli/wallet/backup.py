@@ -29,14 +29,17 @@ DEFAULT_UNLOCK_S = 300
 @common_options
 @pass_context
 def backup(context: Context, file: str | None, name: str) -> None:
-    """Copy a wallet's encrypted file, by default to pychain-NETWORK-WALLET.json.
+    """Copy a wallet's encrypted file to a backup.
+
+    FILE defaults to pychain-NETWORK-WALLET.json.
 
     \b
         pychain wallet backup
         pychain wallet backup /media/stick/savings.json --wallet savings
         pychain wallet restore /media/stick/savings.json savings
-    The copy opens with the password that the wallet has now. It has all accounts, imported and watched ones too; those
-    that you add later need a new copy, unless the mnemonic covers them.
+
+    The backup uses the wallet's current password, and contains all its accounts. Make a new backup after you add an
+    account that the recovery phrase does not cover: an imported, watch-only or unpublished shared one.
     """
     data = context.keystore.copy(name)
     standard_name = f"pychain-{context.spec.name}-{name}.json"
@@ -65,12 +68,14 @@ def backup(context: Context, file: str | None, name: str) -> None:
 @common_options
 @pass_context
 def export(context: Context, name: str, label: str | None, output: str | None, password_file: str | None) -> None:
-    """Show a wallet's mnemonic, or one account's private key.
+    """Show the recovery phrase or a private key.
 
     \b
         pychain wallet export
         pychain wallet export --account rent --output rent.key
-    Anyone who sees it can take the coins. A BIP 39 passphrase is exported with the mnemonic, also by --output.
+
+    Anyone who sees it can spend the coins. A BIP 39 passphrase is exported with the recovery phrase, also with
+    --output.
     """
     wallet = context.keystore.load(name)
     account = None if label is None else wallet.account(label)
@@ -79,12 +84,12 @@ def export(context: Context, name: str, label: str | None, output: str | None, p
     if account is not None:
         key = secrets.keys().get(account.label)
         if key is None:
-            raise WalletError(f"account '{account.label}' is watch-only: its key is not here")
+            raise WalletError(f"account '{account.label}' is watch-only, so its key is not here")
         secret = key.seed.hex()
         facts |= {"account": account.label, "address": address_of(context, account), "private_key": secret}
     else:
         if secrets.mnemonic is None:
-            raise WalletError(f"wallet '{name}' has no mnemonic; --account exports one account's key")
+            raise WalletError(f"wallet '{name}' has no recovery phrase; --account exports one account's key")
         secret = secrets.mnemonic
         facts |= {"mnemonic": secret}
         if secrets.passphrase:
@@ -115,6 +120,7 @@ def _exported(context: Context, wallet: SealedWallet, facts: Mapping[str, str], 
 
 
 def _warn_of_other_accounts(context: Context, name: str, wallet: SealedWallet) -> None:
+    """Warn about the accounts that the recovery phrase cannot restore."""
     others = [f"'{account.label}' ({account.kind})" for account in wallet.accounts if account.path is None]
     if others:
         advice = context.hint(f"`pychain wallet backup --wallet {name}` copies all accounts")
@@ -123,7 +129,7 @@ def _warn_of_other_accounts(context: Context, name: str, wallet: SealedWallet) -
 
 @click.command()
 @click.argument("name", default=DEFAULT_WALLET, shell_complete=complete_wallets)
-@click.option("--kdf", "cost", type=click.Choice(list(COSTS)), help="Also change the cost of guessing the password.")
+@click.option("--kdf", "cost", type=click.Choice(list(COSTS)), help="Also change the cost of key derivation.")
 @password_option
 @new_password_option
 @common_options
@@ -136,7 +142,8 @@ def password(
     \b
         pychain wallet password
         pychain wallet password savings --password-file old.txt --new-password-file new.txt
-    Old copies of the file still open with the old password.
+
+    Existing backups still use the old password.
     """
     from pychain.wallet.keystore.unlocked import lock as end_agent
 
@@ -165,20 +172,21 @@ def password(
 @common_options
 @pass_context
 def unlock(context: Context, name: str, timeout_s: int, password_file: str | None) -> None:
-    """Pay from a wallet without its password for a while.
+    """Allow payments without the password for a while.
 
     \b
         pychain wallet unlock
         pychain wallet unlock savings --timeout 3600
-    A separate process keeps the keys in memory and signs transfers for you; it ends when the time is up, or at
-    `pychain wallet lock`. Everything else that needs the password still asks for it.
+
+    A background process keeps the keys in memory and signs your transfers. It exits after the timeout, or at `pychain
+    wallet lock`. Other commands that need the password still ask for it.
     """
     from pychain.wallet.keystore.unlocked import unlock as start_agent
 
     keystore = context.keystore
     wallet = _named(keystore, name)
     if wallet.box is None:
-        raise WalletError(f"wallet '{name}' is watch-only: it has no keys to unlock")
+        raise WalletError(f"wallet '{name}' is watch-only, so it has no keys to unlock")
     keys = opened(wallet, password_file)[0].keys()
     with keystore.locked(name):
         until = start_agent(keystore.directory, name, keys.values(), timeout_s)
@@ -193,7 +201,7 @@ def unlock(context: Context, name: str, timeout_s: int, password_file: str | Non
 @common_options
 @pass_context
 def lock(context: Context, name: str) -> None:
-    """Forget the keys of an unlocked wallet.
+    """Lock a wallet, removing its keys from memory.
 
     \b
         pychain wallet lock
@@ -210,17 +218,17 @@ def lock(context: Context, name: str) -> None:
 
 
 def _named(keystore: Keystore, name: str) -> SealedWallet:
-    """The wallet that a command's only word names. Some type their password there, so no refusal repeats it."""
+    """Load the wallet `name`. The error for an unknown name omits it, because users may type their password there."""
     try:
         return keystore.load(name)
     except KeystoreError:
         if name == DEFAULT_WALLET or name in keystore.names():
             raise
-        raise WalletError("there is no wallet of this name: `pychain wallet list` shows yours") from None
+        raise WalletError("there is no wallet of this name; `pychain wallet list` shows yours") from None
 
 
 def _write_new(path: Path, data: bytes) -> None:
-    """Write a file that only its owner can read, never over another one, and read it back."""
+    """Write a new file that only its owner can read, and verify it. Raises FileExistsError if the file exists."""
     if path.is_file() and not is_standard_output(path):
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
     write_whole(path, data)

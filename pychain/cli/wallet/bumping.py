@@ -62,9 +62,11 @@ def bump(
     \b
         pychain wallet bump 5f1c...
         pychain wallet bump 5f1c... --fee 0.001
-    The payment is signed again with the same sequence, so only one of the two can ever be mined. Without --fee it pays
-    the fee for the next block, and at least what nodes require for a replacement. If you sent it as `all`, the higher
-    fee is taken from the amount. No other amount is ever lowered.
+
+    The payment is signed again with the same sequence (nonce), so only one of the two versions can be mined. Without
+    --fee, it pays the estimate for the next block, and at least the minimum for a replacement.
+
+    If you sent the amount `all`, the extra fee is taken from the amount. No other amount is ever lowered.
     """
     wallet, sweeps = context.keystore.load(name), Sweeps(context.datadir)
     old = context.ask(lambda node: _pending_draft(node, txid))
@@ -86,6 +88,7 @@ def bump(
     sweeps.record(new.sender, new.sequence, payment_digest(new.payment), is_sweep=is_sweep)
 
     async def send(node: Client) -> Sent:
+        # Check again under the lock, because the original may have been mined or replaced during the prompts.
         await _require_replaceable(node, context, sender, txid, old, new)
         return Sent(await submit(node, new.transfer(context.spec.genesis_hash)), new.sequence, new.payment)
 
@@ -99,13 +102,13 @@ def bump(
 
 
 async def _pending_draft(node: Client, txid: str) -> Draft:
-    """Returns a transfer of the mempool without its signatures."""
+    """Fetch a pending transfer, and return it as an unsigned draft. Raises WalletError if it is already mined."""
     found = await node.transaction(txid)
     if found.confirmations:
         raise WalletError("the payment is mined already")
     old = decode_transaction(bytes.fromhex(found.hex))
     if not isinstance(old, Transfer):
-        raise WalletError("this is no payment")
+        raise WalletError("this transaction is not a payment")
     payment = Payment(old.recipient, old.amount, old.fee, old.memo, len(old.raw) - len(old.memo))
     if not isinstance(old, SharedTransfer):
         return Draft(old.sender, old.sequence, payment)
@@ -115,7 +118,10 @@ async def _pending_draft(node: Client, txid: str) -> Draft:
 
 
 async def _raised(node: Client, old: Payment, fee: int | None, *, is_sweep: bool) -> Payment:
-    """Returns the payment with the chosen fee, or with the fee for the next block."""
+    """Returns the payment with a higher fee: `fee`, or else the estimate for the next block.
+
+    If `is_sweep` is set, the increase is taken from the amount. Raises WalletError if the fee is too low to replace.
+    """
     least = replacement_fee(old.fee, old.size, (await node.mempool_info()).minrelaytxfee)
     if fee is None:
         fee = max(least, (await FeeChoice(None, 1).apply(node, old)).fee)

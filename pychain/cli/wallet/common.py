@@ -1,4 +1,4 @@
-"""Common parts of the wallet commands: their options, and how accounts are shown."""
+"""Shared parts of the wallet commands: their options, and how accounts are shown."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 def complete_wallets(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """For completion in the shell: the names of all wallets."""
+    """Complete the names of wallets in the shell."""
     names = ctx.find_root().ensure_object(Context).keystore.names()
     return [name for name in names if name.startswith(incomplete)]
 
 
 def complete_accounts(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """For completion in the shell: the accounts of the wallet named on the line."""
+    """Complete the account labels of the wallet that the command line names."""
     try:
         wallet = ctx.find_root().ensure_object(Context).keystore.load(ctx.params.get("name") or DEFAULT_WALLET)
     except KeystoreError:  # a mistyped name is reported when the command runs
@@ -53,30 +53,33 @@ cost_option: Callable[[Command], Command] = click.option(
     type=click.Choice(list(COSTS)),
     default="moderate",
     show_default=True,
-    help="Cost of guessing the password: 64, 256 or 1024 MiB of memory per guess.",
+    help="Cost of key derivation: 64, 256 or 1024 MiB per password guess.",
 )
 
 
 def address_of(context: Context, account: AccountName) -> str:
-    """An account's address on the network."""
+    """Returns an account's address on the selected network."""
     return encode_address(context.spec.hrp, account.public_key)
 
 
 def described(context: Context, name: str, account: AccountName) -> dict[str, Any]:
-    """An account for programs."""
+    """Returns an account's wallet, label, address, kind and derivation path, for text or JSON output."""
     row = {"wallet": name, "account": account.label, "address": address_of(context, account), "kind": account.kind}
     return row if account.path is None else {**row, "path": account.path}
 
 
 def add_account(context: Context, name: str, password: str, change: Callable[[OpenWallet], OpenWallet]) -> AccountName:
-    """Adds one account to a wallet, and returns it."""
+    """Apply `change`, which appends one account to the wallet `name`, and return that account."""
     return change_accounts(context, name, password, change).accounts[-1]
 
 
 def change_accounts(
     context: Context, name: str, password: str, change: Callable[[OpenWallet], OpenWallet]
 ) -> SealedWallet:
-    """Changes a wallet's accounts. If the wallet is unlocked, payments from the new ones need no password either."""
+    """Apply `change` to the wallet `name`, and return the stored result.
+
+    An unlocked wallet's agent gets the new keys.
+    """
     from pychain.wallet.keystore.unlocked import renew
 
     changed = context.keystore.change(name, password, change)
@@ -86,7 +89,7 @@ def change_accounts(
 
 
 def show_account(context: Context, name: str, account: AccountName, **more: str) -> None:
-    """One account, as the result of a command."""
+    """Print one account as the command's result, with the extra fields in `more`."""
     row = described(context, name, account) | more
     if context.json:
         print_json(row)
@@ -95,7 +98,7 @@ def show_account(context: Context, name: str, account: AccountName, **more: str)
 
 
 def show_accounts(context: Context, name: str, accounts: Sequence[AccountName]) -> None:
-    """Several accounts, as the result of a command: one as `show_account`, more as a list."""
+    """Print accounts as the command's result. In JSON, a single account is an object and several are a list."""
     if len(accounts) == 1:
         show_account(context, name, accounts[0])
     elif context.json:

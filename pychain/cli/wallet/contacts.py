@@ -15,7 +15,7 @@ from pychain.wallet.payment import check_recipient
 
 
 def complete_contacts(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """For completion in the shell: the names of all contacts."""
+    """Complete the names of contacts in the shell."""
     try:
         names = Contacts(ctx.find_root().ensure_object(Context).datadir).load()
     except KeystoreError:
@@ -25,12 +25,13 @@ def complete_contacts(ctx: click.Context, parameter: click.Parameter, incomplete
 
 @click.group()
 def contacts() -> None:
-    """Names for others' addresses, to pay to.
+    """Manage the address book.
 
     \b
         pychain wallet contacts add landlord tpyc1...
         pychain wallet send landlord 2.5
-    The labels of your own accounts are names too.
+
+    The labels of your own accounts can be used as recipients too.
     """
 
 
@@ -62,7 +63,7 @@ def add(context: Context, name: str, address: str) -> None:
 @common_options
 @pass_context
 def list_(context: Context) -> None:
-    """All contacts and their addresses.
+    """List all contacts and their addresses.
 
     \b
         pychain wallet contacts list

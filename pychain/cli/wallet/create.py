@@ -32,7 +32,7 @@ from pychain.wallet.mnemonic import DEFAULT_WORDS, WORD_COUNTS, new_mnemonic
 from pychain.wallet.payment import check_recipient
 
 CONFIRMED_WORDS = 2
-"""Words of a new mnemonic that have to be typed back."""
+"""Number of words of a new recovery phrase that the user must type back."""
 
 first_account_option = click.option(
     "--account", "label", default=DEFAULT_LABEL, show_default=True, metavar="LABEL", help="Name of the first account."
@@ -47,7 +47,7 @@ first_account_option = click.option(
     type=click.Choice([str(count) for count in WORD_COUNTS]),
     default=str(DEFAULT_WORDS),
     show_default=True,
-    help="Number of words of the mnemonic.",
+    help="Number of words in the recovery phrase.",
 )
 @passphrase_option
 @cost_option
@@ -63,32 +63,34 @@ def create(
     cost: str,
     password_file: str | None,
 ) -> None:
-    """Make a new wallet with one account, and show its mnemonic.
+    """Create a wallet, and show its recovery phrase.
 
     \b
         pychain wallet create
         pychain wallet create savings --network test
         pychain wallet create --json --password-file secret.txt
-    Write the mnemonic down: it is enough to restore the wallet, and enough to empty it. The password protects only the
-    file; if the password is lost, only the mnemonic brings the wallet back.
+
+    Write the recovery phrase down and keep it secret. It is enough to restore the wallet, and to spend its coins. The
+    password protects only the file. If you lose the password, only the recovery phrase can restore the wallet.
     """
     refuse_existing(context.keystore, name)
     if sys.stdout is None:
-        raise WalletError("standard output is closed, so nobody would see the mnemonic")
+        raise WalletError("standard output is closed, so the recovery phrase cannot be shown")
     mnemonic = new_mnemonic(SystemEntropy(), int(words))
     wallet = wallet_of(mnemonic, passphrase_in(passphrase_file), [label])
     password = get_password(password_file)
-    if sys.stdin.isatty() and not context.json and not context.spec.dev:  # nobody writes down words for play money
+    if sys.stdin.isatty() and not context.json and not context.spec.dev:  # dev coins need no backup
         with _words_shown():
             _have_it_written_down(mnemonic)
             made = context.keystore.create(name, password, wallet, COSTS[cost])
         show_account(context, name, made.accounts[0])
         return
+    # Create the wallet first. A phrase shown earlier might belong to no wallet, and this one can be exported later.
     made = context.keystore.create(name, password, wallet, COSTS[cost])
-    try:  # words that were shown before might belong to no wallet, and these can be shown again
+    try:
         show_account(context, name, made.accounts[0], mnemonic=mnemonic)
     except OSError as error:
-        line = f"wallet '{name}' is made, but its mnemonic could not be shown ({error.strerror})"
+        line = f"wallet '{name}' was created, but its recovery phrase could not be shown ({error.strerror})"
         raise WalletError(f"{line}: `pychain wallet export --wallet {name}` shows it") from error
 
 
@@ -113,20 +115,22 @@ def create(
 def import_(
     context: Context, label: str, name: str, key_file: str | None, dev_number: int | None, password_file: str | None
 ) -> None:
-    """Import a private key into a wallet, as a new account.
+    """Import a private key as a new account.
 
     \b
         pychain wallet import old --key-file key.hex
         pychain wallet import faucet --dev-key 0 --network dev
-    The mnemonic does not restore such an account: keep the key. The first wallet is created for it if there is none.
+
+    Keep the key, because the recovery phrase does not restore this account. The wallet `default` is created if it does
+    not exist.
     """
     if key_file is not None and dev_number is not None:
         raise click.UsageError("give --key-file or --dev-key, not both")
     with suppress(WalletError):
         KEY.parse(label)
-        raise click.UsageError("a private key was given as LABEL; the key is asked for, or read by --key-file")
+        raise click.UsageError("a private key was given as LABEL; type the key at the prompt, or use --key-file")
     if dev_number is not None and context.spec.name == "main":
-        raise click.UsageError("everybody knows the keys of the dev network: on 'main', what they get is soon gone")
+        raise click.UsageError("everybody knows the dev keys, so on 'main' anyone could spend their coins")
     keystore = context.keystore
     is_first = name == DEFAULT_WALLET and name not in keystore.names()
     wallet = None if is_first else keystore.load(name)  # report a mistyped name before asking for a secret
@@ -148,14 +152,15 @@ def import_(
 @common_options
 @pass_context
 def watch(context: Context, label: str, address: str, name: str, password_file: str | None) -> None:
-    """Add a watch-only account, whose key is elsewhere.
+    """Add a watch-only account for an address.
 
     \b
         pychain wallet watch cold tpyc1... --wallet watched
         pychain wallet balance --wallet watched
         pychain wallet send tpyc1... 2 --wallet watched --account cold --offline
-    If there is no wallet of that name, it is created; a watch-only wallet has no password. Payments are written to a
-    file, to be signed where the key is (`pychain wallet sign`).
+
+    The wallet is created if it does not exist. A watch-only wallet has no password. Payments are written to a file,
+    which you sign with `pychain wallet sign` on the machine that has the key.
     """
     public_key = parse_address(context, address)
     check_recipient(public_key)
@@ -171,7 +176,7 @@ def watch(context: Context, label: str, address: str, name: str, password_file: 
 
 
 def refuse_existing(keystore: Keystore, name: str) -> None:
-    """Checked before a secret is asked for or shown."""
+    """Raise an error if the wallet name is invalid or taken. Call it before a secret is requested or shown."""
     keystore.path(name)
     if name in keystore.names():
         raise WalletError(f"wallet '{name}' already exists")
@@ -179,18 +184,21 @@ def refuse_existing(keystore: Keystore, name: str) -> None:
 
 @contextmanager
 def _words_shown() -> Iterator[None]:
-    """A block that shows a mnemonic before its wallet is made: if that fails, the words belong to none."""
+    """Wrap code that shows a recovery phrase before its wallet exists.
+
+    On failure, the error says that the phrase is void.
+    """
     try:
         yield
     except (click.Abort, KeyboardInterrupt, OSError, PychainError) as error:
         why = fault_line(error) if isinstance(error, OSError) else str(error) or "interrupted"
-        raise WalletError(f"no wallet was made, and these words belong to none: {why}") from None
+        raise WalletError(f"no wallet was created, so discard this recovery phrase: {why}") from None
 
 
 def _have_it_written_down(mnemonic: str) -> None:
-    """Show a mnemonic on the terminal, and continue when some of its words are typed back."""
+    """Show a recovery phrase, and prompt until the user has typed some of its words back correctly."""
     words = mnemonic.split()
-    click.echo("The wallet's mnemonic. Write it down and show it to nobody:\n")
+    click.echo("The wallet's recovery phrase. Write it down and show it to nobody:\n")
     print_facts((f"{place:2}", word) for place, word in enumerate(words, 1))
     click.echo()
     for place in _some_places(len(words)):
@@ -199,7 +207,7 @@ def _have_it_written_down(mnemonic: str) -> None:
 
 
 def _some_places(count: int) -> list[int]:
-    """A few different places among so many words, ascending."""
+    """Returns CONFIRMED_WORDS distinct random positions from 1 to `count`, in ascending order."""
     draws = iter(lambda: SystemEntropy().bytes(1)[0] % count + 1, 0)
     chosen: dict[int, None] = {}
     while len(chosen) < CONFIRMED_WORDS:

@@ -1,5 +1,8 @@
-"""Mnemonics and private keys that somebody has: from a file, from standard input or typed, in the layouts in which
-people keep them. They are read whole or refused, since a part of a mnemonic may be another one."""
+"""Reads recovery phrases and private keys from a file, a pipe or a prompt, in the formats that people store them in.
+
+The input is accepted as a whole or rejected, because a prefix of a recovery phrase can be a valid phrase of another
+wallet.
+"""
 
 from __future__ import annotations
 
@@ -41,19 +44,23 @@ T = TypeVar("T")
 _MAX_FILE_BYTES = 16_384
 """More than any layout of 24 words needs."""
 PAUSE_S = 0.7
-"""Who has not begun another row by then has typed all. Pasted rows come at once."""
+"""How long the prompt waits for another line to begin. Pasted lines arrive at once."""
 _FACT = re.compile(
     r"(wallet|account|address|kind|path|mnemonic|passphrase|private[_ ]key)(?:  +| *[:=] *)(\S.*)", re.IGNORECASE
 )
-"""A line of `wallet export` or `wallet create`."""
+"""Matches a line of the output of `wallet export` or `wallet create`."""
 _JSON_SECRET = re.compile(r'"(?:mnemonic|private_key)"\s*:')
 _BETWEEN_DIGITS = re.compile(r"[\s\"'`,.:;_-]|\b0x")
 
 
 @dataclass(frozen=True, slots=True)
 class Kind(Generic[T]):
-    """A secret that may have several lines. `parse` takes its text, and raises a WalletError that does not repeat it;
-    `is_longest` says that nothing could follow."""
+    """A kind of secret that may span several lines.
+
+    name: what prompts and errors call the secret.
+    parse: parses the text. Raises a WalletError that does not quote it.
+    is_longest: returns True if no further input could belong to the parsed value.
+    """
 
     name: str
     parse: Callable[[str], T]
@@ -61,27 +68,31 @@ class Kind(Generic[T]):
 
 
 class Phrase(str):
-    """The words of a recovery phrase, with what its file says besides them, such as `address` and `passphrase`."""
+    """A recovery phrase. `facts` holds the other fields of its file, such as `address` and `passphrase`."""
 
     facts: Mapping[str, str]
 
 
 def mnemonic_kind(*, has_passphrase: bool) -> Kind[Phrase]:
-    """A mnemonic. A passphrase in the same file is used only if the file has an address by which to check it."""
+    """Returns the Kind that reads a recovery phrase.
+
+    A passphrase in the same file is accepted only if the file has an address to verify it with, or if --passphrase-file
+    was given (`has_passphrase`).
+    """
 
     def parse(text: str) -> Phrase:
         facts = _facts_in(text)
         if facts.get("passphrase") and "address" not in facts and not has_passphrase:
-            raise WalletError("a passphrase belongs to these words: name this file as --passphrase-file, too")
+            raise WalletError("this recovery phrase has a passphrase; give the same file as --passphrase-file too")
         phrase = Phrase(parse_mnemonic(facts.get("mnemonic", text)))
         phrase.facts = facts
         return phrase
 
-    return Kind("mnemonic", parse, lambda words: not words.facts and len(words.split()) == WORD_COUNTS[-1])
+    return Kind("recovery phrase", parse, lambda words: not words.facts and len(words.split()) == WORD_COUNTS[-1])
 
 
 def passphrase_in(file: str | None) -> str:
-    """Returns the BIP 39 passphrase in a file: its first line, or the passphrase in what `wallet export` wrote."""
+    """Returns the BIP 39 passphrase in a file, which is its first line or the passphrase field of a `wallet export`."""
     if file is None or file in STANDARD_INPUT or not Path(file).is_file():
         return get_passphrase(file)
     with secret_input(file, "passphrase") as source:
@@ -99,7 +110,7 @@ def passphrase_in(file: str | None) -> str:
 
 
 def stated_key(facts: Mapping[str, str]) -> bytes | None:
-    """Returns the public key of the address that a file states, of whichever network. Keys are the same on all."""
+    """Returns the public key of the `address` field, or None. Any network is accepted, as keys are the same on all."""
     if "address" not in facts:
         return None
     address = pasted(facts["address"])
@@ -110,6 +121,7 @@ def stated_key(facts: Mapping[str, str]) -> bytes | None:
 
 
 def _hex_secret(text: str, what: str) -> bytes:
+    """Parse a 32-byte secret in hex, ignoring separators and `0x`. `what` names it in the error."""
     digits = _BETWEEN_DIGITS.sub("", visible(text).lower())
     if len(digits) != 2 * SEED_BYTES or any(each not in hexdigits for each in digits):
         raise WalletError(f"a {what} is {2 * SEED_BYTES} hex digits")
@@ -117,6 +129,7 @@ def _hex_secret(text: str, what: str) -> bytes:
 
 
 def _parse_key(text: str) -> PrivateKey:
+    """Parse a private key. Raises WalletError if it does not match an address in the same text."""
     facts = _facts_in(text)
     key = PrivateKey(_hex_secret(facts.get("private_key", text), "private key"))
     if stated_key(facts) not in (None, key.public_key):
@@ -130,7 +143,7 @@ SECRET = Kind("secret", lambda text: _hex_secret(text, "secret"), lambda secret:
 
 
 def _facts_in(text: str) -> dict[str, str]:
-    """The lines that `wallet export` or `wallet create` printed, by name; nothing if the text has anything else.
+    """Parse the text or JSON output of `wallet export` or `wallet create` into fields. Returns {} for any other text.
 
     The passphrase is returned exactly as it is written, because each of its characters counts.
     """
@@ -157,6 +170,7 @@ def _facts_in(text: str) -> dict[str, str]:
 
 
 def _facts_in_json(text: str) -> dict[str, str]:
+    """Parse a JSON export, retrying without invisible characters. Raises WalletError if it is invalid."""
     for data in (text.encode(), visible(text).encode()):
         try:
             facts = msgspec.json.decode(data, type=dict[str, str])
@@ -171,8 +185,12 @@ def _facts_in_json(text: str) -> dict[str, str]:
 
 
 def get_secret(kind: Kind[T], file: str | None, *later: str | None) -> T:
-    """The secret: from the file, from a pipe, or typed (and shown, since an unseen mnemonic is easily mistyped).
-    `later`: the files of the secrets that are read next; on standard input each of these has a line at the end."""
+    """Read and parse a secret from `file`, from piped input, or from a prompt.
+
+    The prompt echoes the input, because a hidden recovery phrase is easily mistyped.
+
+    later: the files of the secrets that are read next. Each one that is standard input reserves a line at its end.
+    """
     if file is None and is_terminal():
         return _typed(kind)
     if file is None or file in STANDARD_INPUT:
@@ -189,21 +207,24 @@ def _text(kind: Kind[T], source: BinaryIO) -> str:
 
 
 def _piped(kind: Kind[T], others: int) -> T:
-    """A secret on standard input, before so many others."""
+    """Read a secret from standard input, leaving the last `others` lines for the secrets that are read next."""
     first = checked(read_line("-", kind.name), kind.name)
     whole = _parsed(kind, first)
-    if whole is not None and kind.is_longest(whole):  # who writes it need not end the input
+    if whole is not None and kind.is_longest(whole):  # complete, so do not wait for the end of the input
         return whole
     with secret_input("-", kind.name) as source:
         lines = [first, *_text(kind, source).rstrip().splitlines()]
     end = max(1, len(lines) - others)
-    sys.stdin = TextIOWrapper(BytesIO("\n".join(lines[end:]).encode()))  # the others are read from there
+    sys.stdin = TextIOWrapper(BytesIO("\n".join(lines[end:]).encode()))  # for the later secrets
     return kind.parse("\n".join(lines[:end]))
 
 
 def _typed(kind: Kind[T]) -> T:
-    """A secret from the terminal, where a mistake may be corrected. Who does not repeat what was refused goes on with
-    the next row of it."""
+    """Prompt for a secret until it parses.
+
+    After an error, the next input replaces the rejected text if it mostly repeats it. Otherwise it is appended as the
+    next line of the same secret.
+    """
     before = ""
     while True:
         text = _rows(kind)
@@ -220,7 +241,7 @@ def _typed(kind: Kind[T]) -> T:
 
 
 def _rows(kind: Kind[T]) -> str:
-    """A line, and those that are pasted with it or begun soon after."""
+    """Prompt for one line, and append further lines that are pasted with it or begun within PAUSE_S."""
     text: str = click.prompt(kind.name.capitalize(), err=True)
     while (whole := _parsed(kind, text)) is None or not kind.is_longest(whole):
         if not _is_typing():
@@ -230,9 +251,10 @@ def _rows(kind: Kind[T]) -> str:
 
 
 def _is_typing() -> bool:
-    """Whether more comes from the terminal, which by itself would tell only of lines that have ended."""
+    """Returns True if more input arrives on the terminal within PAUSE_S."""
     terminal = sys.stdin.fileno()
     usual = termios.tcgetattr(terminal)
+    # In canonical mode, select() reports only complete lines, so turn it off to see the first keystroke.
     flags = usual[3] & ~termios.ICANON
     termios.tcsetattr(terminal, termios.TCSANOW, [*usual[:3], flags, *usual[4:]])
     try:
@@ -242,6 +264,7 @@ def _is_typing() -> bool:
 
 
 def _repeats(text: str, before: str) -> bool:
+    """Returns True if at least half of the words in `text` also occur in `before`."""
     words = text.lower().split()
     return 2 * len(set(words).intersection(before.lower().split())) >= len(words)
 

@@ -20,9 +20,9 @@ _POLL_S = 0.02
 def default_path(name: str, holds_the_same: Callable[[Path], bool], suffix: str = "") -> Path:
     """Returns `NAME.json` in the working directory, or `NAME-2.json` and so on if that is taken.
 
-    name: any text, also from another person's file.
-    holds_the_same: whether an existing file is a copy of what will be written, so that it can be updated.
-    suffix: harmless text that follows the name, even if the name is shortened.
+    name: untrusted text, which may come from another person's file.
+    holds_the_same: returns True if an existing file is a copy of what will be written, so that it can be updated.
+    suffix: trusted text that is appended to the name, even if the name is shortened.
     """
     stem = file_stem(name) + suffix
     first = Path(f"{stem}.json")

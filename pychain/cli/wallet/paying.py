@@ -48,16 +48,16 @@ from pychain.wallet.keystore.sweeps import Sweeps
 from pychain.wallet.payment import Payment, sign_transfer
 
 ALL = "all"
-"""Instead of an amount: everything that the account has, less the fee."""
+"""The amount argument that means the whole available balance minus the fee."""
 
 
 def _to_amount(ctx: click.Context, parameter: click.Parameter, value: str) -> int | None:
-    """A callback: coins in base units, None for all."""
+    """Click callback that converts an amount to base units, or returns None for `all`."""
     return None if value.strip().lower() == ALL else to_base_units(ctx, parameter, value)
 
 
 class _Send(click.Command):
-    """Takes a negative amount for what it is, and not for an option."""
+    """A command that reports a negative amount as such, instead of as an unknown option."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
@@ -76,8 +76,8 @@ class _Send(click.Command):
 @fee_option
 @target_option
 @max_fee_option
-@click.option("--memo", callback=to_utf8, metavar="TEXT", help="Public reference, at most 512 bytes.")
-@click.option("--memo-hex", callback=to_bytes, metavar="HEX", help="The memo as bytes.")
+@click.option("--memo", callback=to_utf8, metavar="TEXT", help="Public memo, at most 512 bytes.")
+@click.option("--memo-hex", callback=to_bytes, metavar="HEX", help="The memo as hex bytes.")
 @click.option(
     "--offline", is_flag=True, help="Write the transfer to a file, signed if the key is here, without sending it."
 )
@@ -125,22 +125,26 @@ def send(
     yes: bool,
     password_file: str | None,
 ) -> None:
-    """Pay COINS to an address, a contact, or an account of your own.
+    """Pay an address, a contact or one of your accounts.
 
     \b
         pychain wallet send tpyc1... 2.5
         pychain wallet send landlord 0.1 --memo 'invoice 17' --fee 0.0001
         pychain wallet send savings all
-    You can send several payments without waiting for blocks. On a terminal you are asked before anything is sent;
-    scripts are not, nor with --yes.
+
+    You can send several payments without waiting for blocks. On a terminal, you confirm each payment unless you give
+    --yes.
+
+    To sign without a node, give the account's next sequence (nonce) and the fee. You can then broadcast the file from
+    any machine:
 
     \b
-    Without a node, if you know the account's next sequence (nonce); then send the file from anywhere:
         pychain wallet send tpyc1... 2.5 --offline --sequence 7 --fee 0.0001
         pychain wallet broadcast transfer-7.json
 
+    If a multisig (shared) account needs signatures from other members, the payment is written to a file for them:
+
     \b
-    From an account that several people hold: if others have to sign too, the payment is written to a file for them.
         pychain wallet send landlord 25 --account treasury
     """
     if memo is not None and memo_hex is not None:
@@ -230,6 +234,7 @@ class _Order:
         signers = signers_of(context, self.name, members, self.password_file)
 
         def sign(sequence: int) -> Transfer:
+            # The sequence is chosen under the account's lock, and may differ from the one in the confirmed draft.
             final = replace(draft, sequence=sequence)
             for doubt in doubts_about_signed(context, final):
                 warn(doubt)
@@ -243,7 +248,7 @@ class _Order:
             out.pass_on(signed_by(context, draft, signers))
 
     def _plain_draft(self, sequence: int | None) -> Draft:
-        """Returns the unsigned transfer. A node is asked only for what was not given."""
+        """Returns the unsigned transfer. No node is needed if the sequence, the fee and the amount were all given."""
         spec, key = self.context.spec, self.sender.public_key
         if sequence is not None and self.fee.fee is not None and not self.is_all:
             self.fee.check(self.payment)
@@ -257,7 +262,7 @@ class _Order:
         return self.context.ask(ask)
 
     def _shared_draft(self, choice: Choice, sequence: int | None) -> tuple[Draft, int | None]:
-        """Like `_plain_draft`, for a shared account. Also returns what the account can spend, if a node was asked."""
+        """Returns the unsigned transfer of a shared account, and its available balance (None without a node query)."""
         context, sender, wallet = self.context, self.sender, self.context.keystore.load(self.name)
         if sequence is not None and self.fee.fee is not None and not self.is_all:
             spend = chosen(context, wallet, sender, choice, None)

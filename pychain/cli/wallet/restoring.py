@@ -1,4 +1,4 @@
-"""`pychain wallet restore`: brings a wallet back from its backup or from its recovery phrase."""
+"""`pychain wallet restore`: restore a wallet from its backup or from its recovery phrase."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from pychain.wallet.keystore.format import MAX_FILE_BYTES, decode
 from pychain.wallet.mnemonic import parse_mnemonic, seed_of
 
 MAX_SHARED_ADDED = 100
-"""Shared accounts that one run adds. Anybody can publish conditions with our keys, and must not fill the wallet."""
+"""Maximum number of shared accounts that one run adds. Anybody can publish conditions that include our keys."""
 
 
 @click.command()
@@ -43,7 +43,7 @@ MAX_SHARED_ADDED = 100
     help="Number of accounts (default: up to the last one used); they are called account-2, account-3, ...",
 )
 @click.option(
-    "--mnemonic-file", type=FilePath(), metavar="FILE", help="Read the mnemonic from FILE ('-': standard input)."
+    "--mnemonic-file", type=FilePath(), metavar="FILE", help="Read the recovery phrase from FILE ('-': standard input)."
 )
 @passphrase_option
 @cost_option
@@ -60,25 +60,26 @@ def restore(
     cost: str,
     password_file: str | None,
 ) -> None:
-    """Restore a wallet from its backup, or from its mnemonic.
+    """Restore a wallet from a backup or a recovery phrase.
 
     \b
-    From the FILE that `wallet backup` wrote, with all its accounts and its password:
+    From a FILE of `wallet backup`, with all its accounts and its password:
         pychain wallet restore /media/stick/savings.json savings
 
     \b
-    From the words, which are asked for, or read as one line:
+    From the recovery phrase, typed at a prompt or read from a file:
         pychain wallet restore
         pychain wallet restore savings --accounts 3
         pychain wallet restore --mnemonic-file words.txt --password-file secret.txt
-    The accounts are the same, in the same order, as in any earlier wallet of these words, on every network. If a node
-    runs, its chain is searched for used accounts and for published shared accounts. If the search is incomplete, the
-    command says so. Run it again later, and it adds what it finds.
+
+    A recovery phrase gives the same accounts in the same order on every network. If a node is running, its chain is
+    searched for used accounts and published shared accounts. If the search is incomplete, a warning says so. Run the
+    command again later to add the missing accounts.
     """
     keystore = context.keystore
     copy = _backup_in(names[0]) if names else None
     if len(names) > (1 if copy is None else 2):
-        raise click.UsageError(f"'{names[0]}' is not the file of a backup" if len(names) == 2 else "too many arguments")
+        raise click.UsageError(f"'{names[0]}' is not a wallet backup" if len(names) == 2 else "too many arguments")
     name = (*names, DEFAULT_WALLET)[0 if copy is None else 1]
     if copy is not None:
         refuse_unused("with a backup, which has its accounts", "label", "accounts", "mnemonic_file", "passphrase_file")
@@ -86,6 +87,7 @@ def restore(
         refuse_existing(keystore, name)
         show_accounts(context, name, keystore.restore(name, copy).accounts)
         return
+    # Restoring into an existing wallet of the same phrase continues an earlier, incomplete search.
     there = keystore.load(name) if keystore.path(name).exists() else None
     if there is not None and not any(account.path for account in there.accounts):
         refuse_existing(keystore, name)
@@ -127,9 +129,9 @@ def _checked_keys(phrase: Phrase, given: str | None) -> tuple[str, list[bytes]]:
     keys = [account_key(seed, index).public_key for index in range(MAX_ACCOUNTS)]
     if stated_key(phrase.facts) not in (None, *keys):
         cause = (
-            "the passphrase is wrong" if passphrase else "the wallet has a passphrase: give it with --passphrase-file"
+            "the passphrase is wrong" if passphrase else "the wallet has a passphrase; give it with --passphrase-file"
         )
-        raise WalletError(f"these words do not lead to the address in their file. Most likely {cause}")
+        raise WalletError(f"this recovery phrase does not match the address in its file. Most likely {cause}")
     return passphrase, keys
 
 
@@ -138,7 +140,7 @@ def _same_wallet(there: SealedWallet, name: str, first_key: bytes, password_file
     first = there.account_of(first_key)
     if first is None or first.path is None:
         raise WalletError(
-            f"wallet '{name}' already exists, with other words or another passphrase: choose another name"
+            f"wallet '{name}' already exists, with another recovery phrase or passphrase; choose another name"
         )
     try:
         return opened(there, password_file)
@@ -157,7 +159,7 @@ def _with_shared(wallet: OpenWallet, found: Found) -> OpenWallet:
 
 
 def _show(context: Context, name: str, wallet: SealedWallet, found: Found, *, is_one: bool) -> None:
-    """Prints the accounts. `is_one`: no more than one was asked for."""
+    """Print the restored accounts. `is_one` means that the user asked for at most one account."""
     if not context.json:
         show_accounts(context, name, wallet.accounts)
         return
@@ -169,13 +171,13 @@ def _show(context: Context, name: str, wallet: SealedWallet, found: Found, *, is
 
 
 def _report_search(context: Context, name: str, wallet: SealedWallet, found: Found, keys: Sequence[bytes]) -> None:
-    """Says what was searched, and names whatever the wallet may still lack."""
+    """Report what was searched, and warn about accounts that the wallet may still lack."""
     have = {account.public_key for account in wallet.accounts}
     for gap in found.gaps:
         again = "Run this command again with a node that has the whole chain, and it adds what it finds"
         warn(f"the search for used and shared accounts is incomplete, because {gap}. {again}")
     if found.used and keys[found.used - 1] not in have:
-        warn(f"account {found.used} of these words was used, too. Restore them with --accounts {found.used} to get it")
+        warn(f"account {found.used} was used too. Restore with --accounts {found.used} to get it")
     if left := sum(condition.account not in have for condition in found.shared):
         warn(f"{left} more shared accounts were published, with the fewest coins. Run this command again to add them")
     if context.json:
@@ -187,12 +189,12 @@ def _report_search(context: Context, name: str, wallet: SealedWallet, found: Fou
         )
         click.echo(context.hint(line))
     elif found.is_complete:
-        click.echo(f"All {MAX_ACCOUNTS:,} accounts of these words were searched, with their whole histories.")
-    click.echo("Add a shared account that was not published from its file, with `pychain wallet shared add`.")
+        click.echo(f"All {MAX_ACCOUNTS:,} accounts of this recovery phrase were searched, with their whole histories.")
+    click.echo("To restore an unpublished shared account, run `pychain wallet shared add` on its file.")
 
 
 def _backup_in(word: str) -> bytes | None:
-    """The wallet file that a word of the command line names, None if it can only be the name of a new wallet."""
+    """Returns the contents of the backup file that the argument names, or None if the argument is a wallet name."""
     path = Path(word)
     is_name = path.name == word and path.suffix != ".json"
     if is_name and not path.is_file():
@@ -209,7 +211,10 @@ def _backup_in(word: str) -> bytes | None:
 
 
 def _refuse_more_words(mnemonic: str, password: str) -> None:
-    """Some rows of a mnemonic may be one by themselves, and the next row then be taken for the password."""
+    """Raise ConfigError if the password is really the rest of the recovery phrase.
+
+    The first lines of a phrase can be a valid phrase by themselves, and the next line is then read as the password.
+    """
     with suppress(WalletError):
         parse_mnemonic(f"{mnemonic} {password}")
-        raise ConfigError("the password is the end of the mnemonic: give all words together, and then the password")
+        raise ConfigError("the password is the end of the recovery phrase; give the whole phrase, then the password")

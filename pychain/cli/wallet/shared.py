@@ -1,4 +1,4 @@
-"""`pychain wallet shared`: accounts that several people hold."""
+"""`pychain wallet shared`: multisig accounts, with optional timelocks and hash locks."""
 
 from __future__ import annotations
 
@@ -51,22 +51,23 @@ output_option = click.option("--output", type=FilePath(), metavar="FILE", help="
 @click.group()
 @common_options
 def shared() -> None:
-    """Multisig accounts, which several people hold.
+    """Manage multisig (shared) accounts.
 
     \b
         pychain wallet shared create treasury --of 2 alice bob carol
         pychain wallet shared add treasury.json
         pychain wallet send landlord 25 --account treasury
-    Everybody can pay to such an account. To pay from it, members sign one file, or a copy each.
+
+    Anyone can pay to a shared account. To spend from it, the members sign one file in turn, or one copy each.
     """
 
 
 @shared.command()
 @click.argument("label", metavar="NAME")
 @click.argument("members", nargs=-1, metavar="[MEMBER]...", shell_complete=complete_recipients)
-@click.option("--of", "needed", type=click.IntRange(1), metavar="N", help="How many members sign (default: all).")
-@click.option("--if", "text", metavar="TEXT", help="The condition in words, instead of members.")
-@click.option("--publish", is_flag=True, help="Store the condition on the chain, where `wallet restore` finds it.")
+@click.option("--of", "needed", type=click.IntRange(1), metavar="N", help="Required signatures (default: all).")
+@click.option("--if", "text", metavar="TEXT", help="A spending condition, instead of a list of members.")
+@click.option("--publish", is_flag=True, help="Store the condition on the chain, so `wallet restore` finds it.")
 @wallet_option
 @output_option
 @yes_option
@@ -85,14 +86,18 @@ def create(
     yes: bool,
     password_file: str | None,
 ) -> None:
-    """Make a shared account, and a file for the others.
+    """Create a multisig account and a file for its members.
 
     \b
         pychain wallet shared create treasury --of 2 alice bob carol
         pychain wallet shared create vault --if 'alice or (bob after 2027-06-01)'
         pychain wallet shared create swap --if '(bob with 9f86...) or (alice after block 5000)'
-    A member is a contact, an address or a public key. Send the file to the others: each runs `shared add` on it and
-    sends it back. Pay to the account only when all have confirmed, because an address may have no key that can sign.
+
+    A member is a contact, an address or a public key. With --if, an account can have several spending paths (`or`),
+    each with an optional timelock (`after`) and hash lock (`with`).
+
+    Send the file to the other members. Each runs `shared add` on it and sends it back. Do not pay to the account until
+    all have confirmed, because an address may have no key that can sign.
     """
     if (text is None) == (not members):
         raise click.UsageError("name the members, or give --if")
@@ -107,7 +112,7 @@ def create(
     if payments:
         facts.append(("fees to publish it", f"{coins(sum(payment.fee for payment in payments))} coins"))
     if doubts or payments:
-        confirm("Create this account?", facts, yes=yes, doubts=doubts, declined="no account was made")
+        confirm("Create this account?", facts, yes=yes, doubts=doubts, declined="no account was created")
     account, file, known = _join(context, name, label, SharedAccount(label, condition), output, password_file)
     if sender is not None:
         _publish(context, name, sender, payments, password_file)
@@ -115,6 +120,7 @@ def create(
 
 
 def _condition(context: Context, members: Sequence[str], needed: int | None, text: str | None) -> Condition:
+    """Build the spending condition from --if, or else from the members and --of."""
     if text is not None:
         refuse_unused("with --if; write the number into the condition, as in '2 of alice, bob, carol'", "needed")
         return read_condition(text, lambda member: _key_of(context, member))
@@ -127,19 +133,20 @@ def _condition(context: Context, members: Sequence[str], needed: int | None, tex
 
 @shared.command()
 @click.argument("file", metavar="FILE", type=FilePath(allow_dash=False))
-@click.option("--label", metavar="NAME", help="Another name than that in the file.")
+@click.option("--label", metavar="NAME", help="Account name (default: from FILE).")
 @wallet_option
 @yes_option
 @password_option
 @common_options
 @pass_context
 def add(context: Context, file: str, label: str | None, name: str, yes: bool, password_file: str | None) -> None:
-    """Join a shared account, or collect the confirmations of others.
+    """Join a shared account, or merge members' confirmations.
 
     \b
         pychain wallet shared add treasury.json
+
     Adds the account to your wallet, and signs FILE to prove that you hold your key. Then send the file back. The
-    confirmations of all copies that you add are merged, and FILE gets them all.
+    confirmations of all copies that you add are merged and written to FILE.
     """
     found = _read(Path(file))
     facts = [
@@ -162,7 +169,7 @@ def add(context: Context, file: str, label: str | None, name: str, yes: bool, pa
 @common_options
 @pass_context
 def show(context: Context, label: str, name: str, output: str | None) -> None:
-    """Show who can pay from a shared account.
+    """Show a shared account's condition and confirmations.
 
     \b
         pychain wallet shared show treasury
@@ -190,17 +197,21 @@ def show(context: Context, label: str, name: str, output: str | None) -> None:
 
 
 def _key_of(context: Context, text: str) -> bytes:
-    """Returns the key of a member. One that cannot sign is refused where this data directory knows that."""
+    """Returns the public key of a member given as a name, an address or a key in hex.
+
+    Raises WalletError if it is known to be unable to sign, or is the private key of a known account.
+    """
     if not _KEY.fullmatch(text):
         key = parse_recipient(context, text, "MEMBER")
     else:
         key = bytes.fromhex(text)
+        # Private and public keys look alike in hex. A private key given by mistake would leak in the file.
         address = encode_address(context.spec.hrp, PrivateKey(key).public_key)
         for owner in [each.name for each in named_accounts(context) if each.address == address]:
             raise WalletError(f"the private key of '{owner}' was given as a member: give its name or address instead")
     check_recipient(key)
     if known_shared_accounts(context, key):
-        raise WalletError(f"'{text}' is a shared account: it cannot sign, so it cannot be a member")
+        raise WalletError(f"'{text}' is a shared account, which cannot sign and so cannot be a member")
     return key
 
 
@@ -248,6 +259,7 @@ def _copy_in(path: Path, condition: Condition) -> SharedAccount | None:
 
 
 def _would_replace(path: Path, condition: Condition) -> bool:
+    """Returns True if writing to `path` would overwrite a file that is not a copy of this account."""
     return path.is_file() and not is_standard_output(path) and _copy_in(path, condition) is None
 
 
@@ -266,10 +278,13 @@ def _write(account: SharedAccount, output: str | None) -> tuple[SharedAccount, P
 
 
 def _publication(context: Context, name: str, condition: Condition) -> tuple[AccountName, list[Payment]]:
-    """Returns the account that publishes a condition, and its payments: one of no coins to each other member, with the
-    condition as the memo. `restore` finds these in each member's history."""
+    """Prepare the payments that publish a condition. Returns the paying account and the payments.
+
+    Each other member gets a payment of zero coins with the condition as its memo, so that `restore` finds it in that
+    member's history.
+    """
     if len(condition.raw) > MAX_MEMO_BYTES:
-        raise WalletError(f"the condition has {len(condition.raw)} bytes, and a memo {MAX_MEMO_BYTES} at most")
+        raise WalletError(f"the condition has {len(condition.raw)} bytes, but a memo holds at most {MAX_MEMO_BYTES}")
     wallet = context.keystore.load(name)
     sender = next((each for each in wallet.accounts if each.public_key in condition.keys and not each.watched), None)
     if sender is None:
@@ -289,18 +304,20 @@ def _publication(context: Context, name: str, condition: Condition) -> tuple[Acc
 def _publish(
     context: Context, name: str, sender: AccountName, payments: Sequence[Payment], password_file: str | None
 ) -> None:
+    """Sign and send the payments that publish a condition. A failure is reported with advice to retry."""
     try:
         signer = signer_for(context, name, sender, password_file)
         for payment in payments:
             pay(context, sender, signer, payment)
     except PychainError as error:
-        error.args = (f"the account is made, but not published to all members ({error}). Run the command again",)
+        error.args = (f"the account was created, but not published to all members ({error}). Run the command again",)
         raise
 
 
 def _show(
     context: Context, known: AccountName, account: SharedAccount, file: Path, *, is_published: bool = False
 ) -> None:
+    """Print a shared account and the members who have not confirmed it, with advice on what to do next."""
     named = name_of(context)
     missing = [] if known.agreed else [named(key) for key in account.missing]
     if is_standard_output(file):
@@ -320,7 +337,7 @@ def _show(
             "might lock the coins for ever."
         )
     if not is_published and not context.json:
-        note("The recovery phrase does not bring this account back: keep the file, or a `pychain wallet backup`.")
+        note("The recovery phrase does not restore this account. Keep the file, or run `pychain wallet backup`.")
 
 
 def _print(context: Context, facts: Mapping[str, object]) -> None:

@@ -37,7 +37,7 @@ class Chain:
 
     @classmethod
     def of(cls, context: Context) -> Chain:
-        """Asks the node if one runs, because it may run with another spec than the file has now."""
+        """Returns the current chain facts. A running node is preferred, because its spec may differ from the file's."""
         spec = context.spec
         offline = cls(spec, spec.upgrades.shared_accounts, None, int(time.time()))
 
@@ -70,11 +70,12 @@ class Chain:
         return f"shared accounts cannot pay before block {self.activation} on '{self.spec.name}'{now}"
 
     def doubts_about(self, condition: Condition) -> list[str]:
-        """Returns the warnings for someone who is about to put coins behind a condition."""
+        """Returns warnings for a user who is about to fund an account with this condition."""
         doubts = [self.doubt_about_activation(), *map(self._doubt_about_lock, condition.ways)]
         return [doubt for doubt in dict.fromkeys(doubts) if doubt is not None]
 
     def _doubt_about_lock(self, way: Way) -> str | None:
+        """Returns a warning if a spending path's timelock has passed or is implausibly far ahead, otherwise None."""
         if way.lock == Lock.NONE:
             return None
         if way.lock == Lock.TIME:

@@ -1,4 +1,4 @@
-"""Payments from shared accounts: choosing a way, signing with the keys at hand, and passing the rest on to others."""
+"""Payments from multisig accounts: choosing a spending path, signing with this wallet's keys, and warnings."""
 
 from __future__ import annotations
 
@@ -34,21 +34,25 @@ from pychain.wallet.payment import Payment
 
 
 class Choice(NamedTuple):
-    """The way to take, as far as it was named: its number, from 1, and the secret behind its hash."""
+    """The user's choice of spending path.
+
+    way: the path's number, counted from 1, or None to select one automatically.
+    secret: the preimage of its hash lock.
+    """
 
     way: int | None = None
     secret: bytes = b""
 
 
 class _Now(NamedTuple):
-    """The height of the next block, and the median time before it."""
+    """The height of the next block and the chain's median time, which timelocks are checked against."""
 
     height: int
     time: int
 
 
 def name_of(context: Context) -> Callable[[bytes], str]:
-    """The names of keys: labels and contacts, or else addresses."""
+    """Returns a function that maps a public key to its account label or contact name, or else to its address."""
     names = names_by_address(context)
 
     def named(key: bytes) -> str:
@@ -69,7 +73,7 @@ async def shared_draft(
     *,
     everything: bool,
 ) -> tuple[Draft, int]:
-    """The unsigned payment, and what the account can spend before it."""
+    """Build the unsigned payment of a shared account. Returns it with the account's available balance."""
     await require_same_chain(node, context.spec)
     info = await node.chain_info()
     spend = chosen(context, wallet, sender, choice, _Now(info.blocks + 1, info.mediantime))
@@ -80,10 +84,10 @@ async def shared_draft(
 
 
 def chosen(context: Context, wallet: SealedWallet, sender: AccountName, choice: Choice, now: _Now | None) -> Spend:
-    """Returns the spending path that was asked for, or else the first open one for which this wallet has a key.
+    """Returns the requested spending path, or else the first usable one for which this wallet has a key.
 
-    A wallet without any member's key drafts for the others, so it takes the first open path. `now` is None if no node
-    was asked.
+    A wallet without any member's key drafts for the others, so it takes the first usable path. Timelocks are not
+    checked if `now` is None. Raises WalletError, with a reason for each path, if none can be used.
     """
     condition = decode_condition(sender.condition)
     if choice.way is not None and choice.way > len(condition.ways):
@@ -97,21 +101,21 @@ def chosen(context: Context, wallet: SealedWallet, sender: AccountName, choice: 
         if why is None and (choice.way is not None or not own or own.intersection(way.keys)):
             return Spend(condition, number, {}, choice.secret)
         why = why or f"needs keys that are not in this wallet (--way {number + 1} drafts it for them)"
-        refusals.append(f"way {number + 1} ({way_text(way, name_of(context))}) {why}")
+        refusals.append(f"spending path {number + 1} ({way_text(way, name_of(context))}) {why}")
     raise WalletError(f"account '{sender.label}' cannot pay now: {'; '.join(refusals)}")
 
 
 def _obstacle(way: Way, choice: Choice, now: _Now | None) -> str | None:
     """Returns the reason why a spending path cannot be used, if there is one."""
     if now is not None and way.lock == Lock.HEIGHT and way.until > now.height:
-        return f"is locked until {lock_text(way)}, and the next block is {now.height}"
+        return f"is timelocked until {lock_text(way)}, and the next block is {now.height}"
     if now is not None and way.lock == Lock.TIME and way.until > now.time:
-        return f"is locked until {lock_text(way)}, and the chain's median time is {time_text(now.time)}"
+        return f"is timelocked until {lock_text(way)}, and the chain's median time is {time_text(now.time)}"
     if not choice.secret:
-        return "needs the secret behind its hash (--secret-file)" if way.digest else None
+        return "needs the preimage of its hash lock (--secret-file)" if way.digest else None
     if not way.digest:
         return "has no hash lock, so --secret-file cannot be used"
-    return None if sha256(choice.secret).digest() == way.digest else "needs the secret behind its hash, not this one"
+    return None if sha256(choice.secret).digest() == way.digest else "has a hash lock that this secret does not match"
 
 
 def own_keys(wallet: SealedWallet) -> set[bytes]:
@@ -120,7 +124,7 @@ def own_keys(wallet: SealedWallet) -> set[bytes]:
 
 
 def spend_facts(context: Context, spend: Spend) -> list[tuple[str, str]]:
-    """The facts that a member checks besides the payment."""
+    """Returns the (label, value) lines that show the condition, the spending path and who has signed."""
     named = name_of(context)
     signed = ", ".join(map(named, spend.signatures)) or "nobody"
     whole = condition_text(spend.condition, named)
@@ -143,7 +147,7 @@ def signers_of(context: Context, name: str, members: Sequence[AccountName], pass
 
 
 def signed_by(context: Context, draft: Draft, signers: Sequence[Signer]) -> Draft:
-    """Returns a shared account's draft with these signatures, and records that they were given."""
+    """Sign a shared account's draft with each signer, and record the payment to detect double signing later."""
     for signer in signers:
         draft = draft.signed(signer, context.spec.genesis_hash)
     if signers:
@@ -155,7 +159,7 @@ def doubts_about_signed(context: Context, draft: Draft) -> list[str]:
     """Returns a warning if this data directory has signed another payment of the shared account with this sequence."""
     if not SignedPayments(context.datadir).other(draft.sender, draft.sequence, payment_digest(draft.payment)):
         return []
-    return [f"a key here has signed another payment with sequence {draft.sequence}: only one of them is made"]
+    return [f"a key here has signed another payment with sequence {draft.sequence}, and only one of them can be mined"]
 
 
 def doubts_about_sequence(context: Context, draft: Draft) -> list[str]:
@@ -169,7 +173,7 @@ def doubts_about_sequence(context: Context, draft: Draft) -> list[str]:
         pending = await pending_payment(node, context.spec, draft.sender, draft.sequence)
         if pending is None or is_same_payment(context.spec, pending, draft.payment):
             return []
-        return [f"this would replace {pending_text(pending)}. Only one of the two can be made"]
+        return [f"this would replace {pending_text(pending)}. Only one of the two can be mined"]
 
     return ask_if_running(context, ask) or []
 
@@ -181,22 +185,22 @@ def doubts_about_fee(context: Context, draft: Draft) -> list[str]:
     today = ask_if_running(context, lambda node: FeeChoice(None).apply(node, draft.payment))
     if today is None or draft.payment.fee >= today.fee:
         return []
-    return [f"the fee is below today's, {coins(today.fee)} coins: the payment may wait for long"]
+    return [f"the fee is below the current estimate of {coins(today.fee)} coins, so the payment may wait a long time"]
 
 
 def pending_text(pending: PendingPayment) -> str:
-    """Describes a pending payment whose sequence another payment has too."""
+    """Describe a pending payment that conflicts with another payment of the same sequence."""
     payment = f"{coins(pending.amount)} coins to {pending.recipient}"
     return f"the pending payment {pending.txid} ({payment}), which also has sequence {pending.sequence}"
 
 
 def payment_digest(payment: Payment) -> bytes:
-    """A digest that tells two payments apart which use the same sequence."""
+    """Returns a digest that distinguishes different payments with the same sequence."""
     return sha256(b"%s/%d/%d/%s" % (payment.recipient, payment.amount, payment.fee, payment.memo)).digest()
 
 
 def condition_of(account: AccountName) -> Condition:
-    """The condition of a shared account."""
+    """Returns the spending condition of a shared account. Raises WalletError for any other account."""
     if not account.condition:
-        raise WalletError(f"'{account.label}' is no shared account")
+        raise WalletError(f"'{account.label}' is not a shared account")
     return decode_condition(account.condition)

@@ -86,16 +86,21 @@ class TransferOutput:
         return draft, path
 
     def pass_on(self, draft: Draft) -> None:
-        """Writes a shared account's payment, and says how the members who still have to sign go on."""
+        """Write a shared account's payment to its file, and print how the remaining members sign it."""
         draft, path = self.write(draft)
         if path is not None and not draft.is_signed:
             note(f"More members have to sign: send them {path}, for `pychain wallet sign {shell_path(str(path))}`.")
 
     def _holds(self, draft: Draft, path: Path) -> bool:
+        """Returns True if the file at `path` holds the same payment as `draft`."""
         there = self._draft_in(path)
         return there is not None and there.is_copy_of(draft)
 
     def _merged_with(self, path: Path, draft: Draft) -> Draft:
+        """Returns `draft` with the signatures of its copy at `path`.
+
+        Raises FileExistsError if other data would be lost.
+        """
         there = self._draft_in(path)
         if there is not None and there.is_copy_of(draft):
             return draft if draft.spend is None else draft.merged(there)
@@ -110,7 +115,7 @@ class TransferOutput:
             return None
 
     def _has_needed_signatures(self, draft: Draft) -> bool:
-        """Whether a draft has signatures of other members, and is neither sent nor made obsolete by the chain."""
+        """Returns True if the draft has signatures of other members, and is neither pending nor past its sequence."""
         if draft.spend is None or own_keys(self.wallet).issuperset(draft.spend.signatures):
             return False
         spec = self.context.spec
@@ -126,6 +131,7 @@ class TransferOutput:
 
 
 def _read(context: Context, file: str) -> Draft:
+    """Read a transfer file, and verify the signatures that it has so far."""
     with open_input(Path(file)) as opened, naming(file):
         draft = decode_draft(context.spec, opened.read(MAX_DOCUMENT_BYTES + 1))
         draft.check_signatures(context.spec.genesis_hash)
@@ -133,6 +139,7 @@ def _read(context: Context, file: str) -> Draft:
 
 
 def _facts(context: Context, draft: Draft) -> dict[str, Any]:
+    """Returns the fields of a draft to print. Amounts are in base units for JSON, and in coins otherwise."""
     payment, spec = draft.payment, context.spec
     facts: dict[str, Any] = {
         "network": spec.name,

@@ -1,4 +1,4 @@
-"""Transfers as files, `pychain wallet sign` and `broadcast`: for keys on machines that have no node."""
+"""`pychain wallet sign` and `broadcast`: transfer files, for offline signing and multisig accounts."""
 
 from __future__ import annotations
 
@@ -72,15 +72,18 @@ def sign(
     yes: bool,
     password_file: str | None,
 ) -> None:
-    """Sign a transfer that was written elsewhere, without a node.
+    """Sign a transfer file. No node is needed.
 
     \b
         pychain wallet sign transfer-7.json
         pychain wallet sign transfer-7.json --output signed.json
         pychain wallet sign from-bob.json from-carol.json
-    Without --output the file itself is signed. Others may have written it: without a terminal to confirm on, --yes is
-    needed. If a shared account pays, the signatures in each COPY are merged into the file, and the keys of this wallet
-    add theirs if more are needed.
+
+    Without --output, FILE is updated in place. Someone else may have written the file, so you must confirm it on a
+    terminal or give --yes.
+
+    For a shared account, the signatures in each COPY are merged into the file, and this wallet adds its own if more are
+    needed.
     """
     draft = read_copies(context, file, copies)
     wallet = context.keystore.load(name)
@@ -110,10 +113,10 @@ def _signing_accounts(wallet: SealedWallet, name: str, draft: Draft, *, may_be_n
     if members or may_be_none:
         return members
     if draft.is_signed:
-        raise WalletError("everybody has signed who must: the payment can be sent")
+        raise WalletError("the payment has all required signatures; send it with `pychain wallet broadcast`")
     if own_keys(wallet).intersection(draft.spend.signatures):
         raise WalletError(f"wallet '{name}' has signed already")
-    raise WalletError(f"wallet '{name}' has no key of this payment's spending path")
+    raise WalletError(f"wallet '{name}' has no key for this payment's spending path")
 
 
 @click.command()
@@ -124,13 +127,14 @@ def _signing_accounts(wallet: SealedWallet, name: str, draft: Draft, *, may_be_n
 @common_options
 @pass_context
 def broadcast(context: Context, file: str, copies: tuple[str, ...], max_fee: int | None, yes: bool) -> None:
-    """Send a signed transfer from a file. No wallet is needed.
+    """Send a signed transfer file. No wallet is needed.
 
     \b
         pychain wallet broadcast transfer-7.json
         pychain wallet broadcast from-bob.json from-carol.json
-    If members signed separate copies of a payment, name them all, and their signatures add up. A warning names the
-    pending payment that this one would replace.
+
+    If members signed separate copies of a payment, give all of them, and their signatures are merged. A warning is
+    shown if this would replace a pending payment.
     """
     draft = read_copies(context, file, copies)
     draft.transfer(context.spec.genesis_hash)  # a file that is not ready is reported even without a node
@@ -139,21 +143,23 @@ def broadcast(context: Context, file: str, copies: tuple[str, ...], max_fee: int
     doubts = [*_replacement_doubts(draft, pending), *doubts_about_fee(context, draft)]
     confirm_draft(context, "Send this?", draft, doubts, yes=yes)
     with ExitStack() as lock:
-        with suppress(OSError):  # whoever cannot write to the data directory has no other payments under way there
+        with suppress(OSError):  # a user who cannot write to the data directory has no other payments there
             lock.enter_context(context.keystore.sequence_locked(draft.sender))
         txid = context.ask(partial(_submit, context, draft, pending))
     show_sent(context, draft.sender, Sent(txid, draft.sequence, draft.payment))
 
 
 async def _pending_at(context: Context, draft: Draft, node: Client) -> PendingPayment | None:
+    """Returns the pending payment that has the draft's sender and sequence, or None."""
     await require_same_chain(node, context.spec)
     return await pending_payment(node, context.spec, draft.sender, draft.sequence)
 
 
 def _replacement_doubts(draft: Draft, pending: PendingPayment | None) -> list[str]:
+    """Returns a warning if `draft` would replace the pending payment."""
     if pending is None or draft.payment.fee <= pending.fee:  # only a higher fee can replace a payment
         return []
-    return [f"this replaces {pending_text(pending)}. Only one of the two can be made"]
+    return [f"this replaces {pending_text(pending)}. Only one of the two can be mined"]
 
 
 async def _submit(context: Context, draft: Draft, known: PendingPayment | None, node: Client) -> str:
@@ -190,8 +196,12 @@ def confirm_draft(
     typed: str = "",
     available: int | None = None,
 ) -> None:
-    """Asks about a draft, with these warnings and those about its recipient. `typed` and `available` are as for
-    `payment_facts`."""
+    """Show a draft and ask `question`. Raises WalletError if the user declines.
+
+    doubts: warnings to show in addition to those about the amount and the recipient.
+    typed: the recipient as the user typed it.
+    available: the sender's spendable balance before the payment.
+    """
     sender = encode_address(context.spec.hrp, draft.sender)
     facts = [("from", sender), *payment_facts(context, draft.payment, available, typed)]
     if draft.spend is not None:
