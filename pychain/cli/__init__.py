@@ -22,12 +22,12 @@ def begin() -> NoReturn:
         for number in heeded([signal.SIGTERM, signal.SIGHUP]):
             restore_default(number)
     gc.set_threshold(NEW_OBJECTS)
-    listens = signal.getsignal(signal.SIGINT) is signal.default_int_handler
-    if listens:
+    has_default_handler = signal.getsignal(signal.SIGINT) is signal.default_int_handler
+    if has_default_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     from pychain.cli.main import main
 
-    if listens:
+    if has_default_handler:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         main()

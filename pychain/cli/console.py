@@ -47,7 +47,7 @@ def command(context: Context) -> None:
             node = Node(client, runner)
             height = node.getblockcount()  # reports an unreachable node before the prompt opens
             greeting = f"`node` is the node on '{context.spec.name}' at {client.endpoint.url}, height {height:,}."
-            _talk({"node": node}, greeting, show=print_json if context.json else _show)
+            _run_console({"node": node}, greeting, show=print_json if context.json else _show)
         finally:
             runner.run(client.close())
 
@@ -99,7 +99,7 @@ class _Prompt(code.InteractiveConsole):
             super().showtraceback()
 
 
-def _talk(names: dict[str, Any], greeting: str, show: Callable[[Any], None]) -> None:
+def _run_console(names: dict[str, Any], greeting: str, show: Callable[[Any], None]) -> None:
     """Run the console with the variables `names` until the input ends. Exits with code 1 if piped input fails."""
 
     def display(value: Any) -> None:
@@ -108,14 +108,14 @@ def _talk(names: dict[str, Any], greeting: str, show: Callable[[Any], None]) -> 
             show(value)
 
     prompt, before = _Prompt(names), sys.displayhook
-    typed = sys.stdin.isatty()
+    is_interactive = sys.stdin.isatty()
     sys.displayhook = display
     try:
-        with _history(names) if typed else nullcontext():
-            prompt.interact(f"{greeting} Tab completes, Ctrl-D ends." if typed else "", exitmsg="")
+        with _history(names) if is_interactive else nullcontext():
+            prompt.interact(f"{greeting} Tab completes, Ctrl-D ends." if is_interactive else "", exitmsg="")
     finally:
         sys.displayhook = before
-    if prompt.failed and not typed:
+    if prompt.failed and not is_interactive:
         raise click.exceptions.Exit(1)
 
 

@@ -57,12 +57,12 @@ class Context:
             values = value if isinstance(value, list) else [] if value is None else [value]
             given[option] = [word for each in values for word in (option, str(each))]
 
-        def whole(found: re.Match[str]) -> str:
+        def add_options(found: re.Match[str]) -> str:
             named = found[1]
             words = [word for option, more in given.items() if option not in named for word in more]
             return f"`{named} {shlex.join(words)}`" if words else found[0]
 
-        return _NAMED_COMMAND.sub(whole, text)
+        return _NAMED_COMMAND.sub(add_options, text)
 
     def load_settings(self, flags: dict[str, Any] | None = None) -> Settings:
         """Load the node's settings from the common options and `flags`. Raises ConfigError if a setting is invalid."""
@@ -99,7 +99,7 @@ class Context:
         what: the start of the error message, such as "the faucet is".
         instead: advice for users of other networks.
         """
-        if not self.options.keys() & _PLACES and "PYCHAIN_NETWORK" not in os.environ:
+        if not self.options.keys() & _NODE_OPTIONS and "PYCHAIN_NETWORK" not in os.environ:
             self.options["network"] = "dev"
         if not self.spec.dev:
             raise ConfigError(
@@ -124,13 +124,13 @@ class Context:
         from pychain.client.errors import UnknownFormError
         from pychain.client.transport import finish
 
-        async def put() -> T:
+        async def run_query() -> T:
             async with BlockingClient(self.endpoint()) as node:
                 await self._require_node(node)
                 return await question(node)
 
         try:
-            return finish(put())
+            return finish(run_query())
         except UnknownFormError as error:
             raise UnknownFormError(self.outdated_node() or str(error)) from None
         except RefusedError as error:
@@ -151,7 +151,7 @@ class Context:
         if is_in_use(self.datadir):
             return
         try:  # the lock cannot be seen everywhere, such as outside of the node's virtual machine
-            await node.call("uptime", timeout_s=_PATIENCE_S)
+            await node.call("uptime", timeout_s=_PROBE_TIMEOUT_S)
         except RefusedError:
             return
         except ClientError as error:
@@ -180,7 +180,7 @@ class Context:
             return replace(endpoint_of(self.datadir), operator=True)
         except UnreachableError:
             others = [name for name in PACKAGED_NETWORKS if network_of(self.datadir.parent / name) == name]
-            if self.options.keys() & _PLACES or not others:
+            if self.options.keys() & _NODE_OPTIONS or not others:
                 raise
             found = " and ".join(f"'{name}'" for name in others)
             raise UnreachableError(
@@ -190,9 +190,9 @@ class Context:
 
 _UNKNOWN_CALLS = {-32601, -32602}
 """JSON-RPC's codes for unknown methods and parameters."""
-_PATIENCE_S = 3.0
+_PROBE_TIMEOUT_S = 3.0
 """Timeout for the call that probes a node which seems to have exited."""
-_PLACES = {"network", "datadir", "config"}
+_NODE_OPTIONS = {"network", "datadir", "config"}
 """The options that select a node."""
 _REPEATED = {"--network": "network", "--datadir": "datadir", "--config": "config", "--plugin": "plugins"}
 _NAMED_COMMAND = re.compile(r"`(pychain (?!devnet|sim|bench|completion)(?![^`]*--help)[^`]*)`")
@@ -208,7 +208,7 @@ def common_options(command: Command) -> Command:
     return command
 
 
-def _remember(ctx: click.Context, parameter: click.Parameter, value: Any) -> None:
+def _store_option(ctx: click.Context, parameter: click.Parameter, value: Any) -> None:
     """Click callback that stores a common option in the root Context, wherever it appears on the command line.
 
     A repeatable option accumulates its values. For any other option, the last value wins.
@@ -219,8 +219,8 @@ def _remember(ctx: click.Context, parameter: click.Parameter, value: Any) -> Non
         options[parameter.name] = [*options.get(parameter.name, ()), *value] if parameter.multiple else value
 
 
-def _common(*names: str, **settings: Any) -> Callable[[Command], Command]:
-    return click.option(*names, expose_value=False, callback=_remember, **settings)
+def _common_option(*names: str, **settings: Any) -> Callable[[Command], Command]:
+    return click.option(*names, expose_value=False, callback=_store_option, **settings)
 
 
 def _complete_networks(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
@@ -245,24 +245,26 @@ def _complete_paths(kind: str) -> Callable[..., list[CompletionItem]]:
 
 
 _COMMON = (
-    _common(
+    _common_option(
         "--network",
         metavar="NAME|FILE",
         help="Network: main, test, race, dev, or the path of a chain spec.",
         shell_complete=_complete_networks,
     ),
-    _common(
+    _common_option(
         "--datadir",
         metavar="DIR",
-        help="Data directory (default: one per network in the user data directory).",
+        help="Data directory (default: one per network).",
         shell_complete=_complete_paths("dir"),
     ),
-    _common(
+    _common_option(
         "--config",
         metavar="FILE",
         help="Configuration file (default: pychain.toml in the data directory).",
         shell_complete=_complete_paths("file"),
     ),
-    _common("--plugin", "plugins", multiple=True, metavar="FILE.py[:NAME]", help="Load a plugin file; repeatable."),
-    _common("--json", is_flag=True, default=None, help="Print the result as JSON."),
+    _common_option(
+        "--plugin", "plugins", multiple=True, metavar="FILE.py[:NAME]", help="Load a plugin file; repeatable."
+    ),
+    _common_option("--json", is_flag=True, default=None, help="Print the result as JSON."),
 )

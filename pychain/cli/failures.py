@@ -37,7 +37,10 @@ def report(error: Expected, context: Context) -> int:
     message = context.hint(message)
     with suppress(OSError):
         if context.json:
-            click.echo(msgspec.json.encode({"error": {"code": _code(error, exit_code), "message": message}}), err=True)
+            click.echo(
+                msgspec.json.encode({"error": {"code": _json_error_code(error, exit_code), "message": message}}),
+                err=True,
+            )
         else:
             complain(message)
     return exit_code
@@ -47,7 +50,7 @@ def _describe(error: Expected) -> tuple[int, str]:
     """Returns the exit code and the message for an error."""
     match error:
         case click.ClickException():
-            return error.exit_code, f"{_plain(error)}{_help_of(error)}"
+            return error.exit_code, f"{_format_click_error(error)}{_help_hint(error)}"
         case click.Abort() | KeyboardInterrupt():
             return FAILED, "interrupted"
         case UnicodeError():  # it may be a secret, so it is not repeated
@@ -61,14 +64,14 @@ def _describe(error: Expected) -> tuple[int, str]:
     return WRONG_USAGE if isinstance(error, ConfigError) else FAILED, str(error)
 
 
-def _code(error: Expected, exit_code: int) -> int:
+def _json_error_code(error: Expected, exit_code: int) -> int:
     """Returns the `code` of a JSON error: the node's negative RPC code if it refused a call, or the exit code."""
     from pychain.client.errors import RefusedError
 
     return error.code if isinstance(error, RefusedError) else exit_code
 
 
-def _plain(error: click.ClickException) -> str:
+def _format_click_error(error: click.ClickException) -> str:
     """Rewrite click's message in our style: one line, starting in lower case, without a final period."""
     name = error.option_name if isinstance(error, click.NoSuchOption) else ""
     if name[1:].isdecimal():
@@ -80,7 +83,7 @@ def _plain(error: click.ClickException) -> str:
     return text[:1].lower() + text[1:] + (f"; did you mean {' or '.join(close)}?" if close else "")
 
 
-def _help_of(error: click.ClickException) -> str:
+def _help_hint(error: click.ClickException) -> str:
     """Returns a pointer to the command's --help for a usage error, or "" for other errors."""
     ctx = error.ctx if isinstance(error, click.UsageError) else None
     return "" if ctx is None else f"; see `{ctx.command_path} --help`"

@@ -30,5 +30,5 @@ def command(context: Context, recipient: str, amount: int) -> None:
     context.require_dev("the faucet is", "ask someone to pay to your `pychain wallet address`")
     address = encode_address(context.spec.hrp, parse_recipient(context, recipient))
     sent = context.ask(lambda node: node.call("dev_fund", address, amount, timeout_s=None))
-    said = f"sent {coins(amount)} coins" + ("" if sent["mined"] else ", which the next block will confirm")
-    say(context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{said}: {sent['txid']}")
+    summary = f"sent {coins(amount)} coins" + ("" if sent["mined"] else ", which the next block will confirm")
+    say(context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{summary}: {sent['txid']}")

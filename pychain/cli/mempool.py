@@ -33,7 +33,7 @@ def command(context: Context, limit: int) -> None:
         info, entries = context.ask(ask_for_all)
         print_json({"info": info, "transactions": entries})
         return
-    page = context.ask(lambda node: best(node, limit))
+    page = context.ask(lambda node: fetch_top_transfers(node, limit))
     print_facts(
         [
             ("transfers", f"{page.size:,}"),
@@ -53,7 +53,7 @@ def command(context: Context, limit: int) -> None:
         note(f"Only the best {MOST:,} transfers are listed. --json lists all {page.size:,}.")
 
 
-async def best(node: Client, count: int) -> MempoolPage:
+async def fetch_top_transfers(node: Client, count: int) -> MempoolPage:
     """Fetch up to `count` transfers with the highest fee rates, page by page, and return them as one page."""
     page = await node.mempool_page(0, min(count, PAGE))
     while PAGE <= len(page.transactions) < min(count, MOST):

@@ -64,7 +64,7 @@ def command(
     server = replace(server, user=user or server.user, password=server.password if password is None else password)
     if not server.user:
         raise ConfigError("a user is needed: give --user NAME, or stratum+tcp://NAME@HOST:PORT")
-    through = None if proxy is None else ProxyClient(Proxy.parse(proxy))
+    proxy_client = None if proxy is None else ProxyClient(Proxy.parse(proxy))
     reporter: Reporter
     if context.json:
         reporter = LineReporter(write_json)
@@ -75,7 +75,7 @@ def command(
     log = set_up_log("info" if isinstance(reporter, LineReporter) and not context.json else "error", "text")
     try:
         with reporter if isinstance(reporter, LiveReporter) else nullcontext():
-            asyncio.run(_mine(server, threads or usable_cpus(), wait, reporter, through))
+            asyncio.run(_mine(server, threads or usable_cpus(), wait, reporter, proxy_client))
     except UnreachableServerError as error:
         raise UnreachableError(str(error)) from None
     finally:

@@ -28,7 +28,7 @@ _SECTIONS = {
 """The options in each section of the help. All other options are listed under "The process"."""
 
 
-class _Sectioned(click.Command):
+class _SectionedCommand(click.Command):
     """A command whose help groups its options into sections."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -42,7 +42,7 @@ class _Sectioned(click.Command):
             formatter.write_dl(list(left.values()))
 
 
-@click.command("node", cls=_Sectioned)
+@click.command("node", cls=_SectionedCommand)
 @common_options
 @click.option(
     "--mine",

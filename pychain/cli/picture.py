@@ -29,6 +29,6 @@ def save(figure: Figure, path: Path, title: str = "", source: str = "") -> None:
     """
     picture = BytesIO()
     ending = path.suffix.removeprefix(".")
-    told = {"Title": title, SOURCE_FIELDS[ending]: source} if source and ending in SOURCE_FIELDS else None
-    figure.savefig(picture, dpi=DPI, format=ending, metadata=told)
+    file_metadata = {"Title": title, SOURCE_FIELDS[ending]: source} if source and ending in SOURCE_FIELDS else None
+    figure.savefig(picture, dpi=DPI, format=ending, metadata=file_metadata)
     write_whole(path, picture.getvalue(), private=False)

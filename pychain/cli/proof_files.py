@@ -50,7 +50,7 @@ def earlier_proofs(context: Context, subjects: Sequence[Subject], new: Anchor | 
     """
     found: dict[Subject, Stamped] = {}
     for subject in subjects:
-        proof = _proof_in(subject.proof_file)
+        proof = _read_proof(subject.proof_file)
         if proof is not None and (new is None or (proof.transaction != new.transaction and proof.height <= new.height)):
             with suppress(StampError):
                 found[subject] = check_content(context.spec, proof, subject.digest)
@@ -70,11 +70,11 @@ def replace_proof(subject: Subject, proof: Proof) -> None:
     """Write a file's proof. An existing proof of another stamp is first copied to a backup file."""
     path = subject.proof_file
     if irreplaceable_content(path) is not None:
-        old = _proof_in(path)
+        old = _read_proof(path)
         if old is None or old.transaction != proof.transaction or old.digest != proof.digest:
-            aside = path.with_name(f"{subject.file.name}.{digest_of(path).hex()[:8]}{PROOF_SUFFIX}")
-            write_whole(aside.absolute(), path.read_bytes(), private=False, update=True)
-            note(f"The earlier {path} is kept as {aside}.")
+            backup = path.with_name(f"{subject.file.name}.{digest_of(path).hex()[:8]}{PROOF_SUFFIX}")
+            write_whole(backup.absolute(), path.read_bytes(), private=False, update=True)
+            note(f"The earlier {path} is kept as {backup}.")
     write_whole(path.absolute(), encode_proof(proof), private=False, update=True)
 
 
@@ -87,7 +87,7 @@ def require_own_headers(spec: ChainSpec, subjects: Sequence[Subject]) -> None:
                 raise StampError(f"{file} has the headers of another chain. Move it away, or give --whole-proofs")
 
 
-def _proof_in(path: Path) -> Proof | None:
+def _read_proof(path: Path) -> Proof | None:
     """Returns the proof stored at `path`, or None if the file is missing or malformed."""
     if not path.is_file():
         return None

@@ -50,16 +50,16 @@ def command(context: Context, method: str, arguments: tuple[str, ...], named: bo
         raise click.NoSuchOption(name, possibilities=get_close_matches(name, known, 1), ctx=here)
     words = [*arguments, *(text_of(sys.stdin.buffer.read()).splitlines() if stdin else [])]
 
-    given: dict[Place, str] = dict(map(_pair, words) if named else enumerate(words))
+    given: dict[ParameterKey, str] = dict(map(_split_named_argument, words) if named else enumerate(words))
 
     async def call(node: Client) -> Any:
-        values = {place: _value(word) for place, word in given.items()}
+        values = {key: _parse_argument(word) for key, word in given.items()}
         try:
             return await _call(node, method, values)
         except RefusedError as error:
             # Retry with the declared types. This is safe because the node executes nothing after a type error. The
             # types are not loaded up front, because that takes longer than the call.
-            typed = _typed(method, given, values) if error.code == WRONG_TYPE else values
+            typed = _match_declared_types(method, given, values) if error.code == WRONG_TYPE else values
             if typed == values:
                 raise
         return await _call(node, method, typed)
@@ -71,30 +71,31 @@ def command(context: Context, method: str, arguments: tuple[str, ...], named: bo
         print_json(result)
 
 
-Place = int | str
+ParameterKey = int | str
 """A parameter's position, or its name."""
 
 
-async def _call(node: Client, method: str, values: dict[Place, Any]) -> Any:
-    named = {place: value for place, value in values.items() if isinstance(place, str)}
+async def _call(node: Client, method: str, values: dict[ParameterKey, Any]) -> Any:
+    named = {key: value for key, value in values.items() if isinstance(key, str)}
     if named:
         return await node.call_named(method, named, timeout_s=None)
     return await node.call(method, *values.values(), timeout_s=None)
 
 
-def _typed(method: str, given: dict[Place, str], values: dict[Place, Any]) -> dict[Place, Any]:
+def _match_declared_types(
+    method: str, given: dict[ParameterKey, str], values: dict[ParameterKey, Any]
+) -> dict[ParameterKey, Any]:
     """Returns `values`, using the original text for each value that does not match its parameter's declared type."""
     known = methods().get(method)
-    types: dict[Place, Any] = {}
+    types: dict[ParameterKey, Any] = {}
     for position, parameter in enumerate(known.parameters if known else ()):
         types[position] = types[parameter.name] = parameter.type
     return {
-        place: given[place] if place in types and not _fits(value, types[place]) else value
-        for place, value in values.items()
+        key: given[key] if key in types and not _has_type(value, types[key]) else value for key, value in values.items()
     }
 
 
-def _fits(value: Any, annotation: Any) -> bool:
+def _has_type(value: Any, annotation: Any) -> bool:
     try:
         msgspec.convert(value, annotation)
     except msgspec.ValidationError:
@@ -102,14 +103,14 @@ def _fits(value: Any, annotation: Any) -> bool:
     return True
 
 
-def _pair(word: str) -> tuple[str, str]:
+def _split_named_argument(word: str) -> tuple[str, str]:
     name, equals, value = word.partition("=")
     if not equals:
         raise click.UsageError(f"'{word}' is not NAME=VALUE")
     return name, value
 
 
-def _value(word: str) -> Any:
+def _parse_argument(word: str) -> Any:
     """Parse an argument as JSON. Returns the text unchanged if it is not JSON, or is a long hex string."""
     if word.isalnum() and len(word) > MAX_NUMBER_CHARACTERS:
         return word

@@ -29,7 +29,7 @@ _MAX_LINE_BYTES = 4 * MAX_SECRET_CHARACTERS + 10
 STANDARD_INPUT = ("-", "/dev/stdin")
 TRIES = 3
 """Number of attempts at the password prompt."""
-_MARK = "\ufeff"
+_BOM = "\ufeff"
 """The byte order mark, which some editors write before a text."""
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -53,11 +53,11 @@ passphrase_option: Callable[[Command], Command] = click.option(
 
 def get_password(file: str | None) -> str:
     """Returns the password for a new wallet: from `file`, or else PYCHAIN_PASSWORD, or else typed twice at a prompt."""
-    text = _given(file)
+    text = _read_supplied_password(file)
     if text is None:
         _require_terminal(f"a password is needed: give --password-file or set {PASSWORD_VARIABLE}")
-        text = _ask("Password of the new wallet", twice=True)
-    return _chosen(text)
+        text = _prompt_hidden("Password of the new wallet", twice=True)
+    return _normalise_new_password(text)
 
 
 def get_new_password(file: str | None) -> str:
@@ -67,8 +67,8 @@ def get_new_password(file: str | None) -> str:
     """
     if file is None:
         _require_terminal("a new password is needed: give --new-password-file")
-        return _chosen(_ask("New password", twice=True))
-    return _chosen(read_line(file, "password"))
+        return _normalise_new_password(_prompt_hidden("New password", twice=True))
+    return _normalise_new_password(read_line(file, "password"))
 
 
 def opened(wallet: SealedWallet, file: str | None) -> tuple[OpenWallet, str]:
@@ -77,16 +77,16 @@ def opened(wallet: SealedWallet, file: str | None) -> tuple[OpenWallet, str]:
     The password comes from `file`, from PYCHAIN_PASSWORD, or from a prompt with TRIES attempts. Raises
     WrongPasswordError if it is wrong.
     """
-    text = _given(file)
+    text = _read_supplied_password(file)
     if text is not None:
-        return _opened(wallet, text)
+        return _try_candidates(wallet, text)
     _require_terminal(f"a password is needed: give --password-file or set {PASSWORD_VARIABLE}")
     for _ in range(TRIES - 1):
         try:
-            return _opened(wallet, _ask("Password"))
+            return _try_candidates(wallet, _prompt_hidden("Password"))
         except WrongPasswordError:
             click.echo("Wrong password; try again.", err=True)
-    return _opened(wallet, _ask("Password"))
+    return _try_candidates(wallet, _prompt_hidden("Password"))
 
 
 def password_of(wallet: SealedWallet, file: str | None) -> str:
@@ -97,11 +97,11 @@ def password_of(wallet: SealedWallet, file: str | None) -> str:
     """
     if wallet.box is None:
         return ""
-    text = _given(file)
+    text = _read_supplied_password(file)
     if text is None:
         return opened(wallet, file)[1]
-    meant = _readings(text)
-    return meant[0] if len(meant) == 1 else _opened(wallet, text)[1]
+    candidates = _password_candidates(text)
+    return candidates[0] if len(candidates) == 1 else _try_candidates(wallet, text)[1]
 
 
 def get_passphrase(file: str | None) -> str:
@@ -110,7 +110,7 @@ def get_passphrase(file: str | None) -> str:
         return ""
     text = read_line(file, "passphrase")
     passphrase = checked(text, "passphrase")
-    if text.startswith(_MARK):
+    if text.startswith(_BOM):
         click.echo(
             "warning: the byte order mark before the passphrase is ignored. Earlier versions included it, so if your "
             "wallet is missing, put a second byte order mark before the passphrase",
@@ -139,7 +139,7 @@ def read_line(file: str, what: str) -> str:
     with secret_input(file, what) as source:
         while line := source.readline(_MAX_LINE_BYTES):
             text = line.decode("utf-8", "surrogateescape").rstrip("\r\n")
-            if text.removeprefix(_MARK):
+            if text.removeprefix(_BOM):
                 return text
     raise is_empty(file, what)
 
@@ -178,25 +178,25 @@ def is_terminal() -> bool:
     return sys.stdin is not None and sys.stdin.isatty()
 
 
-def _given(file: str | None) -> str | None:
+def _read_supplied_password(file: str | None) -> str | None:
     """Returns the raw password from `file` or PYCHAIN_PASSWORD, or None if it must be prompted for."""
     return os.environ.get(PASSWORD_VARIABLE) or None if file is None else read_line(file, "password")
 
 
-def _chosen(text: str) -> str:
+def _normalise_new_password(text: str) -> str:
     """Validate a new password and strip it, because files often gain whitespace by accident."""
     return checked(text, "password").strip()
 
 
-def _readings(text: str) -> list[str]:
+def _password_candidates(text: str) -> list[str]:
     """Returns the candidate forms of an existing password: stripped first, then as earlier versions read it."""
-    plain = text.removeprefix(_MARK)
+    plain = text.removeprefix(_BOM)
     return [each for each in dict.fromkeys((plain.strip(), plain, text[:MAX_SECRET_CHARACTERS])) if each]
 
 
-def _opened(wallet: SealedWallet, text: str) -> tuple[OpenWallet, str]:
+def _try_candidates(wallet: SealedWallet, text: str) -> tuple[OpenWallet, str]:
     """Try each candidate form of the password, and return the decrypted wallet with the form that worked."""
-    for password in _readings(text):
+    for password in _password_candidates(text):
         try:
             return wallet.unlock(password), password
         except WrongPasswordError:
@@ -210,6 +210,6 @@ def _require_terminal(otherwise: str) -> None:
         raise ConfigError(otherwise)
 
 
-def _ask(prompt: str, *, twice: bool = False) -> str:
+def _prompt_hidden(prompt: str, *, twice: bool = False) -> str:
     answer: str = click.prompt(prompt, hide_input=True, confirmation_prompt=twice, err=True)
     return answer

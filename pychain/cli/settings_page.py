@@ -32,7 +32,7 @@ def page() -> str:
     rows = []
     for field in structs.fields(Options):
         default = (
-            f"`{_written(field.default)}`"
+            f"`{_format_default(field.default)}`"
             if isinstance(field.default, (int, float, str)) and field.default != ""
             else ""
         )
@@ -52,6 +52,6 @@ def field_texts(cls: type) -> dict[str, str]:
     return texts
 
 
-def _written(value: object) -> str:
+def _format_default(value: object) -> str:
     """Format a default value for the table, with booleans in lower case as in TOML."""
     return str(value).lower() if isinstance(value, bool) else str(value)

@@ -128,7 +128,7 @@ def command(
     stamp, subjects = subjects_of(files)
     fee_choice = FeeChoice.from_options(fee, target, max_fee)
     if no_wait and txid is None:
-        _show(context, _send(context, name, label, stamp, fee_choice, password_file, yes=yes), stamp)
+        _print_stamp(context, _send_stamp(context, name, label, stamp, fee_choice, password_file, yes=yes), stamp)
         return
     if not force and not no_wait:
         _refuse_existing(subjects)
@@ -142,15 +142,17 @@ def command(
     if shared_headers:
         require_own_headers(context.spec, subjects)
     if txid is None:
-        txid = _send(context, name, label, stamp, fee_choice, password_file, yes=yes)
-        note(f"Sent. Waiting for the block; if this ends early: {_later([*map(str, files)], txid, force=force)}")
-    anchor = context.ask(lambda node: _anchor(context, node, txid, confirmations, headers=not no_headers))
-    _check(context, anchor, subjects)
+        txid = _send_stamp(context, name, label, stamp, fee_choice, password_file, yes=yes)
+        note(
+            f"Sent. Waiting for the block; if this ends early: {_resume_command([*map(str, files)], txid, force=force)}"
+        )
+    anchor = context.ask(lambda node: _wait_for_anchor(context, node, txid, confirmations, headers=not no_headers))
+    _verify_proofs(context, anchor, subjects)
     if anchor.headers is None and not no_headers:
         note(f"The chain has over {MAX_HEADERS:,} blocks: these proofs need a node to check.")
     kept |= earlier_proofs(context, [each for each in subjects if each not in kept], anchor)
-    _write(context, anchor, [each for each in subjects if each not in kept], shared_headers=shared_headers)
-    _show(context, txid, stamp, (decode_header(anchor.header).hash, anchor.height), subjects, kept)
+    _write_proofs(context, anchor, [each for each in subjects if each not in kept], shared_headers=shared_headers)
+    _print_stamp(context, txid, stamp, (decode_header(anchor.header).hash, anchor.height), subjects, kept)
 
 
 def _check_options(*, no_wait: bool, txid: str | None, layouts: int) -> None:
@@ -186,14 +188,14 @@ def _would_be_too_large(context: Context, proofs: int, coming_blocks: int) -> bo
     return True
 
 
-def _later(names: Sequence[str], txid: str, *, force: bool) -> str:
+def _resume_command(names: Sequence[str], txid: str, *, force: bool) -> str:
     """Returns the command that writes the proofs of a stamp that was sent."""
     if len(names) > _MAX_NAMES_SHOWN:
         return f"run the same command with --txid {txid}"
     return " ".join(["pychain", "stamp", *map(shell_path, names), *["--force"] * force, "--txid", txid])
 
 
-def _send(
+def _send_stamp(
     context: Context,
     name: str,
     label: str | None,
@@ -217,13 +219,13 @@ def _send(
     return pay(context, sender, signer_for(context, name, sender, password_file), payment).txid
 
 
-async def _anchor(context: Context, node: Client, txid: str, confirmations: int, *, headers: bool) -> Anchor:
+async def _wait_for_anchor(context: Context, node: Client, txid: str, confirmations: int, *, headers: bool) -> Anchor:
     """Wait until the stamp's transfer has enough confirmations, and fetch the data for its proofs."""
     await require_same_chain(node, context.spec)
     return await anchor_of(node, await wait_until_mined(node, txid, confirmations), headers=headers)
 
 
-def _check(context: Context, anchor: Anchor, subjects: Sequence[Subject]) -> None:
+def _verify_proofs(context: Context, anchor: Anchor, subjects: Sequence[Subject]) -> None:
     """Verify each proof before it is written. The headers are the same for all proofs, so they are checked once."""
     for subject in subjects:
         try:
@@ -235,7 +237,7 @@ def _check(context: Context, anchor: Anchor, subjects: Sequence[Subject]) -> Non
         check_offline(context.settings.load_rulebook(), proof, subjects[0].digest, int(time.time()))
 
 
-def _write(context: Context, anchor: Anchor, subjects: Sequence[Subject], *, shared_headers: bool) -> None:
+def _write_proofs(context: Context, anchor: Anchor, subjects: Sequence[Subject], *, shared_headers: bool) -> None:
     """Writes the proofs. A shared file of headers is written first, so that no proof is ever without its headers."""
     if anchor.headers is not None and shared_headers:
         for file in dict.fromkeys(headers_file(context.spec, each.proof_file.absolute()) for each in subjects):
@@ -250,11 +252,11 @@ def _show_kept(context: Context, subjects: Sequence[Subject], kept: Mapping[Subj
     """Shows the first file's earlier stamp as the result, because all files had one and nothing was sent."""
     first = kept[subjects[0]]
     stamp = decode_memo(first.transfer.memo)
-    _show(context, hash_hex(first.transfer.txid), stamp, (first.header.hash, first.height), subjects, kept)
+    _print_stamp(context, hash_hex(first.transfer.txid), stamp, (first.header.hash, first.height), subjects, kept)
     note("Nothing was sent.")
 
 
-def _show(
+def _print_stamp(
     context: Context,
     txid: str,
     stamp: Stamp,

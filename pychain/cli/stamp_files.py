@@ -26,13 +26,13 @@ def chosen_files(names: Sequence[str], list_file: str | None) -> list[Path]:
             raise click.UsageError(f"{list_file} is not a list of names: save it as UTF-8, with one name on each line")
         names = [*names, *[os.fsdecode(line) for line in lines if line.strip()]]
     paths = [Path(name) for name in dict.fromkeys(names)]
-    files = [file for path in paths for file in (_below(path) if path.is_dir() else [path])]
+    files = [file for path in paths for file in (_walk_files(path) if path.is_dir() else [path])]
     if not files:
         raise click.UsageError("there is no file to stamp: name a FILE, or a directory that has files")
     return list(dict.fromkeys(files))
 
 
-def _below(directory: Path) -> Iterator[Path]:
+def _walk_files(directory: Path) -> Iterator[Path]:
     """Yields the regular files below a directory in sorted order, and reports hidden and special files as skipped."""
     for path in sorted(directory.iterdir()):
         if path.name.startswith("."):
@@ -40,6 +40,6 @@ def _below(directory: Path) -> Iterator[Path]:
         elif path.is_file():
             yield path
         elif path.is_dir() and not path.is_symlink():
-            yield from _below(path)
+            yield from _walk_files(path)
         else:
             note(f"Left out {path}, because it is not a regular file.")

@@ -32,7 +32,7 @@ def command(context: Context) -> None:
     warnings = "; ".join(filter(None, [context.outdated_node(), chain.warnings]))
     explorer = context.endpoint().url
     if context.json:
-        facts = _for_programs(chain, network, mining, mempool)
+        facts = _status_json(chain, network, mining, mempool)
         print_json(facts | {"warnings": warnings, "explorer": explorer, "datadir": str(context.datadir)})
     else:
         age = max(0, int(time.time()) - chain.time)
@@ -42,7 +42,7 @@ def command(context: Context) -> None:
                 ("height", f"{chain.blocks:,}, last block {format_span(age)} ago"),
                 ("sync", describe_sync(chain)),
                 ("peers", f"{network.connections_out} out, {network.connections_in} in"),
-                ("mining", _mining(mining)),
+                ("mining", _describe_mining(mining)),
                 ("mempool", f"{mempool.size:,} transfers, {mempool.bytes:,} bytes"),
                 ("explorer", explorer),
                 ("warnings", warnings or "none"),
@@ -58,14 +58,14 @@ def describe_sync(chain: ChainInfo) -> str:
     return f"{chain.verificationprogress:.2%}, block {chain.blocks:,} of {chain.headers:,}{left}"
 
 
-def _mining(mining: MiningInfo) -> str:
+def _describe_mining(mining: MiningInfo) -> str:
     if mining.miningaddress is None:
         return "off"
     how = format_hash_rate(mining.hashespersec) if mining.threads else "by other programs"
     return f"{how}, to {mining.miningaddress}"
 
 
-def _for_programs(chain: ChainInfo, network: Connections, mining: MiningInfo, mempool: MempoolInfo) -> dict[str, Any]:
+def _status_json(chain: ChainInfo, network: Connections, mining: MiningInfo, mempool: MempoolInfo) -> dict[str, Any]:
     return {
         "network": chain.chain,
         "height": chain.blocks,

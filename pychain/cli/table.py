@@ -57,21 +57,21 @@ Widths = dict[Column, int]
 
 def table_lines(columns: Sequence[Column], width: int | None) -> Iterator[str]:
     """Yields the lines of a table, heading first. `width` is the screen's width, or None for no limit."""
-    widths = {column: column.width for column in columns} if width is None else _fit(columns, width)
+    widths = {column: column.width for column in columns} if width is None else _fit_columns(columns, width)
     rows = range(len(columns[0].cells))
     if widths is None:
         for row in rows:
             yield from facts_lines(((column.title, column.cells[row]) for column in columns), width)
             yield ""
         return
-    if heading := _line({column: column.title for column in widths}, widths):
+    if heading := _format_line({column: column.title for column in widths}, widths):
         yield click.style(heading, bold=True)
     notes = [column for column in columns if column.is_note and column not in widths]
     for row in rows:
         wrapped = {column: _wrap(column, column.cells[row], size) for column, size in widths.items()}
         for number in range(max(map(len, wrapped.values()))):
             part = slice(number, number + 1)
-            yield _line({column: "".join(lines[part]) for column, lines in wrapped.items()}, widths)
+            yield _format_line({column: "".join(lines[part]) for column, lines in wrapped.items()}, widths)
         yield from facts_lines(((f"  {note.title}", note.cells[row]) for note in notes if note.cells[row]), width)
 
 
@@ -114,7 +114,7 @@ def _wrap(column: Column, text: str, width: int) -> list[str]:
     return [text] if cell_len(text) <= width else wrap(text, width)  # blanks at the beginning of a cell indent it
 
 
-def _line(texts: dict[Column, str], widths: Widths) -> str:
+def _format_line(texts: dict[Column, str], widths: Widths) -> str:
     cells = []
     for column, text in texts.items():
         blanks = " " * (widths[column] - cell_len(text))
@@ -122,10 +122,10 @@ def _line(texts: dict[Column, str], widths: Widths) -> str:
     return (" " * GAP).join(cells).rstrip()
 
 
-def _fit(columns: Sequence[Column], width: int) -> Widths | None:
+def _fit_columns(columns: Sequence[Column], width: int) -> Widths | None:
     """Choose the columns and their widths for a screen of `width`. Returns None if the table cannot fit."""
     widths: Widths = {}
-    for shown in _choices(columns):
+    for shown in _column_sets(columns):
         widths = {column: column.width for column in shown}
         ids = [column for column in shown if column.is_id and column.width > LEAST_ID]
         while _excess(widths, width) > 0 and ids:
@@ -143,7 +143,7 @@ def _fit(columns: Sequence[Column], width: int) -> Widths | None:
     return widths if widths[widest] >= LEAST_TEXT else None
 
 
-def _choices(columns: Sequence[Column]) -> Iterator[list[Column]]:
+def _column_sets(columns: Sequence[Column]) -> Iterator[list[Column]]:
     """Yields ever smaller sets of columns: all, all except notes, and then without one more spare column each time."""
     yield [*columns]
     shown = [column for column in columns if not column.is_note]

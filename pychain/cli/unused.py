@@ -13,7 +13,7 @@ def refuse_unused(reason: str, *names: str) -> None:
 
     reason: completes "--option cannot be used ...".
     """
-    if given := _given(names):
+    if given := _given_options(names):
         raise click.UsageError(f"{' and '.join(given)} cannot be used {reason}")
 
 
@@ -22,11 +22,11 @@ def warn_unused(reason: str, *names: str) -> None:
 
     reason: completes "--option has no effect ...".
     """
-    for option in _given(names):
+    for option in _given_options(names):
         warn(f"{option} has no effect {reason}")
 
 
-def _given(names: tuple[str, ...]) -> list[str]:
+def _given_options(names: tuple[str, ...]) -> list[str]:
     """Returns the option strings of those parameters in `names` that were given on the command line."""
     ctx = click.get_current_context()
     options = {parameter.name: parameter.opts[0] for parameter in ctx.command.params}

@@ -64,9 +64,9 @@ def command(context: Context, file: str, proof_file: str | None, offline: bool) 
         proof = decode_proof(opened.read(MAX_PROOF_BYTES + 1))
     _require_network(context, proof)
     if offline and proof.headers is None:
-        proof = replace(proof, headers=_headers_beside(context, Path(proof_file)))
-    verdict = _offline(context, proof, digest) if offline else _against_node(context, proof, digest)
-    _show(context, file, digest, verdict, offline=offline)
+        proof = replace(proof, headers=_read_shared_headers(context, Path(proof_file)))
+    verdict = _verify_offline(context, proof, digest) if offline else _verify_against_node(context, proof, digest)
+    _print_verdict(context, file, digest, verdict, offline=offline)
 
 
 def _require_network(context: Context, proof: Proof) -> None:
@@ -78,7 +78,7 @@ def _require_network(context: Context, proof: Proof) -> None:
     raise StampError(f"the proof is for {theirs}, not for '{context.spec.name}'; select it with --network")
 
 
-def _headers_beside(context: Context, proof_file: Path) -> bytes | None:
+def _read_shared_headers(context: Context, proof_file: Path) -> bytes | None:
     """Returns the contents of the shared headers file next to a proof, or None if there is no such file."""
     try:
         with headers_file(context.spec, proof_file).open("rb") as opened:
@@ -87,7 +87,7 @@ def _headers_beside(context: Context, proof_file: Path) -> bytes | None:
         return None
 
 
-def _offline(context: Context, proof: Proof, digest: bytes) -> _Verdict:
+def _verify_offline(context: Context, proof: Proof, digest: bytes) -> _Verdict:
     """Verify a proof by its own header chain, without a node."""
     total = len(proof.headers or b"") // HEADER_BYTES
     with progress("checking", "headers") as bar:
@@ -98,7 +98,7 @@ def _offline(context: Context, proof: Proof, digest: bytes) -> _Verdict:
     return _Verdict(stamped, placed.median_time, placed.confirmations, placed.work_on_top)
 
 
-def _against_node(context: Context, proof: Proof, digest: bytes) -> _Verdict:
+def _verify_against_node(context: Context, proof: Proof, digest: bytes) -> _Verdict:
     """Verify a proof's content, and check that its block is in the node's active chain at the stated height."""
     stamped = check_content(context.spec, proof, digest)
     block_hash = hash_hex(stamped.header.hash)
@@ -120,7 +120,7 @@ def _against_node(context: Context, proof: Proof, digest: bytes) -> _Verdict:
     return context.ask(ask)
 
 
-def _show(context: Context, file: str, digest: bytes, verdict: _Verdict, *, offline: bool) -> None:
+def _print_verdict(context: Context, file: str, digest: bytes, verdict: _Verdict, *, offline: bool) -> None:
     transfer, header = verdict.stamped.transfer, verdict.stamped.header
     sender = encode_address(context.spec.hrp, transfer.sender)
     if context.json:
@@ -153,13 +153,13 @@ def _show(context: Context, file: str, digest: bytes, verdict: _Verdict, *, offl
             ("block time", moment(header.time)),
             ("median time", f"{moment(verdict.median_time)} (of the last 11 blocks)"),
             ("confirmations", f"{verdict.confirmations:,}"),
-            ("work on top", f"{verdict.work_on_top:.3g} hashes: {_effort(verdict.work_on_top)}"),
-            ("checked", _checked(context.spec, verdict) if offline else "against the node's chain"),
+            ("work on top", f"{verdict.work_on_top:.3g} hashes: {_describe_work(verdict.work_on_top)}"),
+            ("checked", _describe_offline_check(context.spec, verdict) if offline else "against the node's chain"),
         ]
     )
 
 
-def _checked(spec: ChainSpec, verdict: _Verdict) -> str:
+def _describe_offline_check(spec: ChainSpec, verdict: _Verdict) -> str:
     """Describe what an offline check has established.
 
     Upgrades are signalled in coinbases, which headers do not contain, so the text has a caveat after a hard fork.
@@ -170,7 +170,7 @@ def _checked(spec: ChainSpec, verdict: _Verdict) -> str:
     return f"{text}: only a node can tell whether they follow the new rules of block {passed[-1]:,}" if passed else text
 
 
-def _effort(work: int) -> str:
+def _describe_work(work: int) -> str:
     """Describe how long one ASIC would need to redo `work` hashes."""
     seconds = work / ASIC_HASHES_PER_S
     for unit, length in (("years", 365 * 86400), ("days", 86400), ("hours", 3600), ("minutes", 60), ("seconds", 1)):

@@ -24,7 +24,7 @@ MISTAKES: list[tuple[list[str], str]] = [
     (["chain", "nonsense"], "no such command 'nonsense'; see `pychain chain --help`"),
     (["chain", "block"], "missing argument 'HEIGHT|HASH|tip'; see `pychain chain block --help`"),
     (["chain", "block", "-1"], "negative numbers"),
-    (["chain", "block", "newest"], "'newest' is not 64 hex digits; a height, tip or genesis would do too"),
+    (["chain", "block", "newest"], "'newest' is not 64 hex digits; give a hash, a height"),
     (["chain", "block", "9" * 30], "is not 64 hex digits"),
     (["chain", "tx", ""], "'' is not 64 hex digits"),
     (["chain", "tx", "5f1c00…009d2e"], "--json"),
@@ -100,7 +100,7 @@ def test_without_a_node_it_is_exit_code_3(shell: Shell, words: list[str], tmp_pa
 def test_a_silent_program_on_the_port_of_a_killed_node_is_no_node(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pychain.cli.context._PATIENCE_S", 0.1)
+    monkeypatch.setattr("pychain.cli.context._PROBE_TIMEOUT_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         ready = {"api": f"http://127.0.0.1:{silent.getsockname()[1]}", "network": "dev"}
         (tmp_path / "ready.json").write_text(json.dumps(ready))

@@ -18,7 +18,7 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_spec
-from pychain.cli.mempool import best
+from pychain.cli.mempool import fetch_top_transfers
 from pychain.client import Client
 from pychain.client.results import MempoolPage, PagedEntry
 from pychain.wallet.keys import dev_key
@@ -92,9 +92,9 @@ def test_only_the_shown_part_of_a_mempool_is_fetched() -> None:
     node.mempool_page = AsyncMock(
         side_effect=lambda offset, limit: MempoolPage(1200, 0, 0, 0, transactions=entries[offset : offset + limit])
     )
-    assert asyncio.run(best(node, 700)).transactions == entries[:700]
+    assert asyncio.run(fetch_top_transfers(node, 700)).transactions == entries[:700]
     assert [call.args for call in node.mempool_page.await_args_list] == [(0, 500), (500, 200)]
-    assert asyncio.run(best(node, 5000)).transactions == entries
+    assert asyncio.run(fetch_top_transfers(node, 5000)).transactions == entries
 
 
 def test_branches_and_their_check(shell: Shell, node: Daemon) -> None:
@@ -246,7 +246,7 @@ def test_a_node_mines_to_ones_own_wallet(
 
 def test_mining_needs_somebody_to_mine_for(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     shell = Shell(capsys, "--network", "race", "--datadir", str(tmp_path / "node"))
-    assert "make one with `pychain wallet create --network race --datadir" in shell.fails(2, "node", "--mine")
+    assert "`pychain wallet create --network race --datadir" in shell.fails(2, "node", "--mine")
     assert "mine: " in shell.fails(2, "node", "--mine", MINER), "an address of another network"
 
 

@@ -99,7 +99,7 @@ def test_a_change_that_happened_is_told_and_no_other(
     if "terminal" in name:  # where the words are shown first, unless they are for play money
         monkeypatch.setattr(offline, "_options", ("--network", "test", *offline._options[2:]))
         monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True))
-        monkeypatch.setattr(create, "_have_it_written_down", lambda _mnemonic: None)
+        monkeypatch.setattr(create, "_confirm_phrase_backup", lambda _mnemonic: None)
 
     def attempt(disk: Disk) -> Result:
         disk.install(monkeypatch)

@@ -51,13 +51,13 @@ class Sample:
         keys = [PrivateKey(sha256(i.to_bytes(4, "little")).digest()) for i in range(transfers)]
         self._accounts = Accounts({key.public_key: RICH for key in keys})
         pairs = zip(keys, [*keys[1:], keys[0]], strict=True)
-        self.raw = self._mined([self._transfer(payer, payee.public_key) for payer, payee in pairs]).raw
+        self.raw = self._mine_block([self._sign_transfer(payer, payee.public_key) for payer, payee in pairs]).raw
 
-    def _transfer(self, payer: PrivateKey, recipient: bytes) -> Transfer:
+    def _sign_transfer(self, payer: PrivateKey, recipient: bytes) -> Transfer:
         body = transfer_body(payer.public_key, 0, recipient, 1, FEE, b"")
         return decode_transfer(body + payer.sign(signing_message(self.spec.genesis_hash, body)))
 
-    def _mined(self, transfers: list[Transfer]) -> Block:
+    def _mine_block(self, transfers: list[Transfer]) -> Block:
         spec, parent = self.spec, self.spec.genesis.header
         coinbase = new_coinbase(1, bytes(32), subsidy(spec, 1) + FEE * len(transfers), bytes(32))
         transactions: list[Transaction] = [coinbase, *transfers]

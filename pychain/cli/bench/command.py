@@ -59,7 +59,7 @@ def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Pat
     the results, so the load average is shown too. For mining kernels, `cycles` is the CPU cycles per hash, and `of
     bound` compares that with the minimum that this CPU allows (docs/kernels.md).
     """
-    draw = None if plot is None else _drawing(plot)
+    draw = None if plot is None else _make_plotter(plot)
     cpu, at_start = native.cpu(), load()
     plan = Plan(list(dict.fromkeys(suites)) or list(SUITES))
     with shown(plan.size) as begin:
@@ -70,10 +70,10 @@ def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Pat
     if context.json:
         print_json(report)
     else:
-        _print(report)
+        _print_report(report)
 
 
-def _drawing(path: Path) -> Callable[[Report], None]:
+def _make_plotter(path: Path) -> Callable[[Report], None]:
     """Returns a function that plots a report to `path`.
 
     Raises UsageError if plotting is not possible, so that the user learns this before minutes of measuring.
@@ -92,7 +92,7 @@ def _title(report: Report) -> str:
     return f"{report.cpu}, one thread ({report.compiler}{busy})"
 
 
-def _print(report: Report) -> None:
+def _print_report(report: Report) -> None:
     print_facts(
         [
             ("processor", report.cpu),
@@ -104,11 +104,11 @@ def _print(report: Report) -> None:
     )
     table: list[list[str]] = []
     for benchmark, rows in groupby(report.rows, key=lambda row: row.benchmark):
-        table += [[""] * len(COLUMNS), [benchmark, *[""] * (len(COLUMNS) - 1)], *map(_cells, rows)]
+        table += [[""] * len(COLUMNS), [benchmark, *[""] * (len(COLUMNS) - 1)], *map(_format_row, rows)]
     print_table(COLUMNS, table, right=COLUMNS[1:], spare=["spread", "cycles", "of bound"])
 
 
-def _cells(row: Row) -> list[str]:
+def _format_row(row: Row) -> list[str]:
     against = (
         ("hashlib", row.ratio_to_hashlib)
         if row.ratio_to_hashlib is not UNSET

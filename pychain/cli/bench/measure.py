@@ -26,14 +26,14 @@ def measure(work: Callable[[int], object], units: int, seconds: float) -> Rate:
 
     work: `work(n)` processes n * `units` units.
     """
-    amount, elapsed = 1, _time(work, 1)
+    amount, elapsed = 1, _cpu_seconds(work, 1)
     share = seconds / REPEATS
     # Calibrate n first, because a very short run is too imprecise to extrapolate from.
     while elapsed < share / 4:
         amount *= max(2, min(16, int(share / max(elapsed, 1e-9)) // 2))
-        elapsed = _time(work, amount)
+        elapsed = _cpu_seconds(work, amount)
     amount = max(1, int(amount * share / elapsed))
-    rates = [units * amount / _time(work, amount) for _ in range(REPEATS)]
+    rates = [units * amount / _cpu_seconds(work, amount) for _ in range(REPEATS)]
     return Rate(statistics.median(rates), min(rates), max(rates))
 
 
@@ -42,7 +42,7 @@ def load() -> float | None:
     return round(os.getloadavg()[0], 2) if hasattr(os, "getloadavg") else None
 
 
-def _time(work: Callable[[int], object], amount: int) -> float:
+def _cpu_seconds(work: Callable[[int], object], amount: int) -> float:
     begin = time.thread_time_ns()
     work(amount)
     return (time.thread_time_ns() - begin) / NS

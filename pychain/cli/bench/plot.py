@@ -28,7 +28,7 @@ def draw(path: Path, rows: list[Row], title: str) -> None:
     figure.suptitle(title, fontsize=10, color=FAINT)
     grid = figure.subplots(len(panels), 1, squeeze=False, height_ratios=heights)
     for (unit, lines), axes in zip(panels.items(), grid[:, 0], strict=True):
-        _panel(axes, unit, lines)
+        _draw_panel(axes, unit, lines)
     save(figure, path)
 
 
@@ -37,9 +37,9 @@ def _lines(rows: list[Row]) -> list[Row | str]:
     return [line for benchmark, group in groupby(rows, key=lambda row: row.benchmark) for line in (benchmark, *group)]
 
 
-def _panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
+def _draw_panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
     """Draw one panel: a bar with an error range for each row, and a heading for each benchmark name."""
-    rows = {place: line for place, line in enumerate(lines) if isinstance(line, Row)}
+    rows = {position: line for position, line in enumerate(lines) if isinstance(line, Row)}
     rates = [row.median for row in rows.values()]
     errors = [[row.median - row.min for row in rows.values()], [row.max - row.median for row in rows.values()]]
     colours = [KERNEL if ":" in row.name else BASELINE for row in rows.values()]
@@ -55,17 +55,17 @@ def _panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
     axes.grid(axis="x", color=BASELINE, linewidth=0.5, alpha=0.6)
     axes.set_axisbelow(True)
     axes.spines[:].set_visible(False)
-    for place, row in rows.items():
+    for position, row in rows.items():
         axes.annotate(
-            _label(row), (row.max, place), (6, 0), textcoords="offset points", va="center", fontsize=SMALL, color=INK
+            _label(row), (row.max, position), (6, 0), textcoords="offset points", va="center", fontsize=SMALL, color=INK
         )
     heading = {"transform": axes.get_yaxis_transform(), "va": "center", "weight": "bold", "fontsize": 9.5, "color": INK}
-    for place, line in enumerate(lines):
+    for position, line in enumerate(lines):
         if not isinstance(line, Row):
-            axes.text(0, place, line, heading)
+            axes.text(0, position, line, heading)
 
 
 def _label(row: Row) -> str:
     ratios = [(row.ratio_to_hashlib, "hashlib"), (row.ratio_to_libsodium, "libsodium")]
-    told = [f"{short(ratio)} x {name}" for ratio, name in ratios if ratio is not UNSET and ratio != 1]
-    return ", ".join([short(row.median), *told])
+    comparisons = [f"{short(ratio)} x {name}" for ratio, name in ratios if ratio is not UNSET and ratio != 1]
+    return ", ".join([short(row.median), *comparisons])

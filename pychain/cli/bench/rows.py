@@ -49,16 +49,16 @@ class Plan:
             limits: dict[tuple[str, str], native.SearchBound] = {}
             for case in cases:
                 begin(case)
-                with _in_use(case):
+                with _using_kernel(case):
                     rates[case.benchmark, case.name] = measure(case.work, case.units, seconds)
                     limit = native.search_bound(case.name) if case.searches else None
                     if limit is not None:
                         limits[case.benchmark, case.name] = limit
-            rows += [_row(case, suite, cases[0], rates, limits) for case in cases]
+            rows += [_build_row(case, suite, cases[0], rates, limits) for case in cases]
         return rows
 
 
-def _row(
+def _build_row(
     case: Case,
     suite: Suite,
     first: Case,
@@ -99,7 +99,7 @@ def _row(
 
 
 @contextmanager
-def _in_use(case: Case) -> Iterator[None]:
+def _using_kernel(case: Case) -> Iterator[None]:
     """Select the case's native kernel inside the `with` block, and restore the previous kernels afterwards."""
     if not case.kernel:
         yield

@@ -77,25 +77,25 @@ def _mining() -> Iterator[Case]:
 
         return work
 
-    def searched(search: Callable[[bytes, int, int, int], object]) -> Work:
+    def search_workload(search: Callable[[bytes, int, int, int], object]) -> Work:
         def work(count: int) -> None:
             for start in range(0, count, SLICE):
                 search(HEADER, 0, 0, min(SLICE, count - start))
 
         return work
 
-    def rolled(count: int) -> None:
+    def search_rolling_versions(count: int) -> None:
         for start in range(0, count, SLICE // native.MAX_VERSIONS):
             nonces = min(SLICE // native.MAX_VERSIONS, count - start)
             native.search_rolling(HEADER, range(native.MAX_VERSIONS), 0, 0, nonces)
 
     yield Case("mining", HASHLIB, "hashes/s", loop(_hashlib_double))
-    yield Case("mining", REFERENCE, "hashes/s", searched(reference.search))
+    yield Case("mining", REFERENCE, "hashes/s", search_workload(reference.search))
     yield Case("mining", PYTHON, "hashes/s", loop(_python_double))
     together = f"mining, {native.MAX_VERSIONS} versions"
     for case in (
-        *_of_kernels("sha256:", "mining", "hashes/s", searched(native.search)),
-        *_of_kernels("sha256:", together, "hashes/s", rolled, native.MAX_VERSIONS),
+        *_kernel_cases("sha256:", "mining", "hashes/s", search_workload(native.search)),
+        *_kernel_cases("sha256:", together, "hashes/s", search_rolling_versions, native.MAX_VERSIONS),
     ):
         yield case._replace(searches=True)
 
@@ -111,31 +111,33 @@ def _hashing() -> Iterator[Case]:
 
         return work
 
-    def batched(door: ModuleType, size: int) -> Work:
+    def batch_workload(backend: ModuleType, size: int) -> Work:
         buffer, offsets = bytes(size * MESSAGE_BYTES), array("I", range(0, size * MESSAGE_BYTES + 1, MESSAGE_BYTES))
 
         def work(calls: int) -> None:
             for _ in range(calls):
-                door.sha256d_many(buffer, offsets)
+                backend.sha256d_many(buffer, offsets)
 
         return work
 
-    def tree(door: ModuleType) -> Work:
+    def tree(backend: ModuleType) -> Work:
         leaves = b"".join(i.to_bytes(32, "little") for i in range(LEAVES))
 
         def work(calls: int) -> None:
             for _ in range(calls):
-                door.merkle_root(leaves)
+                backend.merkle_root(leaves)
 
         return work
 
     yield Case("hashing", HASHLIB, "hashes/s", loop(_hashlib_double))
-    yield Case("hashing", REFERENCE, "hashes/s", batched(reference, BATCH), BATCH)
+    yield Case("hashing", REFERENCE, "hashes/s", batch_workload(reference, BATCH), BATCH)
     yield Case("hashing", PYTHON, "hashes/s", loop(_python_double))
-    yield from _of_kernels("sha256:", "hashing", "hashes/s", batched(native, BATCH), BATCH)
-    yield from _of_kernels("sha256:", f"hashing, {LEAVES:,} a call", "hashes/s", batched(native, LEAVES), LEAVES)
+    yield from _kernel_cases("sha256:", "hashing", "hashes/s", batch_workload(native, BATCH), BATCH)
+    yield from _kernel_cases(
+        "sha256:", f"hashing, {LEAVES:,} a call", "hashes/s", batch_workload(native, LEAVES), LEAVES
+    )
     yield Case(f"merkle root of {LEAVES:,}", HASHLIB, "leaves/s", tree(reference), LEAVES)
-    yield from _of_kernels("sha256:", f"merkle root of {LEAVES:,}", "leaves/s", tree(native), LEAVES)
+    yield from _kernel_cases("sha256:", f"merkle root of {LEAVES:,}", "leaves/s", tree(native), LEAVES)
 
 
 def _signatures() -> Iterator[Case]:
@@ -158,7 +160,7 @@ def _signatures() -> Iterator[Case]:
 
         return work
 
-    def batched(size: int, signatures: list[bytes]) -> Work:
+    def batch_workload(size: int, signatures: list[bytes]) -> Work:
         def work(calls: int) -> None:
             for _ in range(calls):
                 valid = native.verify_batch(public[:size], messages[:size], signatures[:size], threads=1)
@@ -168,15 +170,15 @@ def _signatures() -> Iterator[Case]:
         return work
 
     yield Case("signatures", LIBSODIUM, "checks/s", one_by_one(native.verify_strict))
-    yield Case("signatures", OPENSSL, "checks/s", one_by_one(_openssl))
+    yield Case("signatures", OPENSSL, "checks/s", one_by_one(_verify_with_openssl))
     yield Case("signatures", REFERENCE, "checks/s", one_by_one(reference.verify))
     for benchmark, work, units in (
         ("signatures", one_by_one(native.verify), 1),
-        (f"signatures, {BATCH} a call", batched(BATCH, signed), BATCH),
-        (f"signatures, {BLOCK:,} a call", batched(BLOCK, signed), BLOCK),
-        (f"signatures, one of {BLOCK:,} bad", batched(BLOCK, damaged), BLOCK),
+        (f"signatures, {BATCH} a call", batch_workload(BATCH, signed), BATCH),
+        (f"signatures, {BLOCK:,} a call", batch_workload(BLOCK, signed), BLOCK),
+        (f"signatures, one of {BLOCK:,} bad", batch_workload(BLOCK, damaged), BLOCK),
     ):
-        yield from _of_kernels("ed25519:", benchmark, "checks/s", work, units)
+        yield from _kernel_cases("ed25519:", benchmark, "checks/s", work, units)
 
 
 def _chain() -> Iterator[Case]:
@@ -184,9 +186,9 @@ def _chain() -> Iterator[Case]:
     large, small = Sample(BLOCK), Sample(REFERENCE_BLOCK)
     name = f"chain, a block of {BLOCK:,} transfers"
     yield Case(name, LIBSODIUM, "transfers/s", large.connected(one_by_one(native.verify_strict)), BLOCK)
-    yield Case(name, OPENSSL, "transfers/s", large.connected(one_by_one(_openssl)), BLOCK)
+    yield Case(name, OPENSSL, "transfers/s", large.connected(one_by_one(_verify_with_openssl)), BLOCK)
     yield Case(name, REFERENCE, "transfers/s", small.connected(one_by_one(reference.verify)), REFERENCE_BLOCK)
-    yield from _of_kernels("ed25519:", name, "transfers/s", large.connected(together), BLOCK)
+    yield from _kernel_cases("ed25519:", name, "transfers/s", large.connected(together), BLOCK)
 
 
 SUITES = {
@@ -205,12 +207,12 @@ def _python_double(message: bytes) -> bytes:
     return python_sha256.sha256(python_sha256.sha256(message))
 
 
-def _openssl(public_key: bytes, message: bytes, signature: bytes) -> bool:
+def _verify_with_openssl(public_key: bytes, message: bytes, signature: bytes) -> bool:
     Ed25519PublicKey.from_public_bytes(public_key).verify(signature, message)  # raises if it is bad
     return True
 
 
-def _of_kernels(prefix: str, benchmark: str, unit: str, work: Work, units: int = 1) -> Iterator[Case]:
+def _kernel_cases(prefix: str, benchmark: str, unit: str, work: Work, units: int = 1) -> Iterator[Case]:
     """Yields a case for each available native kernel whose name starts with `prefix`.
 
     Yields nothing without the C core.

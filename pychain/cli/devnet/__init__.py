@@ -21,7 +21,7 @@ ALIASES = {"start": "up", "stop": "down", "ls": "status", "ps": "status", "log":
 """Alternative names of the commands."""
 
 
-class _InOrder(click.Group):
+class _OrderedGroup(click.Group):
     """Lists its commands in the order in which they are added, the order of typical use."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -31,7 +31,7 @@ class _InOrder(click.Group):
         return super().get_command(ctx, ALIASES.get(cmd_name, cmd_name))
 
 
-@click.group("devnet", cls=_InOrder)
+@click.group("devnet", cls=_OrderedGroup)
 @common_options
 def command() -> None:
     """Run a network of nodes on this machine, and inject faults.

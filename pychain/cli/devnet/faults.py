@@ -136,7 +136,7 @@ def kill(context: Context, nodes: tuple[int, ...], chosen: str | None) -> None:
         pychain devnet kill 1
         pychain devnet restart 1
     """
-    _to_each(context, chosen, nodes, lambda devnet: devnet.kill, "killed")
+    _apply_to_nodes(context, chosen, nodes, lambda devnet: devnet.kill, "killed")
 
 
 @click.command()
@@ -155,9 +155,9 @@ def pause(context: Context, nodes: tuple[int, ...], resume: bool, chosen: str | 
         pychain devnet pause 2 --resume
     """
     if resume:
-        _to_each(context, chosen, nodes, lambda devnet: devnet.resume, "resumed")
+        _apply_to_nodes(context, chosen, nodes, lambda devnet: devnet.resume, "resumed")
     else:
-        _to_each(context, chosen, nodes, lambda devnet: devnet.pause, "paused")
+        _apply_to_nodes(context, chosen, nodes, lambda devnet: devnet.pause, "paused")
 
 
 @click.command()
@@ -173,10 +173,10 @@ def restart(context: Context, nodes: tuple[int, ...], chosen: str | None) -> Non
 
     A running node is stopped cleanly first. A node that was mining continues to mine.
     """
-    _to_each(context, chosen, nodes, lambda devnet: devnet.restart, "restarted")
+    _apply_to_nodes(context, chosen, nodes, lambda devnet: devnet.restart, "restarted")
 
 
-def _to_each(
+def _apply_to_nodes(
     context: Context,
     chosen: str | None,
     nodes: tuple[int, ...],

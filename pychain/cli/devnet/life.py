@@ -38,7 +38,7 @@ A large mesh mostly carries duplicates: 50 nodes use three times the CPU time. B
 """
 
 
-def _known(_context: click.Context, _parameter: click.Parameter, topology: str | None) -> str | None:
+def _check_topology(_context: click.Context, _parameter: click.Parameter, topology: str | None) -> str | None:
     """Click callback that rejects an unknown topology."""
     try:
         if topology is not None:
@@ -52,7 +52,7 @@ def _known(_context: click.Context, _parameter: click.Parameter, topology: str |
 @click.option("-n", "--nodes", "count", type=int, default=3, show_default=True, help="Number of nodes.")
 @click.option(
     "--topology",
-    callback=_known,
+    callback=_check_topology,
     help=f"Which nodes connect: {NAMES} (default: mesh; {MANY} from {MANY_NODES} nodes on).",
 )
 @click.option("--mine/--no-mine", default=True, show_default=True, help="Let all nodes mine.")
@@ -113,7 +113,7 @@ def up(
     devnet = Devnet(Plan(directory, network, context.spec, count, topology, threads, options))
     hints = _hints(context.spec, directory, chosen)
     if detach:
-        carry_out(_leave_running(devnet, mine=mine, fresh=chosen is None))
+        carry_out(_start_detached(devnet, mine=mine, fresh=chosen is None))
         _print_nodes(context, devnet)
         if not context.json:
             click.echo()
@@ -268,7 +268,7 @@ def down(context: Context, chosen: str | None) -> None:
     say(context, {"stopped": stopped}, f"{stopped} nodes stopped")
 
 
-async def _leave_running(devnet: Devnet, *, mine: bool, fresh: bool) -> None:
+async def _start_detached(devnet: Devnet, *, mine: bool, fresh: bool) -> None:
     """Start the devnet and detach from it. If that fails, the nodes are stopped again."""
     await devnet.start(fresh=fresh, detached=True)
     try:

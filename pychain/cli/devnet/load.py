@@ -53,36 +53,36 @@ def load(context: Context, rate: float, seconds: float, wait_s: float, chosen: s
     """
 
     async def act(devnet: Devnet) -> Report:
-        with progress("transfers", "submitted") as tell:
-            return await Load(devnet).run(rate, seconds, wait_s, tell)
+        with progress("transfers", "submitted") as on_progress:
+            return await Load(devnet).run(rate, seconds, wait_s, on_progress)
 
     report = on_devnet(context, chosen, act)
     if context.json:
         print_json(report)
     else:
-        _print(report)
+        _print_report(report)
     if not report.accepted:
-        raise DevnetError(f"no transfer was accepted: {_most_common(report) or 'no node answered'}")
+        raise DevnetError(f"no transfer was accepted: {_most_common_refusal(report) or 'no node answered'}")
 
 
-def _print(report: Report) -> None:
+def _print_report(report: Report) -> None:
     facts: list[tuple[str, object]] = [
         ("submitted", f"{report.submitted:,} in {report.seconds:.1f} s"),
-        ("accepted", f"{report.accepted:,}{_latency(report.accepted_in_ms)}"),
-        ("confirmed", f"{report.confirmed:,}{_latency(report.confirmed_in_ms)}"),
+        ("accepted", f"{report.accepted:,}{_format_latency(report.accepted_in_ms)}"),
+        ("confirmed", f"{report.confirmed:,}{_format_latency(report.confirmed_in_ms)}"),
     ]
     if report.refused:
-        facts.append(("refused", f"{report.refused:,}, most often: {_most_common(report)}"))
+        facts.append(("refused", f"{report.refused:,}, most often: {_most_common_refusal(report)}"))
     if report.unanswered:
         facts.append(("unanswered", f"{report.unanswered:,}"))
     print_facts(facts)
 
 
-def _latency(latency: Latency | None) -> str:
+def _format_latency(latency: Latency | None) -> str:
     if latency is None:
         return ""
     return f", in ms: p50 {latency.p50:,.0f}, p90 {latency.p90:,.0f}, p99 {latency.p99:,.0f}, max {latency.max:,.0f}"
 
 
-def _most_common(report: Report) -> str:
+def _most_common_refusal(report: Report) -> str:
     return max(report.refusals, key=lambda reason: report.refusals[reason], default="")

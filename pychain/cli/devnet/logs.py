@@ -39,11 +39,11 @@ def logs(context: Context, nodes: tuple[int, ...], follow: bool, count: int, cho
     This also works for stopped nodes. The full logs are in the devnet's directory, for example node0/output.log.
     """
     directory = directory_of(chosen)
-    there = the_record(directory).nodes
+    records = the_record(directory).nodes
     for index in nodes:
-        check_index(index, len(there))
-    shown = list(dict.fromkeys(nodes)) or range(len(there))
-    tails = {f"node{index}": Tail(directory / there[index].directory / LOG_FILE, count) for index in shown}
+        check_index(index, len(records))
+    shown = list(dict.fromkeys(nodes)) or range(len(records))
+    tails = {f"node{index}": Tail(directory / records[index].directory / LOG_FILE, count) for index in shown}
 
     def show(name: str, line: str) -> None:
         if context.json:

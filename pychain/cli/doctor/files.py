@@ -26,14 +26,14 @@ def check_files(directory: Path) -> Iterator[Finding]:
     if not directory.exists():
         yield fine("data", f"{directory} will be created when the node first starts")
     else:
-        yield _access(directory)
-        yield _secrets(directory)
+        yield _check_permissions(directory)
+        yield _check_wallet_files(directory)
         if (directory / READY_FILE).exists() and not is_in_use(directory):
             yield wrong("last run", "the node was killed, or the machine went down", "`pychain node` starts it again")
-    yield _space(directory)
+    yield _check_disk_space(directory)
 
 
-def _access(directory: Path) -> Finding:
+def _check_permissions(directory: Path) -> Finding:
     """Check that this user can write to the data directory and its files, and that others cannot write to the
     directory.
     """
@@ -51,7 +51,7 @@ def _access(directory: Path) -> Finding:
     return fine("data", str(directory))
 
 
-def _secrets(directory: Path) -> Finding:
+def _check_wallet_files(directory: Path) -> Finding:
     """Check that the wallet files are private. They are encrypted, but a weak password can be cracked offline."""
     wallets = sorted((directory / "wallets").glob("*.json"))
     for path in wallets:
@@ -60,10 +60,10 @@ def _secrets(directory: Path) -> Finding:
     return fine("wallets", f"{len(wallets)}, private" if wallets else "none")
 
 
-def _space(directory: Path) -> Finding:
+def _check_disk_space(directory: Path) -> Finding:
     """Check the free space on the disk that holds the data directory, or will hold it."""
-    place = next(path for path in (directory, *directory.parents) if path.exists())
-    free = shutil.disk_usage(place).free
+    existing = next(path for path in (directory, *directory.parents) if path.exists())
+    free = shutil.disk_usage(existing).free
     shown = f"{free / 1e9:,.1f} GB free"
     if free >= LEAST_FREE_BYTES:
         return fine("disk", shown)

@@ -30,11 +30,11 @@ def check_machine(spec: ChainSpec) -> Iterator[Finding]:
         yield wrong(
             "environment", f"{name} is not a setting", "correct or unset it; `pychain node --help` lists settings"
         )
-    yield _clock(spec)
-    yield _descriptors()
+    yield _check_clock(spec)
+    yield _check_descriptor_limit()
 
 
-def _clock(spec: ChainSpec) -> Finding:
+def _check_clock(spec: ChainSpec) -> Finding:
     now = int(time.time())
     shown = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(now))
     if spec.genesis_time <= now <= U32_MAX:
@@ -42,7 +42,7 @@ def _clock(spec: ChainSpec) -> Finding:
     return wrong("clock", f"the time {shown} is not valid for this chain", "set the clock, or enable NTP")
 
 
-def _descriptors() -> Finding:
+def _check_descriptor_limit() -> Finding:
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard == resource.RLIM_INFINITY or hard >= FEW_DESCRIPTORS:
         return fine("descriptors", "no limit" if hard == resource.RLIM_INFINITY else f"up to {hard:,}")

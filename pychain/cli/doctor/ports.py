@@ -30,14 +30,14 @@ def check_ports(settings: Settings) -> Iterator[Finding]:
             for listener in bind_listeners(hosts, port):
                 listener.close()
         except OSError as error:
-            holder = _holder(port)
-            said = f"{error.strerror}{holder and f' by {holder}'}"
-            yield wrong(name, said, f"stop that program, or choose another port for {purpose} with {option}")
+            holder = _find_listener(port)
+            problem = f"{error.strerror}{holder and f' by {holder}'}"
+            yield wrong(name, problem, f"stop that program, or choose another port for {purpose} with {option}")
         else:
             yield fine(name, f"free for {purpose}")
 
 
-def _holder(port: int) -> str:
+def _find_listener(port: int) -> str:
     """Returns the pid and command of the process that listens on `port`, or "" if /proc does not show it."""
     sockets = {f"socket:[{inode}]" for inode in _inodes(port)}
     for process in Path("/proc").glob("[0-9]*"):

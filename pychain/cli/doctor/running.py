@@ -34,12 +34,12 @@ def check_node(context: Context) -> Iterator[Finding]:
         yield wrong("node", "it has warnings", chain.warnings)
     if peers:
         yield fine("peers", f"{len(peers)}")
-        yield from _clocks([peer.timeoffset for peer in peers if peer.timeoffset is not None])
+        yield from _check_clock_offsets([peer.timeoffset for peer in peers if peer.timeoffset is not None])
     elif not context.spec.dev:
         yield wrong("peers", "none", "`pychain peers add HOST:PORT` connects one")
 
 
-def _clocks(offsets: list[int]) -> Iterator[Finding]:
+def _check_clock_offsets(offsets: list[int]) -> Iterator[Finding]:
     """Check the median of the peers' clock offsets.
 
     The median keeps one peer with a wrong clock from causing a warning.
@@ -50,5 +50,7 @@ def _clocks(offsets: list[int]) -> Iterator[Finding]:
     if abs(offset) <= MAX_OFFSET_S:
         yield fine("peers' clocks", f"within {abs(offset)} s of this machine's")
     else:
-        way = "behind" if offset > 0 else "ahead of"
-        yield wrong("peers' clocks", f"this machine is {abs(offset):,} s {way} them", "set the clock, or enable NTP")
+        direction = "behind" if offset > 0 else "ahead of"
+        yield wrong(
+            "peers' clocks", f"this machine is {abs(offset):,} s {direction} them", "set the clock, or enable NTP"
+        )

@@ -82,8 +82,8 @@ def list_(context: Context) -> None:
         )
         return
     under_conditions = []
-    for place, scenario in enumerate(scenarios):
-        click.echo(("\n" if place else "") + f"{scenario.name}: {scenario.about}")
+    for index, scenario in enumerate(scenarios):
+        click.echo(("\n" if index else "") + f"{scenario.name}: {scenario.about}")
         is_shared = issubclass(scenario.parameters, Conditions)
         shared = Conditions.names() if is_shared else []
         _print_parameters([each for each in scenario.described() if each.name not in shared])
@@ -157,7 +157,7 @@ def run(
     if table is not None:
         check_table("--table", table)
     drawn = checked_panels(plot, panels, SERIES_PANELS)
-    choice, done, series = _play(context, scenario, seed, given, recording, bool(table or plot))
+    choice, done, series = _run_scenario(context, scenario, seed, given, recording, bool(table or plot))
     if trace is not None:
         write_whole(trace, encode_record(record_of(done, own_code().digest)), private=False)
     if table is not None and series is not None:
@@ -165,7 +165,7 @@ def run(
     if plot is not None and series is not None:
         _draw(plot, choice, done.report, series, drawn)
     with shown_after(context, recording):
-        _conclude(context, choice.scenario, done.report)
+        _report_outcome(context, choice.scenario, done.report)
 
 
 def _draw(path: Path, choice: Choice, report: Report, series: Series, panels: Sequence[str]) -> None:
@@ -175,7 +175,7 @@ def _draw(path: Path, choice: Choice, report: Report, series: Series, panels: Se
     draw(path, Drawing(result, [report], [[series]]), panels)
 
 
-def _play(
+def _run_scenario(
     context: Context,
     scenario: str,
     seed: int | None,
@@ -200,7 +200,7 @@ def _play(
     return choice, done, recorders[0].series() if recorders else None
 
 
-def _conclude(context: Context, chosen: Scenario[Any], report: Report) -> None:
+def _report_outcome(context: Context, chosen: Scenario[Any], report: Report) -> None:
     """Print a run's report. Raises RunFailedError, with the command that reproduces the run, if a check failed."""
     if context.json:
         print_json(as_json(report, chosen))
@@ -243,8 +243,8 @@ def record(
             raise click.UsageError("a fault schedule takes parameters only from its file")
         run_file(context, Path(scenario), "virtual", seed, None, recording)
     else:
-        choice, done, _ = _play(context, scenario, seed, given, recording)
-        _conclude(context, choice.scenario, done.report)
+        choice, done, _ = _run_scenario(context, scenario, seed, given, recording)
+        _report_outcome(context, choice.scenario, done.report)
     write_page(file, recording)
 
 
@@ -275,20 +275,20 @@ def replay(context: Context, file: Path, view: bool) -> None:
         done = play(scenario, head.seed, head.parameters, progress, plugins, recorded_by(recording))
     ended(done.report.events, done.report.virtual_s)
     with shown_after(context, recording):
-        _compare(context, recorded_run, done)
+        _check_replay(context, recorded_run, done)
 
 
-def _compare(context: Context, before: Record, done: Run) -> None:
+def _check_replay(context: Context, before: Record, done: Run) -> None:
     """Print whether a replay matches its record. Raises RunFailedError if it diverged."""
-    apart = difference(before, record_of(done))
+    divergence = difference(before, record_of(done))
     if context.json:
-        print_json({"identical": apart is None, "difference": apart, "digest": done.report.digest})
-    elif apart is None:
+        print_json({"identical": divergence is None, "difference": divergence, "digest": done.report.digest})
+    elif divergence is None:
         click.echo("identical")
-    if apart is not None:
+    if divergence is not None:
         recorder = Code(before.head.pychain, before.head.sources)
         raise RunFailedError(
-            f"the run diverged {apart}" + ("" if recorder == own_code() else f" (recorded by {recorder})")
+            f"the run diverged {divergence}" + ("" if recorder == own_code() else f" (recorded by {recorder})")
         )
 
 

@@ -34,7 +34,7 @@ def compare(context: Context, file: Path, seeds: str) -> None:
 
     The real runs are sequential, and each takes as long as the schedule. The exit code is 1 if a metric differs.
     """
-    from pychain.testing.report import compare as compared  # imported late, since it loads both runtimes
+    from pychain.testing.report import compare as compare_reports  # imported late, since it loads both runtimes
     from pychain.testing.schedule import read_schedule
     from pychain.testing.session import run
 
@@ -47,7 +47,7 @@ def compare(context: Context, file: Path, seeds: str) -> None:
                 found.append(run(schedule, world=world, seed=seed, progress=bar))
         return found
 
-    differences = compared(reports("real"), reports("virtual"))
+    differences = compare_reports(reports("real"), reports("virtual"))
     if context.json:
         print_json(differences)
     else:

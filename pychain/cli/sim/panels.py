@@ -49,19 +49,19 @@ def band(columns: Sequence[Sequence[float]]) -> Band:
     return Band([statistics.fmean(place) for place in places], [margin(place) or 0 for place in places])
 
 
-def _propagation(axes: Axes, lines: Sequence[Line]) -> None:
+def _plot_propagation(axes: Axes, lines: Sequence[Line]) -> None:
     """Plot the share of nodes that have a block against the time since it was found."""
     for label, runs in lines:
         means, margins = band([run.spread_ms for run in runs if run.spread_ms])
         percent = range(len(means))
         (drawn,) = axes.plot(means, percent, label=label, lw=1)
-        low, high = _edges(means, margins)
+        low, high = _band_edges(means, margins)
         axes.fill_betweenx(percent, low, high, color=drawn.get_color(), alpha=BAND, lw=0)
     axes.set(xlabel="ms since a block was found", ylabel="% of nodes reached", xlim=(0, None))
-    _legend(axes, lines)
+    _add_legend(axes, lines)
 
 
-def _reorganisations(axes: Axes, lines: Sequence[Line]) -> None:
+def _plot_reorganisations(axes: Axes, lines: Sequence[Line]) -> None:
     """Plot the mean number of reorganisations per run for each depth."""
     deepest = max([len(run.depths) for _, runs in lines for run in runs], default=0)
     for place, (label, runs) in enumerate(lines):
@@ -71,31 +71,31 @@ def _reorganisations(axes: Axes, lines: Sequence[Line]) -> None:
         depths = [depth + width * (place - (len(lines) - 1) / 2) for depth in range(1, deepest + 1)]
         axes.bar(depths, means, width, yerr=margins, label=label, error_kw={"lw": 0.8})
     axes.set(xlabel="depth in blocks", ylabel="reorganisations per run", xticks=range(1, min(deepest, 20) + 1))
-    _legend(axes, lines)
+    _add_legend(axes, lines)
 
 
-def _difficulty(axes: Axes, lines: Sequence[Line]) -> None:
+def _plot_difficulty(axes: Axes, lines: Sequence[Line]) -> None:
     for label, runs in lines:
-        columns = [[block.difficulty for block in _in_order(run) if not block.stale] for run in runs]
-        _banded(axes, label, range(1, 1 + min(map(len, columns), default=0)), band(columns))
+        columns = [[block.difficulty for block in _blocks_by_height(run) if not block.stale] for run in runs]
+        _plot_with_band(axes, label, range(1, 1 + min(map(len, columns), default=0)), band(columns))
     axes.set(xlabel="height", ylabel="difficulty, hashes", ylim=(0, None))
-    _legend(axes, lines)
+    _add_legend(axes, lines)
 
 
-def _traffic(axes: Axes, lines: Sequence[Line]) -> None:
+def _plot_traffic(axes: Axes, lines: Sequence[Line]) -> None:
     for label, runs in lines:
         span_s = max([run.span_s for run in runs], default=1)
-        columns = [_wider(run, span_s) for run in runs]
+        columns = [_resample_traffic(run, span_s) for run in runs]
         means, margins = band(columns)
         times = [place * span_s for place in range(len(means))]
-        _banded(axes, label, times, Band([each / 1000 for each in means], [each / 1000 for each in margins]))
+        _plot_with_band(axes, label, times, Band([each / 1000 for each in means], [each / 1000 for each in margins]))
     axes.set(xlabel="virtual seconds", ylabel="kB/s sent per host", ylim=(0, None))
-    _legend(axes, lines)
+    _add_legend(axes, lines)
 
 
-def _forks(axes: Axes, lines: Sequence[Line]) -> None:
+def _plot_forks(axes: Axes, lines: Sequence[Line]) -> None:
     """Plot the block tree of the first run, with the final chain on one line and stale branches above it."""
-    blocks = {block.hash: block for block in _in_order(lines[0].runs[0])}
+    blocks = {block.hash: block for block in _blocks_by_height(lines[0].runs[0])}
     lanes: dict[str, int] = {}
     taken: dict[tuple[int, int], None] = {}
     for block in blocks.values():
@@ -117,38 +117,38 @@ def _forks(axes: Axes, lines: Sequence[Line]) -> None:
 
 SERIES_PANELS: Mapping[str, Panel] = MappingProxyType(
     {
-        "propagation": Panel("share of nodes that a block reaches over time", _propagation),
-        "reorganisations": Panel("number of reorganisations by depth", _reorganisations),
-        "difficulty": Panel("by height", _difficulty),
-        "traffic": Panel("over time", _traffic),
-        "forks": Panel("the tree of blocks of the first run", _forks),
+        "propagation": Panel("share of nodes that a block reaches over time", _plot_propagation),
+        "reorganisations": Panel("number of reorganisations by depth", _plot_reorganisations),
+        "difficulty": Panel("by height", _plot_difficulty),
+        "traffic": Panel("over time", _plot_traffic),
+        "forks": Panel("the tree of blocks of the first run", _plot_forks),
     }
 )
 
 
-def _in_order(run: Series) -> list[Found]:
+def _blocks_by_height(run: Series) -> list[Found]:
     """Returns a run's blocks sorted by height, so that parents come before their children."""
     return sorted(run.blocks, key=lambda block: (block.height, block.time_s))
 
 
-def _wider(run: Series, span_s: float) -> list[float]:
+def _resample_traffic(run: Series, span_s: float) -> list[float]:
     """Resample a run's traffic to intervals of `span_s`, which is a power-of-two multiple of the run's own interval."""
     several = round(span_s / run.span_s)
     return [sum(run.traffic[place : place + several]) / several for place in range(0, len(run.traffic), several)]
 
 
-def _banded(axes: Axes, label: str, places: Sequence[float], values: Band) -> None:
+def _plot_with_band(axes: Axes, label: str, places: Sequence[float], values: Band) -> None:
     """Plot a line of means with a shaded confidence band."""
     (drawn,) = axes.plot(places, values.means, label=label, lw=1)
-    low, high = _edges(*values)
+    low, high = _band_edges(*values)
     axes.fill_between(places, low, high, color=drawn.get_color(), alpha=BAND, lw=0)
 
 
-def _edges(means: Sequence[float], margins: Sequence[float]) -> tuple[list[float], list[float]]:
+def _band_edges(means: Sequence[float], margins: Sequence[float]) -> tuple[list[float], list[float]]:
     pairs = list(zip(means, margins, strict=True))
     return [mean - half for mean, half in pairs], [mean + half for mean, half in pairs]
 
 
-def _legend(axes: Axes, lines: Sequence[Line]) -> None:
+def _add_legend(axes: Axes, lines: Sequence[Line]) -> None:
     if 1 < len(lines) <= MAX_LABELLED:
         axes.legend(fontsize=LEGEND_SIZE, frameon=False)

@@ -53,14 +53,14 @@ def draw(path: Path, drawing: Drawing, panels: Sequence[str]) -> None:
             labels = [", ".join([f"{key} {number(value)}" for key, value in row.parameters.items()]) for row in rows]
             DRAWERS[name](axes, [Line(*each) for each in zip(labels, drawing.series, strict=True)])
         else:
-            _figure_panel(axes, name, rows)
+            _plot_metric(axes, name, rows)
         _style(axes)
-    source = _source(drawing)
+    source = _describe_source(drawing)
     figure.supxlabel(f"pychain {drawing.reports[0].version}, runs {source.rpartition(' ')[2][:16]}", fontsize=TINY)
     save(figure, path, f"{sweep.scenario}: {seeds}", source)
 
 
-def _source(drawing: Drawing) -> str:
+def _describe_source(drawing: Drawing) -> str:
     """Returns the text that identifies a plot's source: version, parameters, plugins and a digest of all runs."""
     report = drawing.reports[0]
     swept = drawing.sweep.rows[0].parameters
@@ -73,7 +73,7 @@ def _source(drawing: Drawing) -> str:
     return " ".join([f"pychain {report.version} {report.scenario}", *settings, *files, digest])
 
 
-def _figure_panel(axes: Axes, name: str, rows: Sequence[Row]) -> None:
+def _plot_metric(axes: Axes, name: str, rows: Sequence[Row]) -> None:
     """Plot a metric against the first swept parameter, with one line per combination of the other parameters."""
     lines: dict[str, list[Row]] = {}
     for row in rows:
@@ -82,7 +82,7 @@ def _figure_panel(axes: Axes, name: str, rows: Sequence[Row]) -> None:
     for label, line in lines.items():
         drawn = [row for row in line if name in row.figures]
         measures: list[Measure] = [row.figures[name] for row in drawn]
-        places = [_place(row) for row in drawn]
+        places = [_x_value(row) for row in drawn]
         joined = "none" if any(isinstance(place, str) for place in places) else "-"
         means, bars = [each.mean for each in measures], [each.margin or 0 for each in measures]
         axes.errorbar(places, means, yerr=bars, label=label, marker="o", ms=4, ls=joined, lw=1, capsize=2)
@@ -100,6 +100,6 @@ def _style(axes: Axes) -> None:
     axes.spines[["top", "right"]].set_visible(False)
 
 
-def _place(row: Row) -> Value:
+def _x_value(row: Row) -> Value:
     """Returns a row's position on the horizontal axis, which is the value of its first parameter."""
     return next(iter(row.parameters.values()), "")

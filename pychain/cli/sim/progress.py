@@ -25,7 +25,7 @@ LINE_S = 60
 WIDE = 100
 """Minimum terminal width for showing the bar."""
 
-Tell = Callable[[int, int, float, int], None]
+ProgressCallback = Callable[[int, int, float, int], None]
 """A progress callback. Its arguments are (done, total, virtual seconds, events)."""
 
 
@@ -33,13 +33,13 @@ Tell = Callable[[int, int, float, int], None]
 def run_progress(what: str) -> Iterator[Progress]:
     """Show the progress of one run. Yields the callback for `play`, which redraws at most every REDRAW_S."""
     drawn = 0.0
-    with _bar(what, "height") as tell:
+    with _progress_bar(what, "height") as on_progress:
 
         def progress(now_ns: int, events: int, height: int, goal: int) -> None:
             nonlocal drawn
             if time.monotonic() >= drawn + REDRAW_S:
                 drawn = time.monotonic()
-                tell(height, max(goal, height, 1), now_ns / NS, events)
+                on_progress(height, max(goal, height, 1), now_ns / NS, events)
 
         yield progress
 
@@ -48,34 +48,36 @@ def run_progress(what: str) -> Iterator[Progress]:
 def sweep_progress(what: str, runs: int) -> Iterator[Callable[[Report], None]]:
     """Show the progress of a sweep. Yields a function to call with the report of each finished run."""
     reports: list[Report] = []
-    with _bar(what, "run") if sys.stderr.isatty() else _lines(what) as tell:
+    with _progress_bar(what, "run") if sys.stderr.isatty() else _log_progress(what) as on_progress:
 
         def done(report: Report) -> None:
             reports.append(report)
-            tell(len(reports), runs, sum(each.virtual_s for each in reports), sum(each.events for each in reports))
+            on_progress(
+                len(reports), runs, sum(each.virtual_s for each in reports), sum(each.events for each in reports)
+            )
 
-        tell(0, runs, 0, 0)
+        on_progress(0, runs, 0, 0)
         yield done
 
 
 @contextmanager
-def _lines(what: str) -> Iterator[Tell]:
+def _log_progress(what: str) -> Iterator[ProgressCallback]:
     """Yields a progress callback that logs at most one line per minute."""
-    begin = told = time.monotonic()
+    begin = logged_at = time.monotonic()
 
-    def tell(done: int, total: int, virtual_s: float, events: int) -> None:
-        nonlocal told
+    def on_progress(done: int, total: int, virtual_s: float, events: int) -> None:
+        nonlocal logged_at
         now = time.monotonic()
-        if done and now >= told + LINE_S:
-            told = now
+        if done and now >= logged_at + LINE_S:
+            logged_at = now
             left_s = (now - begin) / done * (total - done)
             click.echo(f"{what}: run {done:,} of {total:,}, {events:,} events, {duration(left_s)} left", err=True)
 
-    yield tell
+    yield on_progress
 
 
 @contextmanager
-def _bar(what: str, unit: str) -> Iterator[Tell]:
+def _progress_bar(what: str, unit: str) -> Iterator[ProgressCallback]:
     """Yields a progress callback that draws a bar, or does nothing if standard error is not a terminal."""
     if not sys.stderr.isatty():
         yield lambda done, total, virtual_s, events: None
@@ -96,10 +98,10 @@ def _bar(what: str, unit: str) -> Iterator[Tell]:
     with Progress(*columns, console=console, transient=True) as bar:
         task = bar.add_task(printable(what), total=1, virtual=duration(0), events=0)
 
-        def tell(done: int, total: int, virtual_s: float, events: int) -> None:
+        def on_progress(done: int, total: int, virtual_s: float, events: int) -> None:
             bar.update(task, completed=done, total=total, virtual=duration(virtual_s), events=events)
 
-        yield tell
+        yield on_progress
 
 
 def duration(virtual_s: float) -> str:

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from pychain.testing.networks import Network
     from pychain.testing.virtual import VirtualNetwork
 
-MOST_NODES = 64
-SERVED_LOOK_S = 1.0
+MAX_NODES = 64
+SCHEDULE_POLL_S = 1.0
 """Polling interval of a schedule's steps that wait for a height. They start at most this late."""
 
 
@@ -42,7 +42,7 @@ class World(NamedTuple):
 @click.command()
 @click.argument("scenario", required=False, metavar="[SCENARIO|FILE.toml]", shell_complete=complete_scenarios)
 @click.option(
-    "-n", "--nodes", type=click.IntRange(1, MOST_NODES), help="Number of nodes (default: 3, or the scenario's)."
+    "-n", "--nodes", type=click.IntRange(1, MAX_NODES), help="Number of nodes (default: 3, or the scenario's)."
 )
 @click.option("--topology", help="mesh (default), line, ring, star, apart, or random:K.")
 @click.option("--seed", type=int, help="Seed of all random choices (default: 0, or a schedule's own).")
@@ -93,22 +93,22 @@ def serve(
     if paused and speed:
         raise click.UsageError("--speed cannot be used with --paused")
     if scenario is None:
-        world = _plain(nodes or 3, topology or "mesh", seed or 0, interval_s)
+        world = _plain_network(nodes or 3, topology or "mesh", seed or 0, interval_s)
     elif topology is not None or interval_s is not None:
         raise click.UsageError("--topology and --blocks are for networks without a scenario")
     elif scenario.endswith(SUFFIX):
         if nodes is not None or settings:
             raise click.UsageError("a fault schedule takes parameters only from its file")
-        world = _schedule(context, Path(scenario), seed)
+        world = _schedule_network(context, Path(scenario), seed)
     else:
-        world = _scenario(context, scenario, seed or 0, assignments(settings, {"nodes": nodes}))
+        world = _scenario_network(context, scenario, seed or 0, assignments(settings, {"nodes": nodes}))
     try:
         asyncio.run(_serve(context, world, speed, port))
     finally:
         world.close()
 
 
-def _plain(nodes: int, topology: str, seed: int, interval_s: float | None) -> World:
+def _plain_network(nodes: int, topology: str, seed: int, interval_s: float | None) -> World:
     """Build a network without a scenario. Its nodes mine by themselves only if `interval_s` is given."""
     from pychain.chain.spec import packaged_spec
     from pychain.devnet.topology import links_of
@@ -124,7 +124,7 @@ def _plain(nodes: int, topology: str, seed: int, interval_s: float | None) -> Wo
     return World(net, runtime, net.sleep)
 
 
-def _schedule(context: Context, file: Path, seed: int | None) -> World:
+def _schedule_network(context: Context, file: Path, seed: int | None) -> World:
     """Build the network of a fault schedule. The schedule's steps run as virtual time advances."""
     from pychain.daemon.settings import load_spec
     from pychain.sim.participants import PARTICIPANTS
@@ -141,12 +141,12 @@ def _schedule(context: Context, file: Path, seed: int | None) -> World:
     participants = participants_of(schedule, plugins)
     runtime = VirtualNetwork.connected(rules, schedule.nodes, links, chosen, participants)
     net = Network(runtime)
-    run = Run(schedule, net, chosen, SERVED_LOOK_S)
+    run = Run(schedule, net, chosen, SCHEDULE_POLL_S)
     run.begin(is_endless=True)
     return World(net, runtime, run.pass_for)
 
 
-def _scenario(context: Context, scenario: str, seed: int, given: Mapping[str, str]) -> World:
+def _scenario_network(context: Context, scenario: str, seed: int, given: Mapping[str, str]) -> World:
     """Build the network of a scenario, which runs as virtual time advances. The nodes stay up after it ends."""
     from pychain.sim.play import play
     from pychain.testing.networks import Network

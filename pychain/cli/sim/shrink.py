@@ -33,7 +33,7 @@ def shrink(context: Context, file: Path, seed: int | None) -> None:
     from pychain.testing.schedule import Schedule, as_toml, read_schedule  # only this command needs them
     from pychain.testing.session import run
     from pychain.testing.shrinking import Failing, as_test
-    from pychain.testing.shrinking import shrink as shrunk
+    from pychain.testing.shrinking import shrink as shrink_schedule
 
     plugins = load_plugins(context.plugins, PARTICIPANTS)
     schedule = read_schedule(file, "virtual", plugins=plugins)
@@ -46,7 +46,7 @@ def shrink(context: Context, file: Path, seed: int | None) -> None:
             click.echo(f"{len(candidate.at)} steps, {candidate.nodes} nodes: still fails", err=True)
         return found
 
-    smallest = shrunk(schedule, fails)
+    smallest = shrink_schedule(schedule, fails)
     small, test = file.with_name(f"{file.stem}-small.toml"), file.with_name(f"test_{file.stem.replace('-', '_')}.py")
     write_whole(small, as_toml(smallest).encode(), private=False)
     write_whole(test, as_test(smallest, failing.failures[0].partition("\n")[0]).encode(), private=False)

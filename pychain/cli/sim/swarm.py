@@ -40,10 +40,10 @@ def swarm(context: Context, runs: int, seed: int) -> None:
     guide, failures, began = Guide(seed), dict[str, list[str]](), time.monotonic()
     for number in range(1, runs + 1):
         configuration = guide.next()
-        played: list[World] = []
+        worlds: list[World] = []
         given = {"genes": configuration.genes}
-        report = play(SWARM, configuration.seed, given, watch=played.append).report
-        features = [feature for each in played[0].watchers if isinstance(each, Coverage) for feature in each.features]
+        report = play(SWARM, configuration.seed, given, watch=worlds.append).report
+        features = [feature for each in worlds[0].watchers if isinstance(each, Coverage) for feature in each.features]
         guide.learn(configuration, features)
         if report.failures:
             command = repeated(report, SWARM)

@@ -109,9 +109,9 @@ def sweep(
     check_repeatable(cells[0])
 
     def run(these: Sequence[Cell]) -> list[Outcome]:
-        return _run(choice.scenario.name, these, jobs, scheduler)
+        return _run_cells(choice.scenario.name, these, jobs, scheduler)
 
-    rows, result = _in_rounds(choice, compared, numbers, until, cells, run)
+    rows, result = _run_in_rounds(choice, compared, numbers, until, cells, run)
     reports = [outcome.report for row in rows for outcome in row]
     warn_of_unreached_traces(choice, reports)
     if table is not None:
@@ -124,14 +124,14 @@ def sweep(
     if context.json:
         print_json(result)
     else:
-        _print(result, headline)
+        _print_sweep(result, headline)
     if result.failures:
         raise RunFailedError(
             f"{len(result.failures)} of {len(reports)} runs failed; the first: {result.failures[0].command}"
         )
 
 
-def _in_rounds(
+def _run_in_rounds(
     choice: Choice,
     compared: str | None,
     numbers: range,
@@ -149,22 +149,24 @@ def _in_rounds(
     """
     figure = choice.scenario.headline[0]
     rows: list[list[Outcome]] = [[] for _ in cells[:: len(numbers)]]
-    played, wanted = 0, len(numbers) if until is None else FIRST_SEEDS
+    seeds_done, wanted = 0, len(numbers) if until is None else FIRST_SEEDS
     while True:
-        seeds = numbers[played:wanted]
+        seeds = numbers[seeds_done:wanted]
         for row, more in zip(rows, groups(run([cell for cell in cells if cell.seed in seeds]), seeds), strict=True):
             row.extend(more)
-        played += len(seeds)
-        result = summed(choice, numbers[:played], [each.report for row in rows for each in row], compared)
-        if until is None or (wanted := needed(played, margin := widest(result, figure), until)) == played:
+        seeds_done += len(seeds)
+        result = summed(choice, numbers[:seeds_done], [each.report for row in rows for each in row], compared)
+        if until is None or (wanted := needed(seeds_done, margin := widest(result, figure), until)) == seeds_done:
             return rows, result
-        if played == len(numbers):
-            told = figure.replace("_", " ")
-            click.echo(f"{told} is known to ±{number(margin)} after {played} seeds; try {wanted:,}", err=True)
+        if seeds_done == len(numbers):
+            metric_name = figure.replace("_", " ")
+            click.echo(
+                f"{metric_name} is known to ±{number(margin)} after {seeds_done} seeds; try {wanted:,}", err=True
+            )
             return rows, result
 
 
-def _run(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: str | None) -> list[Outcome]:
+def _run_cells(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: str | None) -> list[Outcome]:
     """Run all cells in local processes, or on the Dask cluster of `scheduler`."""
     if scheduler is None:
         with sweep_progress(name, len(cells)) as done, timed() as ended:
@@ -181,7 +183,7 @@ def _run(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: str | No
     return outcomes
 
 
-def _print(result: Sweep, headline: tuple[str, ...]) -> None:
+def _print_sweep(result: Sweep, headline: tuple[str, ...]) -> None:
     """Print the sweep as a table of its headline metrics, followed by the failed runs."""
     swept = list(result.rows[0].parameters)
     first, *others = headline
@@ -192,9 +194,9 @@ def _print(result: Sweep, headline: tuple[str, ...]) -> None:
             *[number(value) for value in row.parameters.values()],
             row.runs,
             row.failed,
-            _told(row.figures.get(first)),
-            *[_told(getattr(row, name).get(first)) for name in more],
-            *[_told(row.figures.get(name)) for name in others],
+            _format_measure(row.figures.get(first)),
+            *[_format_measure(getattr(row, name).get(first)) for name in more],
+            *[_format_measure(row.figures.get(name)) for name in others],
         ]
         for row in result.rows
     ]
@@ -204,7 +206,7 @@ def _print(result: Sweep, headline: tuple[str, ...]) -> None:
         print_facts([(each.command, "; ".join(each.failures)) for each in result.failures])
 
 
-def _told(measure: Measure | None) -> str:
+def _format_measure(measure: Measure | None) -> str:
     """Format a measure as "mean ± margin"."""
     if measure is None:
         return ""

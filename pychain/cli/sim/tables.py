@@ -78,24 +78,24 @@ def _identity(report: Report) -> dict[str, object]:
 
 def _write(path: Path, lines: Sequence[Line]) -> None:
     columns = list(dict.fromkeys([name for line in lines for name in line]))
-    content = (_parquet if path.suffix == PARQUET else _csv)(columns, lines)
+    content = (_encode_parquet if path.suffix == PARQUET else _encode_csv)(columns, lines)
     write_whole(path, content, private=False)
 
 
-def _csv(columns: list[str], lines: Sequence[Line]) -> bytes:
+def _encode_csv(columns: list[str], lines: Sequence[Line]) -> bytes:
     table = StringIO(newline="")
     writer = csv.DictWriter(table, columns)
     writer.writeheader()
-    writer.writerows([{name: _as_text(value) for name, value in line.items()} for line in lines])
+    writer.writerows([{name: _escape_formula(value) for name, value in line.items()} for line in lines])
     return table.getvalue().encode()
 
 
-def _as_text(value: object) -> object:
+def _escape_formula(value: object) -> object:
     """Put an apostrophe before a string that a spreadsheet would execute as a formula."""
     return f"'{value}" if isinstance(value, str) and value.startswith(_FORMULA) else value
 
 
-def _parquet(columns: list[str], lines: Sequence[Line]) -> bytes:
+def _encode_parquet(columns: list[str], lines: Sequence[Line]) -> bytes:
     import pyarrow
     from pyarrow import parquet
 

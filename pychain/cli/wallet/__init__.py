@@ -15,7 +15,7 @@ from pychain.cli.wallet import accounts, backup, bumping, contacts, create, payi
 from pychain.system.changes import told
 
 
-class _InOrder(click.Group):
+class _OrderedGroup(click.Group):
     """Lists its commands in the order in which they are added, the order of typical use."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -26,7 +26,7 @@ class _InOrder(click.Group):
             return super().invoke(ctx)
 
 
-@click.group("wallet", cls=_InOrder)
+@click.group("wallet", cls=_OrderedGroup)
 @common_options
 def command() -> None:
     """Manage keys, balances and payments.

@@ -71,24 +71,28 @@ async def _search(node: Client, context: Context, keys: Sequence[bytes], found: 
     if info.pruneheight:
         found.gaps.append(f"the node has pruned the blocks below {info.pruneheight}")
     addresses = [encode_address(spec.hrp, key) for key in keys]
-    accounts = await _batch(node, [Call("getaccount", [address]) for address in addresses])
+    accounts = await _call_in_batches(node, [Call("getaccount", [address]) for address in addresses])
     # An account that only received a published condition has no coins, so its history is the only sign of use.
-    newest = await _batch(node, [Call("getaccounthistory", [address, 1, None, True]) for address in addresses])
+    newest = await _call_in_batches(
+        node, [Call("getaccounthistory", [address, 1, None, True]) for address in addresses]
+    )
     members = frozenset(keys)
     for number, (address, account, entries) in enumerate(zip(addresses, accounts, newest, strict=True), 1):
         if entries or account["balance"] or account["immature"] or account["pending_sequence"]:
             found.used = number
         if entries:
-            found.shared += await _published(node, address, members)
+            found.shared += await _find_published_conditions(node, address, members)
     found.shared = list({condition.account: condition for condition in found.shared}.values())
-    states = await _batch(node, [Call("getaccount", [encode_address(spec.hrp, each.account)]) for each in found.shared])
+    states = await _call_in_batches(
+        node, [Call("getaccount", [encode_address(spec.hrp, each.account)]) for each in found.shared]
+    )
     coins = {
         each.account: state["balance"] + state["incoming"] for each, state in zip(found.shared, states, strict=True)
     }
     found.shared.sort(key=lambda condition: -coins[condition.account])
 
 
-async def _batch(node: Client, calls: Sequence[Call]) -> list[Any]:
+async def _call_in_batches(node: Client, calls: Sequence[Call]) -> list[Any]:
     """Send calls in batches, and return their results in order. Raises RefusedError if the node refuses any call."""
     results = [each for at in range(0, len(calls), _BATCH) for each in await node.batch(calls[at : at + _BATCH])]
     for result in results:
@@ -97,7 +101,7 @@ async def _batch(node: Client, calls: Sequence[Call]) -> list[Any]:
     return results
 
 
-async def _published(node: Client, address: str, members: frozenset[bytes]) -> list[Condition]:
+async def _find_published_conditions(node: Client, address: str, members: frozenset[bytes]) -> list[Condition]:
     """Returns the conditions in the memos of an account's history that include one of `members`, oldest first."""
     for _ in range(_TRIES):
         conditions: list[Condition] = []

@@ -112,11 +112,13 @@ def balance(context: Context, name: str) -> None:
     if held and (doubt := Chain.of(context).doubt_about_activation()):
         warn(f"the coins of {', '.join(held)} cannot be spent now, because {doubt}")
     if context.json:
-        print_json([{"label": each.label, **_amounts(account)} for each, account in zip(names, accounts, strict=True)])
+        print_json(
+            [{"label": each.label, **_balance_json(account)} for each, account in zip(names, accounts, strict=True)]
+        )
         return
-    rows = [(each.label, *_row([account])) for each, account in zip(names, accounts, strict=True)]
+    rows = [(each.label, *_balance_row([account])) for each, account in zip(names, accounts, strict=True)]
     if len(rows) > 1:
-        rows.append(("all", *_row(accounts)))
+        rows.append(("all", *_balance_row(accounts)))
     numbers = ["balance", "available", "immature", "incoming", "pending"]
     print_table(["account", *numbers], rows, right=numbers)
 
@@ -159,7 +161,7 @@ def history(context: Context, name: str, label: str | None, limit: int, before: 
         names = {} if screen_width() is None else names_by_address(context)
         print_table(
             columns,
-            [_shown(row, names) for row in rows],
+            [_history_row(row, names) for row in rows],
             right=numbers,
             ids=["with", "txid"],
             notes=["memo"],
@@ -175,7 +177,7 @@ def history(context: Context, name: str, label: str | None, limit: int, before: 
         click.echo(f"This node has pruned the blocks below {pruned}, so their entries are not shown.", err=True)
 
 
-def _shown(entry: HistoryEntry, names: Mapping[str, str]) -> tuple[object, ...]:
+def _history_row(entry: HistoryEntry, names: Mapping[str, str]) -> tuple[object, ...]:
     """Returns the table row of a history entry. `names` maps addresses to the names to show instead."""
     return (
         table_moment(entry.time),
@@ -189,7 +191,7 @@ def _shown(entry: HistoryEntry, names: Mapping[str, str]) -> tuple[object, ...]:
     )
 
 
-def _row(accounts: Sequence[Account]) -> tuple[object, ...]:
+def _balance_row(accounts: Sequence[Account]) -> tuple[object, ...]:
     """Returns the cells of a balance row, summed over `accounts`."""
     return (
         coins(sum(account.balance for account in accounts)),
@@ -200,7 +202,7 @@ def _row(accounts: Sequence[Account]) -> tuple[object, ...]:
     )
 
 
-def _amounts(account: Account) -> dict[str, object]:
+def _balance_json(account: Account) -> dict[str, object]:
     return {
         "address": account.address,
         "balance": account.balance,

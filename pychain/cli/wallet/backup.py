@@ -95,7 +95,7 @@ def export(context: Context, name: str, label: str | None, output: str | None, p
         if secrets.passphrase:
             facts |= {"passphrase": secrets.passphrase}
     if output is not None:
-        _write_new(Path(output), _exported(context, wallet, facts, secret))
+        _write_new(Path(output), _encode_export(context, wallet, facts, secret))
         if account is None:
             _warn_of_other_accounts(context, name, wallet)
         if context.json and not is_standard_output(Path(output)):
@@ -108,7 +108,7 @@ def export(context: Context, name: str, label: str | None, output: str | None, p
             warn("the passphrase has characters that this output does not show exactly: use --output or --json")
 
 
-def _exported(context: Context, wallet: SealedWallet, facts: Mapping[str, str], secret: str) -> bytes:
+def _encode_export(context: Context, wallet: SealedWallet, facts: Mapping[str, str], secret: str) -> bytes:
     """Returns the file of an export: the bare secret, or JSON if it has a passphrase.
 
     JSON keeps every character of the passphrase, and the address lets `restore` check the result.
@@ -148,7 +148,7 @@ def password(
     from pychain.wallet.keystore.unlocked import lock as end_agent
 
     keystore = context.keystore
-    _, old = opened(_named(keystore, name), password_file)  # report a wrong one before asking for a new one
+    _, old = opened(_load_named_wallet(keystore, name), password_file)  # report a wrong one before asking for a new one
     keystore.change_password(name, old, get_new_password(new_password_file), COSTS[cost] if cost else None)
     end_agent(keystore.directory, name)
     if context.json:
@@ -184,7 +184,7 @@ def unlock(context: Context, name: str, timeout_s: int, password_file: str | Non
     from pychain.wallet.keystore.unlocked import unlock as start_agent
 
     keystore = context.keystore
-    wallet = _named(keystore, name)
+    wallet = _load_named_wallet(keystore, name)
     if wallet.box is None:
         raise WalletError(f"wallet '{name}' is watch-only, so it has no keys to unlock")
     keys = opened(wallet, password_file)[0].keys()
@@ -209,7 +209,7 @@ def lock(context: Context, name: str) -> None:
     from pychain.wallet.keystore.unlocked import lock as end_agent
 
     keystore = context.keystore
-    _named(keystore, name)
+    _load_named_wallet(keystore, name)
     was_unlocked = end_agent(keystore.directory, name)
     if context.json:
         print_json({"wallet": name, "was_unlocked": was_unlocked})
@@ -217,7 +217,7 @@ def lock(context: Context, name: str) -> None:
         click.echo(f"Wallet '{name}' is locked." if was_unlocked else f"Wallet '{name}' was not unlocked.")
 
 
-def _named(keystore: Keystore, name: str) -> SealedWallet:
+def _load_named_wallet(keystore: Keystore, name: str) -> SealedWallet:
     """Load the wallet `name`. The error for an unknown name omits it, because users may type their password there."""
     try:
         return keystore.load(name)

@@ -76,7 +76,7 @@ def bump(
     if old.spend is None:
         require_key(sender)
     is_sweep = sweeps.has(old.sender, old.sequence, payment_digest(old.payment))
-    new = replace(old, payment=context.ask(lambda node: _raised(node, old.payment, fee, is_sweep=is_sweep)))
+    new = replace(old, payment=context.ask(lambda node: _with_higher_fee(node, old.payment, fee, is_sweep=is_sweep)))
     FeeChoice(fee, most=max_fee).check(new.payment)
     context.ask(lambda node: _require_replaceable(node, context, sender, txid, old, new))
     facts = [*payment_facts(context, new.payment), ("old fee", f"{coins(old.payment.fee)} coins")]
@@ -117,7 +117,7 @@ async def _pending_draft(node: Client, txid: str) -> Draft:
     )
 
 
-async def _raised(node: Client, old: Payment, fee: int | None, *, is_sweep: bool) -> Payment:
+async def _with_higher_fee(node: Client, old: Payment, fee: int | None, *, is_sweep: bool) -> Payment:
     """Returns the payment with a higher fee: `fee`, or else the estimate for the next block.
 
     If `is_sweep` is set, the increase is taken from the amount. Raises WalletError if the fee is too low to replace.

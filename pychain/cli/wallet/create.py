@@ -80,8 +80,8 @@ def create(
     wallet = wallet_of(mnemonic, passphrase_in(passphrase_file), [label])
     password = get_password(password_file)
     if sys.stdin.isatty() and not context.json and not context.spec.dev:  # dev coins need no backup
-        with _words_shown():
-            _have_it_written_down(mnemonic)
+        with _void_phrase_on_failure():
+            _confirm_phrase_backup(mnemonic)
             made = context.keystore.create(name, password, wallet, COSTS[cost])
         show_account(context, name, made.accounts[0])
         return
@@ -183,7 +183,7 @@ def refuse_existing(keystore: Keystore, name: str) -> None:
 
 
 @contextmanager
-def _words_shown() -> Iterator[None]:
+def _void_phrase_on_failure() -> Iterator[None]:
     """Wrap code that shows a recovery phrase before its wallet exists.
 
     On failure, the error says that the phrase is void.
@@ -195,18 +195,18 @@ def _words_shown() -> Iterator[None]:
         raise WalletError(f"no wallet was created, so discard this recovery phrase: {why}") from None
 
 
-def _have_it_written_down(mnemonic: str) -> None:
+def _confirm_phrase_backup(mnemonic: str) -> None:
     """Show a recovery phrase, and prompt until the user has typed some of its words back correctly."""
     words = mnemonic.split()
     click.echo("The wallet's recovery phrase. Write it down and show it to nobody:\n")
-    print_facts((f"{place:2}", word) for place, word in enumerate(words, 1))
+    print_facts((f"{position:2}", word) for position, word in enumerate(words, 1))
     click.echo()
-    for place in _some_places(len(words)):
-        while click.prompt(f"To confirm, word {place}", err=True).strip().lower() != words[place - 1]:
-            click.echo(f"That is not word {place}. Compare what you wrote down with the list above.", err=True)
+    for position in _random_positions(len(words)):
+        while click.prompt(f"To confirm, word {position}", err=True).strip().lower() != words[position - 1]:
+            click.echo(f"That is not word {position}. Compare what you wrote down with the list above.", err=True)
 
 
-def _some_places(count: int) -> list[int]:
+def _random_positions(count: int) -> list[int]:
     """Returns CONFIRMED_WORDS distinct random positions from 1 to `count`, in ascending order."""
     draws = iter(lambda: SystemEntropy().bytes(1)[0] % count + 1, 0)
     chosen: dict[int, None] = {}

@@ -81,7 +81,7 @@ def mnemonic_kind(*, has_passphrase: bool) -> Kind[Phrase]:
     """
 
     def parse(text: str) -> Phrase:
-        facts = _facts_in(text)
+        facts = _parse_export(text)
         if facts.get("passphrase") and "address" not in facts and not has_passphrase:
             raise WalletError("this recovery phrase has a passphrase; give the same file as --passphrase-file too")
         phrase = Phrase(parse_mnemonic(facts.get("mnemonic", text)))
@@ -97,7 +97,7 @@ def passphrase_in(file: str | None) -> str:
         return get_passphrase(file)
     with secret_input(file, "passphrase") as source:
         text = source.read(_MAX_FILE_BYTES).decode("utf-8", "replace").removeprefix("\ufeff")
-    if facts := _facts_in(text):
+    if facts := _parse_export(text):
         if "passphrase" not in facts:
             raise WalletError("the passphrase file holds a recovery phrase or a key, and no passphrase")
         return warned_of_blanks(facts["passphrase"]) if "address" not in facts else facts["passphrase"]
@@ -130,7 +130,7 @@ def _hex_secret(text: str, what: str) -> bytes:
 
 def _parse_key(text: str) -> PrivateKey:
     """Parse a private key. Raises WalletError if it does not match an address in the same text."""
-    facts = _facts_in(text)
+    facts = _parse_export(text)
     key = PrivateKey(_hex_secret(facts.get("private_key", text), "private key"))
     if stated_key(facts) not in (None, key.public_key):
         raise WalletError("the private key does not belong to the address in the same file: one of them is mistyped")
@@ -142,13 +142,13 @@ SECRET = Kind("secret", lambda text: _hex_secret(text, "secret"), lambda secret:
 """The preimage of a hash lock."""
 
 
-def _facts_in(text: str) -> dict[str, str]:
+def _parse_export(text: str) -> dict[str, str]:
     """Parse the text or JSON output of `wallet export` or `wallet create` into fields. Returns {} for any other text.
 
     The passphrase is returned exactly as it is written, because each of its characters counts.
     """
     if _JSON_SECRET.search(text):
-        return _facts_in_json(text)
+        return _parse_json_export(text)
     facts: dict[str, str] = {}
     repeated = None
     for written in text.lstrip().splitlines():
@@ -169,7 +169,7 @@ def _facts_in(text: str) -> dict[str, str]:
     return facts
 
 
-def _facts_in_json(text: str) -> dict[str, str]:
+def _parse_json_export(text: str) -> dict[str, str]:
     """Parse a JSON export, retrying without invisible characters. Raises WalletError if it is invalid."""
     for data in (text.encode(), visible(text).encode()):
         try:
@@ -192,34 +192,34 @@ def get_secret(kind: Kind[T], file: str | None, *later: str | None) -> T:
     later: the files of the secrets that are read next. Each one that is standard input reserves a line at its end.
     """
     if file is None and is_terminal():
-        return _typed(kind)
+        return _prompt_until_valid(kind)
     if file is None or file in STANDARD_INPUT:
-        return _piped(kind, sum(each in STANDARD_INPUT for each in later))
+        return _read_piped(kind, sum(each in STANDARD_INPUT for each in later))
     with secret_input(file, kind.name) as source:
-        text = _text(kind, source)
+        text = _read_text(kind, source)
     if not text.strip():
         raise is_empty(file, kind.name)
     return kind.parse(text)
 
 
-def _text(kind: Kind[T], source: BinaryIO) -> str:
+def _read_text(kind: Kind[T], source: BinaryIO) -> str:
     return checked(source.read(_MAX_FILE_BYTES).decode("utf-8", "surrogateescape"), kind.name)
 
 
-def _piped(kind: Kind[T], others: int) -> T:
+def _read_piped(kind: Kind[T], others: int) -> T:
     """Read a secret from standard input, leaving the last `others` lines for the secrets that are read next."""
     first = checked(read_line("-", kind.name), kind.name)
-    whole = _parsed(kind, first)
+    whole = _try_parse(kind, first)
     if whole is not None and kind.is_longest(whole):  # complete, so do not wait for the end of the input
         return whole
     with secret_input("-", kind.name) as source:
-        lines = [first, *_text(kind, source).rstrip().splitlines()]
+        lines = [first, *_read_text(kind, source).rstrip().splitlines()]
     end = max(1, len(lines) - others)
     sys.stdin = TextIOWrapper(BytesIO("\n".join(lines[end:]).encode()))  # for the later secrets
     return kind.parse("\n".join(lines[:end]))
 
 
-def _typed(kind: Kind[T]) -> T:
+def _prompt_until_valid(kind: Kind[T]) -> T:
     """Prompt for a secret until it parses.
 
     After an error, the next input replaces the rejected text if it mostly repeats it. Otherwise it is appended as the
@@ -227,11 +227,11 @@ def _typed(kind: Kind[T]) -> T:
     """
     before = ""
     while True:
-        text = _rows(kind)
-        whole = _parsed(kind, text)
+        text = _prompt_lines(kind)
+        whole = _try_parse(kind, text)
         if whole is not None and kind.is_longest(whole):
             return whole
-        if before and not _repeats(text, before):
+        if before and not _is_retyped(text, before):
             text = f"{before}\n{text}"
         try:
             return kind.parse(text)
@@ -240,10 +240,10 @@ def _typed(kind: Kind[T]) -> T:
         before = text
 
 
-def _rows(kind: Kind[T]) -> str:
+def _prompt_lines(kind: Kind[T]) -> str:
     """Prompt for one line, and append further lines that are pasted with it or begun within PAUSE_S."""
     text: str = click.prompt(kind.name.capitalize(), err=True)
-    while (whole := _parsed(kind, text)) is None or not kind.is_longest(whole):
+    while (whole := _try_parse(kind, text)) is None or not kind.is_longest(whole):
         if not _is_typing():
             break
         text += "\n" + click.prompt("", prompt_suffix="", default="", show_default=False, err=True)
@@ -263,13 +263,13 @@ def _is_typing() -> bool:
         termios.tcsetattr(terminal, termios.TCSANOW, usual)
 
 
-def _repeats(text: str, before: str) -> bool:
+def _is_retyped(text: str, before: str) -> bool:
     """Returns True if at least half of the words in `text` also occur in `before`."""
     words = text.lower().split()
     return 2 * len(set(words).intersection(before.lower().split())) >= len(words)
 
 
-def _parsed(kind: Kind[T], text: str) -> T | None:
+def _try_parse(kind: Kind[T], text: str) -> T | None:
     try:
         return kind.parse(text)
     except WalletError:

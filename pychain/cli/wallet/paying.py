@@ -197,7 +197,7 @@ class _Order:
         signer = signer_for(context, self.name, sender, self.password_file)
 
         def sign(sequence: int) -> Transfer:
-            self._record(Draft(sender.public_key, sequence, payment))
+            self._record_sweep(Draft(sender.public_key, sequence, payment))
             return sign_transfer(signer, context.spec.genesis_hash, sequence, payment)
 
         show_sent(context, sender.public_key, pay_next(context, sender, payment, sign))
@@ -215,7 +215,7 @@ class _Order:
             confirm_draft(context, "Sign this payment?", draft, doubts, yes=self.yes, typed=self.typed)
             signer = signer_for(context, self.name, self.sender, self.password_file)
             draft = draft.signed(signer, context.spec.genesis_hash)
-        self._record(draft)
+        self._record_sweep(draft)
         out.write(draft)
 
     def pay_shared(self, choice: Choice, sequence: int | None, output: str | None, *, offline: bool) -> None:
@@ -238,13 +238,13 @@ class _Order:
             final = replace(draft, sequence=sequence)
             for doubt in doubts_about_signed(context, final):
                 warn(doubt)
-            self._record(final)
+            self._record_sweep(final)
             return signed_by(context, final, signers).transfer(context.spec.genesis_hash)
 
         if is_sent:
             show_sent(context, draft.sender, pay_next(context, self.sender, draft.payment, sign))
         else:
-            self._record(draft)
+            self._record_sweep(draft)
             out.pass_on(signed_by(context, draft, signers))
 
     def _plain_draft(self, sequence: int | None) -> Draft:
@@ -276,7 +276,7 @@ class _Order:
         )
         return draft if sequence is None else replace(draft, sequence=sequence), available
 
-    def _record(self, draft: Draft) -> None:
+    def _record_sweep(self, draft: Draft) -> None:
         """Records for `bump` whether the payment's amount was `all`."""
         digest = payment_digest(draft.payment)
         Sweeps(self.context.datadir).record(draft.sender, draft.sequence, digest, is_sweep=self.is_all)

@@ -77,7 +77,7 @@ def restore(
     command again later to add the missing accounts.
     """
     keystore = context.keystore
-    copy = _backup_in(names[0]) if names else None
+    copy = _read_backup(names[0]) if names else None
     if len(names) > (1 if copy is None else 2):
         raise click.UsageError(f"'{names[0]}' is not a wallet backup" if len(names) == 2 else "too many arguments")
     name = (*names, DEFAULT_WALLET)[0 if copy is None else 1]
@@ -88,31 +88,33 @@ def restore(
         show_accounts(context, name, keystore.restore(name, copy).accounts)
         return
     # Restoring into an existing wallet of the same phrase continues an earlier, incomplete search.
-    there = keystore.load(name) if keystore.path(name).exists() else None
-    if there is not None and not any(account.path for account in there.accounts):
+    existing = keystore.load(name) if keystore.path(name).exists() else None
+    if existing is not None and not any(account.path for account in existing.accounts):
         refuse_existing(keystore, name)
     kind = mnemonic_kind(has_passphrase=passphrase_file is not None)
     phrase = get_secret(kind, mnemonic_file, passphrase_file, password_file)
-    passphrase, keys = _checked_keys(phrase, None if passphrase_file is None else passphrase_in(passphrase_file))
-    if there is None:
+    passphrase, keys = _derive_and_check_keys(
+        phrase, None if passphrase_file is None else passphrase_in(passphrase_file)
+    )
+    if existing is None:
         wallet, password = wallet_of(str(phrase), passphrase, [label]), get_password(password_file)
-        _refuse_more_words(phrase, password)
+        _refuse_split_phrase(phrase, password)
     else:
-        wallet, password = _same_wallet(there, name, keys[0], password_file)
+        wallet, password = _open_existing_wallet(existing, name, keys[0], password_file)
     found = search_accounts(context, keys)
 
     def complete(wallet: OpenWallet) -> OpenWallet:
         return _with_shared(wallet.with_derived_up_to(accounts or found.used), found)
 
-    if there is None:
+    if existing is None:
         restored = keystore.create(name, password, complete(wallet), COSTS[cost])
     else:
-        restored = there if complete(wallet) == wallet else change_accounts(context, name, password, complete)
-    _show(context, name, restored, found, is_one=(accounts or 1) == 1)
+        restored = existing if complete(wallet) == wallet else change_accounts(context, name, password, complete)
+    _print_restored(context, name, restored, found, is_one=(accounts or 1) == 1)
     _report_search(context, name, restored, found, keys)
 
 
-def _checked_keys(phrase: Phrase, given: str | None) -> tuple[str, list[bytes]]:
+def _derive_and_check_keys(phrase: Phrase, given: str | None) -> tuple[str, list[bytes]]:
     """Returns the passphrase, and the public keys of all accounts that a wallet of the phrase can have.
 
     given: the passphrase of --passphrase-file.
@@ -135,15 +137,17 @@ def _checked_keys(phrase: Phrase, given: str | None) -> tuple[str, list[bytes]]:
     return passphrase, keys
 
 
-def _same_wallet(there: SealedWallet, name: str, first_key: bytes, password_file: str | None) -> tuple[OpenWallet, str]:
+def _open_existing_wallet(
+    existing: SealedWallet, name: str, first_key: bytes, password_file: str | None
+) -> tuple[OpenWallet, str]:
     """Opens an existing wallet that an earlier run restored. Raises WalletError if it is another one."""
-    first = there.account_of(first_key)
+    first = existing.account_of(first_key)
     if first is None or first.path is None:
         raise WalletError(
             f"wallet '{name}' already exists, with another recovery phrase or passphrase; choose another name"
         )
     try:
-        return opened(there, password_file)
+        return opened(existing, password_file)
     except WrongPasswordError:
         raise WalletError(f"wallet '{name}' already exists, with another password") from None
 
@@ -158,7 +162,7 @@ def _with_shared(wallet: OpenWallet, found: Found) -> OpenWallet:
     return wallet
 
 
-def _show(context: Context, name: str, wallet: SealedWallet, found: Found, *, is_one: bool) -> None:
+def _print_restored(context: Context, name: str, wallet: SealedWallet, found: Found, *, is_one: bool) -> None:
     """Print the restored accounts. `is_one` means that the user asked for at most one account."""
     if not context.json:
         show_accounts(context, name, wallet.accounts)
@@ -193,7 +197,7 @@ def _report_search(context: Context, name: str, wallet: SealedWallet, found: Fou
     click.echo("To restore an unpublished shared account, run `pychain wallet shared add` on its file.")
 
 
-def _backup_in(word: str) -> bytes | None:
+def _read_backup(word: str) -> bytes | None:
     """Returns the contents of the backup file that the argument names, or None if the argument is a wallet name."""
     path = Path(word)
     is_name = path.name == word and path.suffix != ".json"
@@ -210,7 +214,7 @@ def _backup_in(word: str) -> bytes | None:
     return data.removeprefix(BOM_UTF8)  # which earlier versions cannot read
 
 
-def _refuse_more_words(mnemonic: str, password: str) -> None:
+def _refuse_split_phrase(mnemonic: str, password: str) -> None:
     """Raise ConfigError if the password is really the rest of the recovery phrase.
 
     The first lines of a phrase can be a valid phrase by themselves, and the next line is then read as the password.

@@ -101,14 +101,14 @@ def create(
     """
     if (text is None) == (not members):
         raise click.UsageError("name the members, or give --if")
-    condition = _condition(context, members, needed, text)
+    condition = _build_condition(context, members, needed, text)
     if output is not None and _would_replace(Path(output), condition):
         raise WalletError(f"{output} exists already: choose another --output")
     chain = Chain.of(context)
     chain.require_shared_accounts()
     doubts = chain.doubts_about(condition)
     facts = [("condition", condition_text(condition, name_of(context)))]
-    sender, payments = _publication(context, name, condition) if publish else (None, [])
+    sender, payments = _prepare_publication(context, name, condition) if publish else (None, [])
     if payments:
         facts.append(("fees to publish it", f"{coins(sum(payment.fee for payment in payments))} coins"))
     if doubts or payments:
@@ -116,19 +116,19 @@ def create(
     account, file, known = _join(context, name, label, SharedAccount(label, condition), output, password_file)
     if sender is not None:
         _publish(context, name, sender, payments, password_file)
-    _show(context, known, account, file, is_published=publish)
+    _print_account(context, known, account, file, is_published=publish)
 
 
-def _condition(context: Context, members: Sequence[str], needed: int | None, text: str | None) -> Condition:
+def _build_condition(context: Context, members: Sequence[str], needed: int | None, text: str | None) -> Condition:
     """Build the spending condition from --if, or else from the members and --of."""
     if text is not None:
         refuse_unused("with --if; write the number into the condition, as in '2 of alice, bob, carol'", "needed")
-        return read_condition(text, lambda member: _key_of(context, member))
+        return read_condition(text, lambda member: _member_key(context, member))
     if len(members) > MAX_KEYS:
         raise WalletError(f"a shared account has at most {MAX_KEYS} members, not {len(members)}")
     if needed is not None and needed > len(members):
         raise WalletError(f"--of {needed} is more than the {len(members)} members")
-    return new_condition([Way(needed or len(members), tuple(_key_of(context, member) for member in members))])
+    return new_condition([Way(needed or len(members), tuple(_member_key(context, member) for member in members))])
 
 
 @shared.command()
@@ -148,7 +148,7 @@ def add(context: Context, file: str, label: str | None, name: str, yes: bool, pa
     Adds the account to your wallet, and signs FILE to prove that you hold your key. Then send the file back. The
     confirmations of all copies that you add are merged and written to FILE.
     """
-    found = _read(Path(file))
+    found = _read_account_file(Path(file))
     facts = [
         ("name", label or found.name),
         ("address", encode_address(context.spec.hrp, found.condition.account)),
@@ -156,10 +156,10 @@ def add(context: Context, file: str, label: str | None, name: str, yes: bool, pa
     ]
     doubts = Chain.of(context).doubts_about(found.condition)
     confirm("Join this account?", facts, yes=yes, doubts=doubts, declined="the account was not added")
-    there = context.keystore.load(name).account_of(found.condition.account)
-    label = label or (found.name if there is None else there.label)
+    existing = context.keystore.load(name).account_of(found.condition.account)
+    label = label or (found.name if existing is None else existing.label)
     account, path, known = _join(context, name, label, found, file, password_file)
-    _show(context, known, account, path)
+    _print_account(context, known, account, path)
 
 
 @shared.command()
@@ -181,7 +181,7 @@ def show(context: Context, label: str, name: str, output: str | None) -> None:
     for doubt in Chain.of(context).doubts_about(condition):
         warn(doubt)
     if output is not None:
-        stored = _write(stored, output)[0]
+        stored = _write_account_file(stored, output)[0]
         if is_standard_output(Path(output)):
             return
     named = name_of(context)
@@ -193,10 +193,10 @@ def show(context: Context, label: str, name: str, output: str | None) -> None:
         "waits_for": [] if account.agreed else [named(key) for key in stored.missing],
         "raw": condition.raw.hex(),
     }
-    _print(context, facts)
+    _print_fields(context, facts)
 
 
-def _key_of(context: Context, text: str) -> bytes:
+def _member_key(context: Context, text: str) -> bytes:
     """Returns the public key of a member given as a name, an address or a key in hex.
 
     Raises WalletError if it is known to be unable to sign, or is the private key of a known account.
@@ -232,7 +232,7 @@ def _join(
             raise KeystoreError(f"{error}. Choose another name (`shared add` has --label for that)") from None
         keys = [key for key in wallet.keys().values() if key.public_key in condition.keys]
         # The wallet is written last, so that a failure to write the file leaves it unchanged.
-        account, path = _write(account.merged(confirmations.load(condition)).confirmed_by(keys), output)
+        account, path = _write_account_file(account.merged(confirmations.load(condition)).confirmed_by(keys), output)
         confirmations.add(account)
         return wallet.with_shared(label, condition, agreed=not account.missing)
 
@@ -244,15 +244,15 @@ def _join(
     return account, path, known
 
 
-def _read(path: Path) -> SharedAccount:
+def _read_account_file(path: Path) -> SharedAccount:
     with open_input(path) as opened, naming(path):
         return decode_shared_account(opened.read(MAX_DOCUMENT_BYTES + 1))
 
 
-def _copy_in(path: Path, condition: Condition) -> SharedAccount | None:
+def _read_matching_copy(path: Path, condition: Condition) -> SharedAccount | None:
     """Returns the account in an existing file, if it has this condition."""
     try:
-        found = _read(path) if path.is_file() and not is_standard_output(path) else None
+        found = _read_account_file(path) if path.is_file() and not is_standard_output(path) else None
     except WalletError:
         return None
     return found if found is not None and found.condition.account == condition.account else None
@@ -260,24 +260,24 @@ def _copy_in(path: Path, condition: Condition) -> SharedAccount | None:
 
 def _would_replace(path: Path, condition: Condition) -> bool:
     """Returns True if writing to `path` would overwrite a file that is not a copy of this account."""
-    return path.is_file() and not is_standard_output(path) and _copy_in(path, condition) is None
+    return path.is_file() and not is_standard_output(path) and _read_matching_copy(path, condition) is None
 
 
-def _write(account: SharedAccount, output: str | None) -> tuple[SharedAccount, Path]:
+def _write_account_file(account: SharedAccount, output: str | None) -> tuple[SharedAccount, Path]:
     """Writes an account's file, and keeps the confirmations that are in it. Returns the merged account and the path."""
     with directory_locked(Path(output or "file")):
         if output is None:
-            path = default_path(account.name, lambda each: _copy_in(each, account.condition) is not None)
+            path = default_path(account.name, lambda each: _read_matching_copy(each, account.condition) is not None)
         else:
             path = Path(output)
-        copy = _copy_in(path, account.condition)
+        copy = _read_matching_copy(path, account.condition)
         account = account.merged(copy)
         if copy is None or replace(copy, name=account.name) != account:
             write_whole(path, encode_shared_account(account), update=copy is not None)
     return account, path
 
 
-def _publication(context: Context, name: str, condition: Condition) -> tuple[AccountName, list[Payment]]:
+def _prepare_publication(context: Context, name: str, condition: Condition) -> tuple[AccountName, list[Payment]]:
     """Prepare the payments that publish a condition. Returns the paying account and the payments.
 
     Each other member gets a payment of zero coins with the condition as its memo, so that `restore` finds it in that
@@ -314,7 +314,7 @@ def _publish(
         raise
 
 
-def _show(
+def _print_account(
     context: Context, known: AccountName, account: SharedAccount, file: Path, *, is_published: bool = False
 ) -> None:
     """Print a shared account and the members who have not confirmed it, with advice on what to do next."""
@@ -329,7 +329,7 @@ def _show(
         "file": str(file),
         "waits_for": missing,
     }
-    _print(context, facts)
+    _print_fields(context, facts)
     if missing and not context.json:
         note(
             f"Send {file} to the members that have not confirmed, for `pychain wallet shared add "
@@ -340,7 +340,7 @@ def _show(
         note("The recovery phrase does not restore this account. Keep the file, or run `pychain wallet backup`.")
 
 
-def _print(context: Context, facts: Mapping[str, object]) -> None:
+def _print_fields(context: Context, facts: Mapping[str, object]) -> None:
     if context.json:
         print_json(facts)
     else:

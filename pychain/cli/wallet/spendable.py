@@ -71,10 +71,10 @@ class Chain:
 
     def doubts_about(self, condition: Condition) -> list[str]:
         """Returns warnings for a user who is about to fund an account with this condition."""
-        doubts = [self.doubt_about_activation(), *map(self._doubt_about_lock, condition.ways)]
+        doubts = [self.doubt_about_activation(), *map(self._timelock_warning, condition.ways)]
         return [doubt for doubt in dict.fromkeys(doubts) if doubt is not None]
 
-    def _doubt_about_lock(self, way: Way) -> str | None:
+    def _timelock_warning(self, way: Way) -> str | None:
         """Returns a warning if a spending path's timelock has passed or is implausibly far ahead, otherwise None."""
         if way.lock == Lock.NONE:
             return None

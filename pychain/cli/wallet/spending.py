@@ -97,7 +97,7 @@ def chosen(context: Context, wallet: SealedWallet, sender: AccountName, choice: 
     refusals = []
     for number in numbers:
         way = condition.ways[number]
-        why = _obstacle(way, choice, now)
+        why = _unusable_reason(way, choice, now)
         if why is None and (choice.way is not None or not own or own.intersection(way.keys)):
             return Spend(condition, number, {}, choice.secret)
         why = why or f"needs keys that are not in this wallet (--way {number + 1} drafts it for them)"
@@ -105,7 +105,7 @@ def chosen(context: Context, wallet: SealedWallet, sender: AccountName, choice: 
     raise WalletError(f"account '{sender.label}' cannot pay now: {'; '.join(refusals)}")
 
 
-def _obstacle(way: Way, choice: Choice, now: _Now | None) -> str | None:
+def _unusable_reason(way: Way, choice: Choice, now: _Now | None) -> str | None:
     """Returns the reason why a spending path cannot be used, if there is one."""
     if now is not None and way.lock == Lock.HEIGHT and way.until > now.height:
         return f"is timelocked until {lock_text(way)}, and the next block is {now.height}"
@@ -182,10 +182,12 @@ def doubts_about_fee(context: Context, draft: Draft) -> list[str]:
     """Returns a warning if a shared account's payment offers a low fee, because raising it needs all signers again."""
     if draft.spend is None:
         return []
-    today = ask_if_running(context, lambda node: FeeChoice(None).apply(node, draft.payment))
-    if today is None or draft.payment.fee >= today.fee:
+    estimate = ask_if_running(context, lambda node: FeeChoice(None).apply(node, draft.payment))
+    if estimate is None or draft.payment.fee >= estimate.fee:
         return []
-    return [f"the fee is below the current estimate of {coins(today.fee)} coins, so the payment may wait a long time"]
+    return [
+        f"the fee is below the current estimate of {coins(estimate.fee)} coins, so the payment may wait a long time"
+    ]
 
 
 def pending_text(pending: PendingPayment) -> str:

@@ -32,9 +32,9 @@ def read_copies(context: Context, file: str, copies: Sequence[str]) -> Draft:
 
     Raises WalletError if a file is invalid, was changed after a member signed, or is another payment.
     """
-    merged = _read(context, file)
+    merged = _read_draft(context, file)
     for other in copies:
-        copy = _read(context, other)
+        copy = _read_draft(context, other)
         if not merged.is_copy_of(copy):
             raise WalletError(f"{file} and {other} are different payments, so their signatures do not add up")
         merged = merged.merged(copy)
@@ -78,7 +78,7 @@ class TransferOutput:
                 path = default_path(self.name, partial(self._holds, draft), f"-{draft.sequence}")
             draft = self._merged_with(path, draft)
             write_whole(path.absolute(), encode_draft(spec, draft), update=True)
-        facts = {"file": self.file or str(path), **_facts(self.context, draft)}
+        facts = {"file": self.file or str(path), **_describe_draft(self.context, draft)}
         if self.context.json:
             print_json(facts)
         else:
@@ -93,24 +93,24 @@ class TransferOutput:
 
     def _holds(self, draft: Draft, path: Path) -> bool:
         """Returns True if the file at `path` holds the same payment as `draft`."""
-        there = self._draft_in(path)
-        return there is not None and there.is_copy_of(draft)
+        existing = self._draft_in(path)
+        return existing is not None and existing.is_copy_of(draft)
 
     def _merged_with(self, path: Path, draft: Draft) -> Draft:
         """Returns `draft` with the signatures of its copy at `path`.
 
         Raises FileExistsError if other data would be lost.
         """
-        there = self._draft_in(path)
-        if there is not None and there.is_copy_of(draft):
-            return draft if draft.spend is None else draft.merged(there)
-        if there is None or self._has_needed_signatures(there):
+        existing = self._draft_in(path)
+        if existing is not None and existing.is_copy_of(draft):
+            return draft if draft.spend is None else draft.merged(existing)
+        if existing is None or self._has_needed_signatures(existing):
             refuse_irreplaceable(path)
         return draft
 
     def _draft_in(self, path: Path) -> Draft | None:
         try:
-            return _read(self.context, str(path)) if path.is_file() else None
+            return _read_draft(self.context, str(path)) if path.is_file() else None
         except WalletError:
             return None
 
@@ -130,7 +130,7 @@ class TransferOutput:
         return not ask_if_running(self.context, is_done)
 
 
-def _read(context: Context, file: str) -> Draft:
+def _read_draft(context: Context, file: str) -> Draft:
     """Read a transfer file, and verify the signatures that it has so far."""
     with open_input(Path(file)) as opened, naming(file):
         draft = decode_draft(context.spec, opened.read(MAX_DOCUMENT_BYTES + 1))
@@ -138,7 +138,7 @@ def _read(context: Context, file: str) -> Draft:
     return draft
 
 
-def _facts(context: Context, draft: Draft) -> dict[str, Any]:
+def _describe_draft(context: Context, draft: Draft) -> dict[str, Any]:
     """Returns the fields of a draft to print. Amounts are in base units for JSON, and in coins otherwise."""
     payment, spec = draft.payment, context.spec
     facts: dict[str, Any] = {

@@ -139,8 +139,8 @@ def broadcast(context: Context, file: str, copies: tuple[str, ...], max_fee: int
     draft = read_copies(context, file, copies)
     draft.transfer(context.spec.genesis_hash)  # a file that is not ready is reported even without a node
     FeeChoice(None, most=max_fee).check(draft.payment)
-    pending = context.ask(partial(_pending_at, context, draft))
-    doubts = [*_replacement_doubts(draft, pending), *doubts_about_fee(context, draft)]
+    pending = context.ask(partial(_conflicting_payment, context, draft))
+    doubts = [*_replacement_warnings(draft, pending), *doubts_about_fee(context, draft)]
     confirm_draft(context, "Send this?", draft, doubts, yes=yes)
     with ExitStack() as lock:
         with suppress(OSError):  # a user who cannot write to the data directory has no other payments there
@@ -149,13 +149,13 @@ def broadcast(context: Context, file: str, copies: tuple[str, ...], max_fee: int
     show_sent(context, draft.sender, Sent(txid, draft.sequence, draft.payment))
 
 
-async def _pending_at(context: Context, draft: Draft, node: Client) -> PendingPayment | None:
+async def _conflicting_payment(context: Context, draft: Draft, node: Client) -> PendingPayment | None:
     """Returns the pending payment that has the draft's sender and sequence, or None."""
     await require_same_chain(node, context.spec)
     return await pending_payment(node, context.spec, draft.sender, draft.sequence)
 
 
-def _replacement_doubts(draft: Draft, pending: PendingPayment | None) -> list[str]:
+def _replacement_warnings(draft: Draft, pending: PendingPayment | None) -> list[str]:
     """Returns a warning if `draft` would replace the pending payment."""
     if pending is None or draft.payment.fee <= pending.fee:  # only a higher fee can replace a payment
         return []
@@ -165,9 +165,9 @@ def _replacement_doubts(draft: Draft, pending: PendingPayment | None) -> list[st
 async def _submit(context: Context, draft: Draft, known: PendingPayment | None, node: Client) -> str:
     """Sends a signed draft, and returns its txid. `known`: the pending payment that the user was warned about."""
     transfer = draft.transfer(context.spec.genesis_hash)
-    pending = await _pending_at(context, draft, node)
+    pending = await _conflicting_payment(context, draft, node)
     if pending is not None and (known is None or known.txid != pending.txid):
-        for doubt in _replacement_doubts(draft, pending):
+        for doubt in _replacement_warnings(draft, pending):
             warn(doubt)
     try:
         return await submit(node, transfer)
