@@ -67,7 +67,7 @@ def test_all_is_everything_less_the_fee(online: Shell, node: Daemon) -> None:
 def test_odd_payments_are_sent_with_a_warning(online: Shell, node: Daemon) -> None:
     funded(online, node, "odd")
     result = online("wallet", "send", PAYEE, "0", "--wallet", "odd")
-    assert (result.code, result.err) == (0, "warning: the amount is zero: only the fee is spent\n")
+    assert (result.code, result.err) == (0, "warning: the amount is zero, so only the fee is spent\n")
     mine(node)
 
 

@@ -57,7 +57,7 @@ def test_three_people_pay_together(
     Path("changed.json").write_text(json.dumps({**changed, "amount": changed["amount"] + 1}))
     assert "the file was changed" in others["bob"].fails(1, "wallet", "sign", "changed.json", "--yes")
     others["carol"].ok("wallet", "sign", "pay.json", "--yes")
-    assert "everybody" in others["bob"].fails(1, "wallet", "sign", "pay.json", "--yes")
+    assert "all required signatures" in others["bob"].fails(1, "wallet", "sign", "pay.json", "--yes")
     txid = online.ok("wallet", "broadcast", "pay.json").out.strip()
     mine(node)
     shown = node.rpc("getrawtransaction", txid, True)
@@ -90,7 +90,7 @@ def test_ways_with_locks_and_secrets(online: Shell, node: Daemon, addresses: dic
     made = online.ok("wallet", "shared", "create", "vault", "--if", text, *own, "--json").json
     fund(node, made["address"], 10)
     refused = online.fails(1, "wallet", "send", MINER, "1", "--account", "vault", *own)
-    assert all(why in refused for why in ("is locked", "needs the preimage", "needs keys"))
+    assert all(why in refused for why in ("is timelocked", "needs the preimage", "needs keys"))
     Path("secret.txt").write_text(SECRET.hex())
     sent = online.ok("wallet", "send", MINER, "1", "--account", "vault", "--secret-file", "secret.txt", *own).out
     assert node.rpc("getrawtransaction", sent.strip(), True)["shared"]["secret"] == SECRET.hex()

@@ -262,7 +262,7 @@ def test_a_proof_of_another_network_says_so(
         assert f"the proof is for the network 'dev', not for '{network}'; select it with --network" in line
     unknown = json.loads((tmp_path / "file.proof").read_text()) | {"genesis": "ab" * 32}
     (tmp_path / "unknown").write_text(json.dumps(unknown))
-    assert f"is of the chain of genesis {'ab' * 32}, not for 'dev'" in shell.fails(1, "verify", "file", "unknown")
+    assert f"is for the chain of genesis {'ab' * 32}, not for 'dev'" in shell.fails(1, "verify", "file", "unknown")
 
 
 @pytest.mark.parametrize(

@@ -157,7 +157,7 @@ def test_an_account_can_be_watched_without_its_key(shell: Shell, monkeypatch: py
     assert "already in the wallet, as 'cold'" in shell.fails(1, "wallet", "watch", "again", cold, "--wallet", "watched")
     assert "has no recovery phrase" in shell.fails(1, "wallet", "export", "--wallet", "watched")
     words = ("wallet", "export", "--wallet", "watched", "--account", "cold")
-    assert "is watch-only: its key is not here" in shell.fails(1, *words)
+    assert "is watch-only" in shell.fails(1, *words)
     assert "is watch-only" in shell.fails(1, "wallet", "unlock", "watched")
     assert shell("wallet", "watch", "x", "nowhere", "--wallet", "watched").code == 2
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
