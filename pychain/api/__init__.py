@@ -1,6 +1,7 @@
-"""The API of a node, independent of its runtime: JSON-RPC, REST, events, metrics, the explorer.
+"""The node's API: JSON-RPC, REST, server-sent events, metrics and the explorer. It runs on every runtime.
 
-`backend` is its interface to the node and the runtime, `context` its state between calls. `method` turns typed
-functions into methods, `methods` are those functions, `views` their results; `jsonrpc` serves calls, `rest`
-resources, `events` the event stream; `site` is the table of routes that a runtime mounts.
+- `backend` is the interface to the node and its runtime, and `context` holds the state that is kept between calls.
+- `method` turns typed functions into JSON-RPC methods. `methods` holds these functions, and `views` their results.
+- `jsonrpc` serves calls, `rest` serves read-only resources, and `events` serves the event stream.
+- `site` lists the HTTP routes that a runtime mounts.
 """

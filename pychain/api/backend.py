@@ -1,7 +1,7 @@
-"""The backend: the API's interface to its node and to the node's runtime (geth's `ethapi.Backend`).
+"""The interface between the API and its node and runtime, like geth's `ethapi.Backend`.
 
-A daemon implements it on an event loop, threads and a disk; the simulation in virtual time. The API itself uses
-no clock and no threads, so the same calls get the same answers in both.
+The daemon implements it with an event loop, threads and a disk. The simulator implements it in virtual time. The API
+uses no clock and no threads of its own, so the same calls return the same results in both.
 """
 
 from __future__ import annotations
@@ -35,9 +35,10 @@ class NodeEndedError(PychainError):
 
 
 class Miner(Protocol):
-    """The node's own miner.
+    """The node's built-in miner.
 
-    template: the template being mined, or None. hashes: headers tried so far.
+    template: the template that is being mined, or None.
+    hashes: the number of headers tried so far.
     """
 
     @property
@@ -50,12 +51,16 @@ class Miner(Protocol):
     def hashes(self) -> int: ...
 
     def hash_rate(self) -> float:
-        """Hashes per second, 0 while not mining."""
+        """Returns the hashes per second, or 0 if the node is not mining."""
         ...
 
 
 class Stratum(Protocol):
-    """The machine's Stratum server. listening: host:port. registry: share counts."""
+    """The node's Stratum server.
+
+    listening: its address, as host:port.
+    registry: the share counts of its workers.
+    """
 
     @property
     def listening(self) -> str: ...
@@ -68,11 +73,14 @@ class Stratum(Protocol):
 
 
 class Machine(Protocol):
-    """The machine that a node runs on: facts for the operator, and a way to stop.
+    """The process that runs the node: facts for the operator, pruning and shutdown.
 
-    name: tells the nodes of one computer apart. addresses: where peers can connect, without wildcards.
-    started_ns: monotonic. stratum: None if there is no server. meters: how long the node's work takes. warnings: what
-    was found at the start that the operator should change, a line each.
+    name: distinguishes the nodes on one computer.
+    addresses: the addresses on which peers can connect, without wildcards.
+    started_ns: the monotonic time at which the node started.
+    stratum: the Stratum server, or None if it is off.
+    meters: histograms of how long the node's work takes.
+    warnings: problems found at startup that the operator should fix, one line each.
     """
 
     @property
@@ -104,40 +112,44 @@ class Machine(Protocol):
 
     @property
     def refused_connections(self) -> int:
-        """Peer connections closed because there was no room."""
+        """The number of peer connections that were closed because no slot was free."""
         ...
 
     @property
     def proxy(self) -> str:
-        """host:port of the proxy through which peers are dialled; empty if there is none."""
+        """The host:port of the proxy for outbound connections, or an empty string if there is no proxy."""
         ...
 
     def prune_height(self) -> int | None:
-        """The height below which blocks have been pruned, 0 if none have; None if the node does not prune either."""
+        """Returns the height below which blocks have been pruned.
+
+        Returns 0 if pruning is on but has removed nothing yet, and None if the node has all blocks and keeps them.
+        """
         ...
 
     def block_file_bytes(self) -> int:
-        """The size of the files that hold the blocks."""
+        """Returns the total size of the block files."""
         ...
 
     async def prune(self, below: int, /) -> None:
-        """Remove stored blocks below a height, as far as whole files hold no other ones; the newest blocks stay."""
+        """Delete the block files that hold only blocks below the given height. The newest blocks are always kept."""
         ...
 
     def process_metrics(self) -> Iterable[Metric]:
-        """The operating system's metrics of the process; none if the process is not the node's own."""
+        """Returns the operating system's metrics of the process, or nothing if the node has no process of its own."""
         ...
 
     def stop(self) -> None:
-        """Begin a clean stop and return at once."""
+        """Start a clean shutdown and return without waiting for it."""
         ...
 
 
 class Backend(Protocol):
-    """One running node. Use it only on the runtime's one thread, except inside functions that `aside` runs.
+    """One running node. Use it only on the runtime's main thread, except inside functions that `run_in_thread` runs.
 
-    queries: immediate reads of the node's state. store: the durable state, for reads. entropy: for template extras
-    and ids.
+    queries: synchronous reads of the node's state.
+    store: the committed state, for reading.
+    entropy: randomness for coinbase extras and ids.
     """
 
     @property
@@ -157,51 +169,57 @@ class Backend(Protocol):
 
     @property
     def mocked_s(self) -> int | None:
-        """The mocked wall time, None if the clock runs."""
+        """The mocked Unix time, or None if the clock is running."""
         ...
 
     def mock_time(self, wall_s: int | None) -> None:
-        """Stop the wall clock at a time, or let it run again; the node checks at once what was waiting for that time.
-        The caller must have checked that the network allows it (only dev networks do)."""
+        """Freeze the wall clock at `wall_s`, or let it run again if `wall_s` is None.
+
+        The node immediately retries whatever was waiting for a later time. The caller must have checked that this is a
+        development network.
+        """
         ...
 
     @property
     def offset_s(self) -> int:
-        """How far the wall clock is ahead of the machine's, while it runs."""
+        """The seconds by which the running wall clock is ahead of the system clock."""
         ...
 
     def shift_time(self, offset_s: int) -> None:
-        """Let the wall clock run ahead of the machine's, or behind it; as `mock_time` otherwise."""
+        """Run the wall clock `offset_s` seconds ahead of the system clock, or behind it if negative.
+
+        The caller must have checked that this is a development network.
+        """
         ...
 
     def ask(self, request: Request, /) -> Awaitable[Answer]:
-        """Send a request to the node; NodeEndedError if the node ends before it answers."""
+        """Send a request to the node and return its answer. Raises NodeEndedError if the node stops first."""
         ...
 
     def listen(self, listener: Callable[[Event], None], /) -> None:
-        """Call `listener` with every event of the node, at once; it must be quick."""
+        """Call `listener` synchronously with every event of the node. The listener must return quickly."""
         ...
 
     def subscribe(self, *kinds: type[Event]) -> Subscription:
-        """The node's events from now on, only of these kinds if any are given."""
+        """Subscribe to the node's future events of the given kinds, or to all events if no kind is given."""
         ...
 
     def body(self, block_hash: bytes, /) -> Awaitable[bytes | None]:
-        """A raw block; None if it is not stored, OSError if the disk is damaged."""
+        """Read a serialised block. Returns None if it is not stored. Raises OSError if it cannot be read."""
         ...
 
     def read_body(self, block_hash: bytes, /) -> bytes | None:
-        """Like `body`, but blocking: for functions that `aside` runs."""
+        """Read a serialised block like `body`, but blocking. Use it in functions that `run_in_thread` runs."""
         ...
 
     def aside(self, work: Callable[[], T], /) -> Awaitable[T]:
-        """Run a function on another thread; it must not read anything that the node changes."""
+        """Run `work` on another thread and return its result. It must not read anything that the node changes."""
         ...
 
     def signal(self) -> Signal:
-        """A new signal, not set."""
+        """Create a signal that is not set."""
         ...
 
     def spawn(self, coroutine: Coroutine[Any, Any, None], /) -> Task:
-        """Run a coroutine as a task."""
+        """Run a coroutine as a background task."""
         ...

@@ -1,7 +1,8 @@
-"""The buttons of the explorer on development networks: calls without a password, for its own page alone.
+"""The JSON-RPC calls behind the explorer's buttons on development networks, which need no password.
 
-The page asks for a key. Browsers say which page a request comes from, and let no other page read the answer. It is for
-browsers on the node's machine: everybody else has the password.
+The explorer's page first fetches a random key and then sends it with each call. Other sites cannot get the key, because
+browsers mark their requests as cross-site and do not let them read the response. Only browsers on the node's machine
+get the key. All other clients must use the password.
 """
 
 from __future__ import annotations
@@ -22,14 +23,17 @@ from pychain.api.methods.control import GROUPS
 CALLS = ("generatetoaddress", "dev_automine", "dev_droptransaction", "dev_fund", "dev_shiftclock")
 HEADER = b"x-pychain-page"
 MAX_BODY_BYTES = 4096
-"""One call of these."""
+"""Enough for any one of these calls."""
 KEY_BYTES = 16
 HERE = re.compile(rb"(localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.IGNORECASE)
-"""Behind a proxy on the same machine, browsers of others use another name."""
+"""The Host of a local browser.
+
+A remote browser behind a local proxy also connects from loopback, but has another Host.
+"""
 
 
 class Buttons:
-    """One per node."""
+    """Serves the few development methods that the explorer may call without a password."""
 
     def __init__(self, context: Context) -> None:
         methods = table(GROUPS, dev=True)
@@ -38,19 +42,21 @@ class Buttons:
         self._key = ""
 
     def routes(self) -> Iterator[RouteDef]:
-        """Where the page asks for the key, and where it calls."""
+        """Yield the route that issues the key and the route that accepts calls."""
         yield RouteDef("GET", "/dev/key", self._tell)
         yield RouteDef("POST", "/dev/rpc", self._serve, body_limit=MAX_BODY_BYTES)
 
     def _tell(self, request: Request) -> Response:
+        """Return the key to a same-origin request from a local browser, and 403 to any other request."""
         is_here = not request.remote and HERE.fullmatch(request.headers.get(b"host", b""))
         if not is_here or request.headers.get(b"sec-fetch-site") != b"same-origin":
-            return line(HTTPStatus.FORBIDDEN, "the key is for the explorer in a browser on the node's machine")
+            return line(HTTPStatus.FORBIDDEN, "only the explorer in a browser on the node's machine can get the key")
         self._key = self._key or self._entropy.bytes(KEY_BYTES).hex()
         return Response(HTTPStatus.OK, msgspec.json.encode({"key": self._key}), (JSON, SNIFF_NOT))
 
     def _serve(self, request: Request) -> Outcome | Awaitable[Outcome]:
+        """Execute a JSON-RPC call if it has the key in its header, and return 403 otherwise."""
         given = request.headers.get(HEADER, b"")
         if not self._key or not hmac.compare_digest(given, self._key.encode()):
-            return line(HTTPStatus.FORBIDDEN, "this needs the key of the explorer's own page")
+            return line(HTTPStatus.FORBIDDEN, "the explorer's key is missing or wrong. Reload the page")
         return self._rpc.serve(request)

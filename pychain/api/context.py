@@ -1,4 +1,4 @@
-"""The context of every call: the backend, and what the API keeps between calls."""
+"""The context of every API call: the backend, and the state that the API keeps between calls."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from pychain.api.services.txcounts import TransactionCounts
 from pychain.api.views.stratum import StratumInfo, stratum_info
 
 RUN_ID_BYTES = 4
-"""The length of the name that tells the events of one run from those of another."""
+"""The length of the random prefix of event ids, which distinguishes this run of the node from earlier runs."""
 
 
 class Context:
-    """One per node, the first argument of each method and resource."""
+    """The API's state for one node. It is the first argument of every JSON-RPC method and REST resource."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
@@ -43,7 +43,10 @@ class Context:
         self.finder = Finder(backend)
         self.richest = Richest(backend)
         self.mined_on: bytes | None = None
-        """The parent of the last template for an external miner: a block on it may be paced."""
+        """The parent hash of the last template given to an external miner.
+
+        Dev networks may delay blocks on this parent.
+        """
         self.contents = BlockContents(backend)
         self.transactions = TransactionCounts(backend)
         self.automine = Automine(backend)
@@ -53,15 +56,15 @@ class Context:
         backend.listen(self.forecast.note)
 
     def uptime_ns(self) -> int:
-        """Time since the node started."""
+        """Returns the nanoseconds since the node started."""
         return self.clock.mono_ns() - self.machine.started_ns
 
     def warnings(self) -> list[str]:
-        """Texts for the operator, a line each; the API and the live view show them."""
+        """Returns the current warnings for the operator, one line each. The API and the live view show them."""
         return [*self.queries.warnings(), *self.machine.warnings]
 
     def stratum_info(self) -> StratumInfo:
-        """The Stratum miners and their shares: a snapshot, empty if there is no server."""
+        """Returns a snapshot of the Stratum miners and their shares. It is empty if the server is off."""
         return stratum_info(self.machine.stratum, self.clock.now())
 
     def start(self) -> None:

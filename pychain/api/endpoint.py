@@ -1,6 +1,6 @@
-"""Endpoints: typed functions, each the single definition behind its requests and its description.
+"""Turns typed functions into REST endpoints. One function defines both the handler and its OpenAPI description.
 
-The function's first parameter is the `Context`; the others come from the path's `{names}` and from the query.
+The function's first parameter is the `Context`. The others come from the `{name}` in the path and from the query.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ ROOT = "/api/v1"
 JSON_MEDIA = "application/json"
 BYTES_MEDIA = "application/octet-stream"
 MAX_QUERY_FIELDS = 16
-"""More than any endpoint has; it bounds the parsing of a query."""
+"""Bounds the work of parsing a query string. No endpoint has this many parameters."""
 _NO_CACHE = (b"cache-control", b"no-cache")
-"""Answers may be cached, and revalidated with their ETag: nearly all of them change with the tip."""
+"""Clients may cache a response but must revalidate it with its ETag, because most responses change with the tip."""
 _STATUS = {
     Code.INVALID_ADDRESS_OR_KEY: HTTPStatus.NOT_FOUND,
     Code.INVALID_PARAMETER: HTTPStatus.BAD_REQUEST,
@@ -38,26 +38,27 @@ _STATUS = {
     Code.TYPE_ERROR: HTTPStatus.BAD_REQUEST,
     Code.INTERNAL_ERROR: HTTPStatus.INTERNAL_SERVER_ERROR,
 }
-"""Every other code is temporary: 503."""
+"""The HTTP status for each error code. All other codes are treated as temporary failures and get 503."""
 
 
 class Problem(msgspec.Struct):
-    """Why a request was not answered: JSON-RPC's code, and a line for people."""
+    """Why a request failed: a JSON-RPC error code, and a message for people."""
 
     code: int
     message: str
 
 
 class ProblemView(msgspec.Struct):
-    """The body of every answer but 200."""
+    """The body of an error response."""
 
     error: Problem
 
 
 class Endpoint(msgspec.Struct, frozen=True):
-    """A path below `/api/v1` with at most one `{name}` in it, and the function behind it.
+    """A REST resource and the function that serves it.
 
-    media: the content type; the result is bytes unless it is JSON.
+    path: the path below `/api/v1`, with at most one `{name}` parameter.
+    media: the content type. The function returns bytes unless the type is JSON.
     """
 
     path: str
@@ -66,18 +67,18 @@ class Endpoint(msgspec.Struct, frozen=True):
 
     @property
     def prefix(self) -> str:
-        """The path up to its `{name}`, or all of it."""
+        """The full path up to its `{name}`, or the whole path if it has no parameter."""
         return ROOT + self.path.partition("{")[0]
 
     @property
     def in_path(self) -> str | None:
-        """The parameter in the path."""
+        """The name of the path parameter, or None if the path has no parameter."""
         _, _, rest = self.path.partition("{")
         return rest.partition("}")[0] or None
 
     @property
     def suffix(self) -> str:
-        """The path after its `{name}`."""
+        """The part of the path after its `{name}`."""
         return self.path.partition("}")[2]
 
 
@@ -89,7 +90,11 @@ class Resources:
         self.endpoints: list[Endpoint] = []
 
     def get(self, path: str, *, media: str = JSON_MEDIA, **details: Any) -> Callable[[Function], Function]:
-        """Answer GET requests at a path with a function; `media` as in `Endpoint`, `details` as for `describe`."""
+        """Returns a decorator that registers a function as the handler of GET requests at `path`.
+
+        media: the content type of the response.
+        details: keyword arguments for `describe`.
+        """
 
         def register(function: Function) -> Function:
             method = describe(function, self.title, **details)
@@ -100,7 +105,7 @@ class Resources:
 
 
 class Rest:
-    """Answers requests for endpoints; `context` is the first argument of each."""
+    """Serves REST requests. It passes `context` as the first argument to each endpoint's function."""
 
     def __init__(self, context: object, meter: CallMeter, clock: Clock) -> None:
         self._context = context
@@ -108,11 +113,12 @@ class Rest:
         self._mono_ns = clock.mono_ns
 
     def handler(self, endpoints: list[Endpoint]) -> Callable[[Request], Response | Awaitable[Response]]:
-        """The handler of endpoints that share a prefix and differ in the path after their `{name}`."""
+        """Returns one HTTP handler for endpoints that share a prefix and differ only after their `{name}`."""
         by_suffix = {endpoint.suffix: endpoint for endpoint in endpoints}
         return partial(self._serve, by_suffix)
 
     def _serve(self, by_suffix: dict[str, Endpoint], request: Request) -> Response | Awaitable[Response]:
+        """Find the request's endpoint and call its function. An exception becomes an error response."""
         path, _, query = request.target.decode("ascii", "replace").partition("?")
         began_ns = self._mono_ns()
         try:
@@ -131,6 +137,7 @@ class Rest:
         return self._counted(endpoint, response, began_ns)
 
     async def _await(self, endpoint: Endpoint, request: Request, result: Awaitable[Any], began_ns: int) -> Response:
+        """Wait for the result of an async endpoint, and return it or its error as a response."""
         try:
             response = _respond(endpoint, request, await result)
         except Exception as error:
@@ -138,13 +145,14 @@ class Rest:
         return self._counted(endpoint, response, began_ns)
 
     def _counted(self, endpoint: Endpoint, response: Response, began_ns: int) -> Response:
+        """Record the request's duration and outcome in the metrics, and return `response` unchanged."""
         failed = response.status >= HTTPStatus.BAD_REQUEST
         self._meter.done(f"GET {endpoint.path}", self._mono_ns() - began_ns, failed=failed)
         return response
 
 
 def fields_of(query: str) -> dict[str, str]:
-    """The fields of a query; each may occur once."""
+    """Parse a query string. Raises RpcError if it has too many fields or repeats one."""
     try:
         pairs = parse_qsl(query, keep_blank_values=True, max_num_fields=MAX_QUERY_FIELDS)
     except ValueError:
@@ -156,7 +164,10 @@ def fields_of(query: str) -> dict[str, str]:
 
 
 def _resolve(by_suffix: dict[str, Endpoint], path: str) -> tuple[Endpoint, dict[str, str]]:
-    """The endpoint of a path, and the parameter in the path. A slash at the end does not matter."""
+    """Returns the endpoint that matches `path`, and its path parameter by name. A trailing slash is ignored.
+
+    Raises RpcError if no endpoint matches.
+    """
     path = path.removesuffix("/")
     for suffix, endpoint in by_suffix.items():
         if endpoint.in_path is None:
@@ -164,18 +175,18 @@ def _resolve(by_suffix: dict[str, Endpoint], path: str) -> tuple[Endpoint, dict[
         name = path[len(endpoint.prefix) : len(path) - len(suffix)]
         if path.endswith(suffix) and name and "/" not in name:
             return endpoint, {endpoint.in_path: unquote(name)}
-    raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "there is nothing here; see /docs")
+    raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "there is no resource at this path. See /docs")
 
 
 def problem(error: RpcError) -> Response:
-    """The answer for an error."""
+    """Convert an RpcError into a JSON response with the matching HTTP status."""
     status = _STATUS.get(error.code, HTTPStatus.SERVICE_UNAVAILABLE)
     body = msgspec.json.encode(ProblemView(Problem(error.code, error.message)))
     return Response(status, body, (JSON, SNIFF_NOT, _NO_CACHE))
 
 
 def message_of(body: bytes) -> str:
-    """The message in the answer to a refused request: that of a `problem`, or a plain line."""
+    """Extract the message from the body of an error response, which is either JSON or plain text."""
     try:
         return msgspec.json.decode(body, type=ProblemView).error.message
     except msgspec.MsgspecError:
@@ -183,6 +194,7 @@ def message_of(body: bytes) -> str:
 
 
 def _respond(endpoint: Endpoint, request: Request, result: Any) -> Response:
+    """Encode an endpoint's result with an ETag. Returns 304 if the client already has this version."""
     is_encoded = isinstance(result, msgspec.Raw) or endpoint.media != JSON_MEDIA
     body = result if is_encoded else msgspec.json.encode(result)
     tag = b'"%b"' % hashlib.blake2b(body, digest_size=12).hexdigest().encode()

@@ -1,4 +1,4 @@
-"""Errors of the API: JSON-RPC 2.0's own codes, and Bitcoin Core's (src/rpc/protocol.h) where the meaning is Core's."""
+"""API errors. The codes come from JSON-RPC 2.0 and, if the meaning matches, from Bitcoin Core (src/rpc/protocol.h)."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ class Code(IntEnum):
     PARSE_ERROR = -32700
     """The body is not JSON."""
     INVALID_REQUEST = -32600
-    """JSON, but not a request."""
+    """The body is JSON, but not a JSON-RPC request."""
     METHOD_NOT_FOUND = -32601
     INVALID_PARAMS = -32602
-    """Parameters are missing, or too many."""
+    """Required parameters are missing, or there are too many parameters."""
     INTERNAL_ERROR = -32603
-    """A bug; the node's log has the traceback."""
+    """The node has a bug. Its log has the traceback."""
 
     MISC_ERROR = -1
     TYPE_ERROR = -3
     """A parameter has the wrong JSON type."""
     INVALID_ADDRESS_OR_KEY = -5
-    """An address, a key, or the hash of an unknown block or transaction."""
+    """An address or key is invalid, or a block or transaction is unknown."""
     INVALID_PARAMETER = -8
     """A parameter is out of range or has an unknown name."""
     NOT_CONNECTED = -9
@@ -41,7 +41,7 @@ class Code(IntEnum):
     NODE_ALREADY_ADDED = -23
     NODE_NOT_ADDED = -24
     VERIFY_ERROR = -25
-    """A transaction or block could not be checked, or not be accepted."""
+    """A transaction or block could not be verified or accepted."""
     VERIFY_REJECTED = -26
     """A transaction or block breaks a consensus or mempool rule."""
     VERIFY_ALREADY_IN_CHAIN = -27
@@ -52,7 +52,7 @@ class Code(IntEnum):
 
 
 class RpcError(PychainError):
-    """An error for the caller: a code for programs, a line for people."""
+    """An error that is returned to the API's caller, with a code for programs and a message for people."""
 
     def __init__(self, code: Code, message: str) -> None:
         super().__init__(message)
@@ -61,22 +61,26 @@ class RpcError(PychainError):
 
 
 def not_found(message: str) -> RpcError:
-    """Core's answer for blocks and transactions that it does not know."""
+    """Returns the error that Bitcoin Core uses for an unknown block or transaction."""
     return RpcError(Code.INVALID_ADDRESS_OR_KEY, message)
 
 
 def out_of_range(message: str) -> RpcError:
+    """Returns an error for an invalid parameter value."""
     return RpcError(Code.INVALID_PARAMETER, message)
 
 
 def granted(answer: Answer, codes: Mapping[str, Code] = MappingProxyType({})) -> None:
-    """Raise an error if the node refused; `codes` maps its codes, all others (it is stopping) are the general error."""
+    """Raise RpcError if the node's answer is `Refused`.
+
+    codes: maps the node's refusal codes to API codes. Any other refusal, such as during shutdown, is MISC_ERROR.
+    """
     if isinstance(answer, Refused):
         raise RpcError(codes.get(answer.code, Code.MISC_ERROR), answer.text)
 
 
 def told(what: str, error: Exception) -> RpcError:
-    """The error for an exception in a method; the log has the traceback of a bug."""
+    """Convert an exception from the method `what` into the error for its caller. Logs I/O errors and bugs."""
     if isinstance(error, RpcError):
         return error
     if isinstance(error, PychainError):
@@ -85,4 +89,4 @@ def told(what: str, error: Exception) -> RpcError:
         _log.error("%s failed: %s", what, error)
         return RpcError(Code.MISC_ERROR, f"the node's disk or network failed: {error}")
     _log.error("internal error in %s", what, exc_info=error)
-    return RpcError(Code.INTERNAL_ERROR, f"internal error: {type(error).__name__} (the node's log has more)")
+    return RpcError(Code.INTERNAL_ERROR, f"internal error: {type(error).__name__} (see the node's log)")

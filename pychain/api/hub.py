@@ -1,4 +1,4 @@
-"""The event hub: passes the node's events to listeners in the runtime and to streams of the API."""
+"""Distributes the node's events to synchronous listeners and to async subscriptions."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from pychain.api.runtime import Signal
 from pychain.node.events import Event
 
 SUBSCRIPTION_EVENTS = 4096
-"""Events queued for one slow reader, a few hundred kilobytes; one that falls further behind is cut off."""
+"""The queue limit of one subscription, a few hundred kilobytes. A reader that falls further behind is unsubscribed."""
 
 
 class Subscription:
-    """An async iterator over events, oldest first. It ends when it is closed, when the hub closes, or when its reader
-    falls behind by `SUBSCRIPTION_EVENTS`: then `lagged` is true and the events still queued come first."""
+    """An async iterator over the node's events, oldest first.
+
+    It ends when it or the hub is closed, or when the reader falls `SUBSCRIPTION_EVENTS` behind, which sets `lagged`.
+    Events that are already queued are still delivered.
+    """
 
     def __init__(self, hub: EventHub, kinds: tuple[type[Event], ...], news: Signal) -> None:
         self._hub = hub
@@ -35,7 +38,7 @@ class Subscription:
         return event
 
     async def next(self, timeout_s: float | None = None) -> Event | None:
-        """The next event, None at the end; TimeoutError if none comes in time."""
+        """Returns the next event, or None if the subscription has ended. Raises TimeoutError after `timeout_s`."""
         while not self._queue:
             if self._ended:
                 return None
@@ -59,7 +62,7 @@ class Subscription:
         self._news.set()
 
     def push(self, event: Event) -> None:
-        """Called by the hub: queue an event."""
+        """Queue an event if it is of a subscribed kind. Closes the subscription if its queue is full."""
         if self._kinds and not isinstance(event, self._kinds):
             return
         if len(self._queue) < SUBSCRIPTION_EVENTS:
@@ -71,22 +74,24 @@ class Subscription:
 
 
 class EventHub:
-    """One per node."""
+    """Publishes the events of one node to its listeners and subscriptions."""
 
     def __init__(self, signal: Callable[[], Signal]) -> None:
-        """`signal` makes the runtime's signals."""
+        """Create a hub. `signal` is the runtime's factory for signals."""
         self._signal = signal
         self._listeners: list[Callable[[Event], None]] = []
         self._subscriptions: dict[Subscription, None] = {}
         self._closed = False
 
     def listen(self, listener: Callable[[Event], None]) -> None:
-        """Call `listener` with every event, at once; it must be quick."""
+        """Call `listener` synchronously with every event. The listener must return quickly."""
         self._listeners.append(listener)
 
     def subscribe(self, *kinds: type[Event]) -> Subscription:
-        """A stream of the events from now on, only of these kinds if any are given. Use it as a context manager, or
-        close it."""
+        """Subscribe to future events of the given kinds, or to all events if no kind is given.
+
+        Use the subscription as a context manager, or close it.
+        """
         subscription = Subscription(self, kinds, self._signal())
         if self._closed:
             subscription.close()
@@ -98,6 +103,7 @@ class EventHub:
         self._subscriptions.pop(subscription, None)
 
     def publish(self, event: Event) -> None:
+        """Pass an event to every listener, and then to every subscription."""
         for listener in self._listeners:
             listener(event)
         if self._subscriptions:

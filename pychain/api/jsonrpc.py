@@ -1,7 +1,8 @@
-"""JSON-RPC over one HTTP body: requests and batches in, the response's bytes and HTTP status out.
+"""Serves JSON-RPC: decodes a request or batch from an HTTP body, calls the methods and encodes the response.
 
-A request with `"jsonrpc": "2.0"` follows that specification; any other is served as Bitcoin Core serves its 1.x
-clients: both `result` and `error` in the answer, an HTTP status by error, and an answer even if the id is missing.
+A request with `"jsonrpc": "2.0"` follows that specification. Any other request is served as Bitcoin Core serves 1.x
+clients: the response has both `result` and `error`, the HTTP status depends on the error, and a request without an id
+still gets a response.
 """
 
 from __future__ import annotations
@@ -24,29 +25,34 @@ from pychain.base.text import MAX_NAME
 from pychain.base.time import NS
 
 MAX_BATCH_CALLS = 1_000
-"""Enough for any honest batch; it bounds the work and the answers that one request can cause. Each call of a longer one
-gets an error, since clients look for an answer to each."""
+"""Bounds the work that one request can cause.
+
+In a longer batch every call gets an error, because clients expect a response to each call.
+"""
 MAX_REFUSED_CALLS = 4_000
 """A longer batch gets a single error, because one for each element could be forty times as large as the request."""
 MAX_BATCH_ANSWER_BYTES = 64_000_000
 """Once a batch's answers exceed this, no further calls are executed: the whole answer is held in memory."""
 UNKNOWN = "unknown"
-"""The name under which calls of unknown methods are counted."""
+"""The name under which the metrics count calls of unknown methods."""
 NEEDS_ERROR = b"AuthServiceProxy/"
-"""The user agent of python-bitcoinrpc and its kin. It writes `"jsonrpc": "2.0"` into batches, but fails on answers
-without `error`, as Bitcoin Core gave them before version 28; so its batches are answered as those of 1.x clients."""
+"""The user agent of python-bitcoinrpc and its forks.
+
+They send `"jsonrpc": "2.0"` in batches, but fail if a response lacks `error`, which Bitcoin Core always included before
+version 28. So their batches get 1.x responses.
+"""
 OPERATOR = b"x-pychain-operator"
-"""The header of pychain's own commands. Its value is their version."""
+"""The header that pychain's own commands send. Its value is their version."""
 OF_0_2 = b"1"
-"""Version 0.2's commands sent this instead."""
+"""The value that the commands of version 0.2 sent in the `OPERATOR` header."""
 _SLICE_NS = NS // 200
-"""After 5 ms of a batch, yield to everything else."""
+"""After 5 ms of work on a batch, the server yields to other tasks."""
 
 HEADERS = (JSON, SNIFF_NOT)
 
 
 class _Request(msgspec.Struct):
-    """A request object, not yet checked; other members are ignored, as in Core."""
+    """A JSON-RPC request whose fields are not validated yet. Unknown members are ignored, as in Bitcoin Core."""
 
     jsonrpc: Any = None
     id: Any = msgspec.UNSET
@@ -86,7 +92,7 @@ class _Answer1(msgspec.Struct):
 
 
 class _Done(msgspec.Struct, gc=False):
-    """An executed call: its encoded answer, and the HTTP status if it is alone in a body."""
+    """The encoded response to one call. `status` is the HTTP status to use if the call is not part of a batch."""
 
     status: HTTPStatus
     body: bytes
@@ -94,23 +100,23 @@ class _Done(msgspec.Struct, gc=False):
 
 
 _NOTHING = Response(HTTPStatus.NO_CONTENT, b"", ())
-"""The answer to notifications."""
+"""The HTTP response to notifications."""
 _OK = HTTPStatus.OK
 _STATUS_1 = {
     Code.INVALID_REQUEST: HTTPStatus.BAD_REQUEST,
     Code.METHOD_NOT_FOUND: HTTPStatus.NOT_FOUND,
 }
-"""Core's statuses for errors of 1.x; all others are 500."""
+"""Bitcoin Core's HTTP statuses for JSON-RPC 1.x errors. All other errors get 500."""
 
 _body_decoder = msgspec.json.Decoder()
 _request_decoder = msgspec.json.Decoder(_Request)
 _encode = msgspec.json.Encoder().encode
 _BEFORE_RESULT = b'{"result":'
-"""The beginning of each answer with a result."""
+"""The bytes with which every successful response starts."""
 
 
 class JsonRpc:
-    """Serves a table of methods; `context` is the first argument of each."""
+    """Serves a table of JSON-RPC methods. It passes `context` as the first argument to each."""
 
     def __init__(
         self,
@@ -120,8 +126,11 @@ class JsonRpc:
         clock: Clock,
         core_help: Callable[[str], str] | None = None,
     ) -> None:
-        """`core_help`: the help for a method, where Core's clients call: as Core they get it for a wrong number of
-        parameters, and an empty list for an empty batch."""
+        """Create the server.
+
+        core_help: returns the help text of a method. Pass it to behave like Bitcoin Core, which responds with the help
+            to a wrong number of parameters, and with an empty list to an empty batch.
+        """
         self._core_help = core_help
         self._methods = methods
         self._context = context
@@ -130,7 +139,7 @@ class JsonRpc:
         self._sleep = clock.sleep
 
     def serve(self, http: HttpRequest) -> Response | Awaitable[Response]:
-        """Execute a body's request or batch, at once if nothing has to wait."""
+        """Execute the request or batch in an HTTP body. Returns an awaitable unless the response is ready at once."""
         try:
             request = _request_decoder.decode(http.body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -144,7 +153,7 @@ class JsonRpc:
         return _respond(request, await outcome)
 
     async def _serve_other(self, http: HttpRequest) -> Response:
-        """A body that is not a request object: a batch, or an error."""
+        """Serve a body that is not a single request object. Executes a batch in order, and rejects anything else."""
         wants_error = http.headers.get(b"user-agent", b"").startswith(NEEDS_ERROR)
         try:
             document = _body_decoder.decode(http.body)
@@ -172,7 +181,7 @@ class JsonRpc:
             if wants_error:
                 request.jsonrpc = None
             if room <= 0:
-                refused = RpcError(Code.MISC_ERROR, "the batch's previous answers reached its size limit")
+                refused = RpcError(Code.MISC_ERROR, "not executed: earlier answers reached the batch's size limit")
             if refused is not None:
                 done = _failed(request, refused)
             else:
@@ -189,7 +198,7 @@ class JsonRpc:
         return Response(HTTPStatus.OK, b"[" + b",".join(answers) + b"]", HEADERS)
 
     def _begin(self, request: _Request, caller: Caller) -> _Done | Awaitable[_Done]:
-        """Call a method. An exception becomes the answer's error; a result is encoded at once."""
+        """Call a method and encode its result or error. Returns an awaitable if the method is async."""
         name = UNKNOWN
         began_ns = self._mono_ns()
         try:
@@ -210,7 +219,8 @@ class JsonRpc:
     async def _await(
         self, request: _Request, method: Method, result: Awaitable[Any], caller: Caller, began_ns: int
     ) -> _Done:
-        failed = True  # as it stays if the caller disconnects
+        """Wait for an async method, encode its result or error, and record the call in the metrics."""
+        failed = True  # A call that is cancelled by a disconnect counts as failed.
         self._meter.waits(result, method.name, began_ns)
         try:
             done = _succeeded(request, await (_while_there(result, caller) if method.waits else result))
@@ -223,6 +233,7 @@ class JsonRpc:
         return done
 
     def _method(self, name: object) -> Method:
+        """Returns the method with this name. Raises RpcError with advice if there is no such method."""
         if not isinstance(name, str):
             raise RpcError(Code.INVALID_REQUEST, "method is missing or not a string")
         method = self._methods.get(name)
@@ -233,13 +244,16 @@ class JsonRpc:
 
 
 def _complete(request: _Request) -> None:
-    """`pychain wallet history` of 0.2 expects pending payments without asking. People who miss theirs pay twice."""
+    """Add `include_pending` to a `getaccounthistory` call from the commands of version 0.2.
+
+    Their `wallet history` expects pending payments without asking, and users who miss a payment might pay twice.
+    """
     if request.method == "getaccounthistory" and isinstance(request.params, list) and len(request.params) == 3:
         request.params.append(True)
 
 
 async def _while_there(result: Awaitable[Any], caller: Caller) -> Any:
-    """The result of a method that may wait for ever, unless its caller disconnects first."""
+    """Await a method that may wait for ever, and let the server cancel it if the client disconnects."""
     caller.waits(True)
     try:
         return await result
@@ -248,15 +262,17 @@ async def _while_there(result: Awaitable[Any], caller: Caller) -> Any:
 
 
 def _succeeded(request: _Request, result: Any) -> _Done:
+    """Encode a successful response in the JSON-RPC version of the request."""
     request_id = None if request.id is msgspec.UNSET else request.id
     embedded = msgspec.Raw() if isinstance(result, msgspec.Raw) else result
     answer = _encode(_Result2(embedded, request_id) if request.is_2 else _Answer1(embedded, None, request_id))
-    if embedded is not result:  # it may have many megabytes: copy it once, where the encoder would do so repeatedly
+    if embedded is not result:  # Splice in pre-encoded JSON. It can be megabytes, and the encoder would copy it often.
         answer = b"".join((_BEFORE_RESULT, result, answer[len(_BEFORE_RESULT) :]))
     return _Done(_OK, answer, False)
 
 
 def _failed(request: _Request, error: RpcError) -> _Done:
+    """Encode an error response in the JSON-RPC version of the request."""
     request_id = None if request.id is msgspec.UNSET else request.id
     failure = _Error(error.code, error.message)
     if request.is_2:
@@ -266,10 +282,14 @@ def _failed(request: _Request, error: RpcError) -> _Done:
 
 
 def _respond(request: _Request, done: _Done) -> Response:
+    """Wrap a call's result in an HTTP response, which is empty for a notification."""
     return _NOTHING if request.is_notification else Response(done.status, done.body, HEADERS)
 
 
 def _refusal(code: Code, message: str) -> Response:
-    """The answer to a body that is no request at all: nothing tells its version, so it is 2.0's, with Core's status."""
+    """Build the error response to a body that is not a valid request or batch.
+
+    The client's JSON-RPC version is unknown, so it has the 2.0 format with Bitcoin Core's HTTP status.
+    """
     status = HTTPStatus.INTERNAL_SERVER_ERROR if code is Code.PARSE_ERROR else HTTPStatus.BAD_REQUEST
     return Response(status, _encode(_Failure2(_Error(code, message), None)), HEADERS)

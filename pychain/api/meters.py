@@ -1,8 +1,7 @@
-"""Meters: plain counts kept by the parts of a node. An update takes a few hundred nanoseconds, without a lock: all are
-written on one thread.
+"""Cheap counters and histograms for the node's metrics. They need no locks, because only one thread writes them.
 
-They are not the Prometheus library's own, whose locks and labels cost a microsecond or two when a call takes ten;
-`exposition` passes them to the library at each scrape.
+An update takes a few hundred nanoseconds. The Prometheus library's own metrics cost a microsecond or two, which is too
+much for a call that takes ten. `metrics.exposition` converts these meters at each scrape.
 """
 
 from __future__ import annotations
@@ -15,13 +14,12 @@ from pychain.node.events import BlockRefused, Event, NewTip, TransferAccepted, T
 
 
 class Distribution:
-    """A histogram: counts by bound, and the sum. Values and bounds are integers of one unit, so that long sums are
-    exact."""
+    """A histogram with a sum. Values and bounds are integers in one unit, so that the sum stays exact."""
 
     __slots__ = ("_bounds", "_counts", "total")
 
     def __init__(self, bounds: tuple[int, ...]) -> None:
-        """`bounds`: ascending; a value counts at the first bound that is not below it."""
+        """Create an empty histogram. `bounds` are the inclusive upper bounds of its buckets, in ascending order."""
         self._bounds = bounds
         self._counts = [0] * (len(bounds) + 1)
         self.total = 0
@@ -35,7 +33,7 @@ class Distribution:
         return sum(self._counts)
 
     def cumulative(self) -> Iterator[tuple[int | None, int]]:
-        """Bounds, and how many values are at most each bound; None means infinity."""
+        """Yield each upper bound with the number of values up to it. The last bound is None, for infinity."""
         below = 0
         for bound, count in zip((*self._bounds, None), self._counts, strict=True):
             below += count
@@ -47,17 +45,17 @@ def _ns(*seconds: float) -> tuple[int, ...]:
 
 
 TURN_NS = _ns(0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5)
-"""Turns of the node and lateness of the loop; the target is 20 ms."""
+"""The buckets for the node's turns and the event loop's lag. Both should stay below 20 ms."""
 CALL_NS = _ns(0.0001, 0.0005, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 30)
-"""Calls; long polls may last any time."""
+"""The buckets for API calls. Long polls can exceed all of them."""
 JOB_NS = _ns(0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 5)
-"""Work on threads: checks, commits."""
+"""The buckets for work on threads, such as verification and commits."""
 DEPTHS = (1, 2, 3, 4, 6, 10, 20, 50, 100)
-"""Blocks disconnected by a reorganisation."""
+"""The buckets for the number of blocks that a reorganisation disconnects."""
 
 
 class CallMeter:
-    """Calls of the API by name, and how long each took until its answer was ready."""
+    """Records the durations and errors of API calls by method name, and tracks the calls in progress."""
 
     def __init__(self) -> None:
         self.durations: dict[str, Distribution] = {}
@@ -65,19 +63,19 @@ class CallMeter:
         self._waiting: dict[object, tuple[str, int]] = {}
 
     def waits(self, call: object, name: str, began_ns: int) -> None:
-        """A call was not answered at once."""
+        """Record that an async call is in progress. `call` is any object that identifies it."""
         self._waiting[call] = name, began_ns
 
     def answered(self, call: object) -> None:
-        """A call no longer waits."""
+        """Record that an async call is no longer in progress."""
         del self._waiting[call]
 
     def running(self) -> list[tuple[str, int]]:
-        """The calls that wait for their answer, by name, and when each began."""
+        """Returns the method name and start time of each async call in progress."""
         return list(self._waiting.values())
 
     def done(self, name: str, took_ns: int, *, failed: bool) -> None:
-        """A call was answered. `name` must be one of a bounded number."""
+        """Record a finished call. `name` becomes a metric label, so it must come from a bounded set."""
         durations = self.durations.get(name)
         if durations is None:
             durations = self.durations[name] = Distribution(CALL_NS)
@@ -87,7 +85,7 @@ class CallMeter:
 
 
 class EventMeter:
-    """Totals of the node's events."""
+    """Counts the node's events for the metrics."""
 
     def __init__(self) -> None:
         self.connected = 0
@@ -98,7 +96,7 @@ class EventMeter:
         self.dropped: dict[str, int] = {}
 
     def note(self, event: Event) -> None:
-        """Count an event; this is a listener of the hub."""
+        """Add an event from the hub to the counters."""
         match event:
             case NewTip():
                 self.connected += len(event.connected)
@@ -116,10 +114,12 @@ class EventMeter:
 
 
 class Meters:
-    """The runtime's measurements of its work.
+    """Histograms of how long the runtime's work takes, in nanoseconds.
 
-    turns: the node's handling of one input. lag: how late the loop runs a timer. block_checks, transfer_checks:
-    verify jobs. commits: durable commits.
+    turns: the node's handling of one input.
+    lag: how late the event loop runs a timer.
+    block_checks, transfer_checks: verification jobs.
+    commits: commits to the store.
     """
 
     def __init__(self) -> None:

@@ -1,7 +1,7 @@
-"""Methods: typed Python functions, each the single definition behind calls, `help` and the documentation.
+"""Turns typed Python functions into API methods. One function defines the call, its `help` and its documentation.
 
-A method is a function whose first parameter is the `Context`; the others are the call's parameters, with types that
-msgspec can convert JSON to. The docstring's first line is the summary, the rest the description.
+The function's first parameter is the `Context`. The others are the call's parameters, with types that msgspec can
+convert from JSON. The first line of the docstring is the summary, and the rest is the description.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ REQUIRED: Any = inspect.Parameter.empty
 
 
 class Parameter(msgspec.Struct, frozen=True):
-    """One parameter. `default` is `REQUIRED` if there is none."""
+    """One parameter of a method. `default` is `REQUIRED` if the caller must give a value."""
 
     name: str
     type: Any
@@ -39,7 +39,7 @@ class Parameter(msgspec.Struct, frozen=True):
 
     @property
     def has_null(self) -> bool:
-        """Whether null is a value of its own, other than the default."""
+        """True if null is a valid value that differs from the default."""
         try:
             return self.default is not None and msgspec.convert(None, self.type) is None
         except msgspec.ValidationError:
@@ -48,11 +48,16 @@ class Parameter(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Method:
-    """A method as it is called and described. `errors`: those it raises itself, and when. `aliases`: other names of
-    parameters, which Core has too. `waits`: it may take for ever. `in_query`: its parameters come as text, which
-    cannot be null.
+    """An API method, with everything needed to call and document it.
 
-    Its function's types are read when they are first needed: a node starts sooner, and never calls most methods."""
+    errors: the error codes specific to this method, each with its cause.
+    example: arguments for the example in the documentation.
+    aliases: maps Bitcoin Core's alternative parameter names to ours.
+    waits: True if the call may wait for ever, so it is cancelled when the client disconnects.
+    in_query: True if the parameters come from a query string, which cannot express null.
+
+    Type hints are read on first use. This speeds up startup, and most methods are never called.
+    """
 
     name: str
     group: str
@@ -74,16 +79,19 @@ class Method:
 
     @cached_property
     def parameters(self) -> tuple[Parameter, ...]:
+        """The call's parameters, read from the function's signature."""
         hints = get_type_hints(self.function, include_extras=True)
         _, *parameters = inspect.signature(self.function).parameters.values()  # the first is the context
         return tuple(Parameter(each.name, hints[each.name], each.default) for each in parameters)
 
     @cached_property
     def result(self) -> Any:
+        """The function's return type."""
         return get_type_hints(self.function, include_extras=True)["return"]
 
     @cached_property
     def arguments(self) -> type[msgspec.Struct]:
+        """A generated Struct with one field for each parameter, which msgspec uses to validate calls."""
         fields = []
         for each in self.parameters:
             given = each.type
@@ -93,7 +101,10 @@ class Method:
         return msgspec.defstruct(f"{self.function.__name__}_arguments", fields, forbid_unknown_fields=True)
 
     def bind(self, params: Any) -> Sequence[Any]:
-        """The function's arguments from a call's `params` (a list, an object, or None), converted and checked."""
+        """Convert a call's `params` (a list, an object or None) into the function's arguments.
+
+        Raises RpcError if they are invalid.
+        """
         if params is None:
             if not self.parameters:
                 return ()
@@ -112,13 +123,13 @@ class Method:
         return self.convert(given) if given or self.parameters else ()
 
     def _named(self, values: list[Any]) -> dict[str, Any]:
-        """Values by position, by name."""
+        """Map positional values to parameter names. Raises RpcError if there are too many values."""
         if len(values) > len(self.parameters):
             raise RpcError(Code.INVALID_PARAMS, f"too many parameters: {self.signature}")
         return dict(zip(self.arguments.__struct_fields__, values, strict=False))
 
     def _merged(self, params: dict[str, Any]) -> dict[str, Any]:
-        """Named parameters, with the first ones by position in `args`, as `bitcoin-cli -named` sends them."""
+        """Merge the positional values in `args` with the named ones, as `bitcoin-cli -named` sends them."""
         others = {name: value for name, value in params.items() if name != "args"}
         first = self._named(params["args"]) if isinstance(params["args"], list) else {"args": params["args"]}
         for name in first.keys() & others.keys():
@@ -126,14 +137,19 @@ class Method:
         return first | others
 
     def convert(self, given: dict[str, Any], *, strict: bool = True) -> Sequence[Any]:
-        """The arguments from values by name; unless `strict`, text may stand for numbers and booleans."""
+        """Convert named values into positional arguments. Raises RpcError if they are invalid.
+
+        strict: if False, strings are accepted for numbers and booleans.
+        """
         try:
             return msgspec.structs.astuple(msgspec.convert(given, self.arguments, strict=strict))
         except msgspec.ValidationError as error:
             raise self._refusal(given, str(error)) from None
 
     def _refusal(self, given: dict[str, Any], error: str) -> RpcError:
-        """The error for a call's bad parameters."""
+        """Translate msgspec's validation error into an RpcError that names the missing, unknown or invalid
+        parameter.
+        """
         names = [parameter.name for parameter in self.parameters]
         for parameter in self.parameters:
             if parameter.required and parameter.name not in given:
@@ -179,7 +195,7 @@ class Group:
         waits: bool = False,
         settled: bool = False,
     ) -> Callable[[Function], Function]:
-        """Make a function a method of this group; `example`: arguments for its documentation, others as `describe`."""
+        """Returns a decorator that registers a function as a method of this group. See `describe` for the arguments."""
 
         def register(function: Function) -> Function:
             method = describe(
@@ -211,8 +227,11 @@ def describe(
     settled: bool = False,
     dev_only: bool = False,
 ) -> Method:
-    """A typed function as a method, under its own name unless another is given. `settled`: it joins chain and mempool,
-    and is called when both show the same moment."""
+    """Build a `Method` from a typed function. See `Method` for the other arguments.
+
+    name: the method's name, by default the name of the function.
+    consistent: True if the method reads both the chain and the mempool, and must wait until they are consistent.
+    """
     return Method(
         name=name or function.__name__,
         group=group,
@@ -226,5 +245,5 @@ def describe(
 
 
 def table(groups: Iterable[Group], *, dev: bool) -> dict[str, Method]:
-    """The methods that a node serves, by name; those of dev networks only on such networks."""
+    """Returns the methods of these groups by name. Development methods are included only if `dev` is True."""
     return {method.name: method for group in groups for method in group.methods if dev or not method.dev_only}

@@ -1,4 +1,4 @@
-"""The names of all methods of the API, for command lines: importing the methods takes longer than most calls."""
+"""The names of all API methods, for the command line. Importing the methods would take longer than most calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Large results are built and encoded on a thread: nothing may block the node's thread for long."""
+"""Builds and encodes large results on a worker thread, so that they do not block the node's thread."""
 
 from __future__ import annotations
 
@@ -13,17 +13,22 @@ S = TypeVar("S")
 T = TypeVar("T")
 
 ITEMS_AT_ONCE = 1_000
-"""Items encoded without a break: the encoder keeps the interpreter's lock, and the node's thread waits for it."""
+"""The number of items in one call of the encoder. It holds the GIL, so a long call would stall the node's thread."""
 
 
 async def rendered(backend: Backend, make: Callable[[], T]) -> T:
-    """The result of `make` as JSON text that the encoder embeds. `make` runs on another thread: it must not read
-    anything that the node changes."""
+    """Call `make` on a worker thread, and return its result as pre-encoded JSON (a `msgspec.Raw` typed as `T`).
+
+    `make` must not read anything that the node changes.
+    """
     return cast(T, await backend.aside(lambda: msgspec.Raw(msgspec.json.encode(make()))))
 
 
 async def rendered_items(backend: Backend, items: Sequence[S], make: Callable[[Sequence[S]], T]) -> T:
-    """The same for a list or an object of very many items; `make` gets some of them at a time."""
+    """Build a very large JSON list or object on a worker thread, and return it pre-encoded (a `msgspec.Raw`).
+
+    `make` is called with one slice of `items` at a time and returns a list or dict. The results are concatenated.
+    """
 
     def encoded() -> msgspec.Raw:
         starts = range(0, max(1, len(items)), ITEMS_AT_ONCE)

@@ -1,4 +1,4 @@
-"""Time and waiting for the API: the part of an event loop that a runtime provides to coroutines."""
+"""The clock, signals and tasks that a runtime provides to the API's coroutines in place of asyncio."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ class Clock(Protocol):
     """The runtime's time."""
 
     def now(self) -> Now:
-        """The time as the node's inputs get it; the wall time may be mocked."""
+        """Returns the current time as the node sees it. The wall time may be mocked."""
         ...
 
     def mono_ns(self) -> int:
-        """The monotonic part of `now`, for spans and timeouts."""
+        """Returns the monotonic time in nanoseconds, for durations and timeouts."""
         ...
 
     def unix_ms(self) -> int:
-        """The machine's wall clock, mocked or not, in milliseconds."""
+        """Returns the system's Unix time in milliseconds, ignoring any mocked time."""
         ...
 
     def sleep(self, seconds: float, /) -> Awaitable[None]:
-        """Wait; 0 only yields."""
+        """Wait for `seconds`. A value of 0 only yields to other tasks."""
         ...
 
 
@@ -36,7 +36,7 @@ class Signal(Protocol):
     def clear(self) -> None: ...
 
     def wait(self, timeout_s: float | None = None) -> Awaitable[bool]:
-        """True once it is set, False if the time is up first."""
+        """Wait until the flag is set. Returns False if the timeout expires first."""
         ...
 
 
@@ -44,5 +44,5 @@ class Task(Protocol):
     """A running coroutine."""
 
     def cancel(self) -> object:
-        """End it at its current wait; its `finally` clauses run and do not wait."""
+        """Cancel the task at its current await. Its `finally` clauses run, but must not await anything."""
         ...

@@ -1,7 +1,7 @@
-"""Reads that join the chain and the mempool: they wait until both show the same moment.
+"""Delays reads that combine the chain and the mempool until the two are consistent.
 
-Queries show the durable chain, but the mempool follows the working tip. While a block is being written, its transfers
-are in neither, and the balances are still those before it. That takes some milliseconds; reads that would show it wait.
+Queries see the committed chain, but the mempool follows the working tip. While a block is being written, its transfers
+are in neither, and the balances are still the old ones. This lasts a few milliseconds, so such reads wait.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from pychain.node.queries import Queries
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 SETTLING_S = 2.0
-"""The longest wait, for a disk that hardly answers; the read then shows what there is."""
+"""The longest wait. If the disk is slower than this, the read goes ahead and may be inconsistent."""
 FIRST_LOOK_S = 0.001
-"""Before the first look; each wait is twice the last, so that many readers on a slow disk cost little."""
+"""The first polling interval. It doubles each time, so that many readers on a slow disk cost little."""
 
 
 class Moment(Protocol):
-    """The part of the context that is needed here."""
+    """The parts of a `Context` or `Backend` that this module needs."""
 
     @property
     def queries(self) -> Queries: ...
@@ -34,12 +34,12 @@ class Moment(Protocol):
 
 
 def is_settling(context: Moment) -> bool:
-    """Whether a read should wait. Not during a sync, when blocks are written all the time."""
+    """Returns True while a block is being committed, except during a sync, when commits never stop."""
     return context.queries.is_settling and not context.queries.sync().behind
 
 
 async def settled(context: Moment) -> None:
-    """Return when chain and mempool show the same moment."""
+    """Wait until the chain and the mempool are consistent, but no longer than `MAX_WAIT_S`."""
     clock, pause_s = context.clock, FIRST_LOOK_S
     until_ns = clock.mono_ns() + seconds(SETTLING_S)
     while is_settling(context) and (left_ns := until_ns - clock.mono_ns()) > 0:
@@ -48,8 +48,10 @@ async def settled(context: Moment) -> None:
 
 
 def when_settled(function: Function) -> Callable[..., Any]:
-    """The function, called when chain and mempool show the same moment. A plain function is called at once if they do,
-    as nearly always; else its result is a coroutine."""
+    """Wrap a method so that it runs only when the chain and the mempool are consistent.
+
+    A synchronous method still returns its result directly if they are, and returns a coroutine otherwise.
+    """
 
     @wraps(function)
     async def later(context: Moment, *arguments: Any) -> Any:
@@ -58,7 +60,7 @@ def when_settled(function: Function) -> Callable[..., Any]:
 
     @wraps(function)
     async def begin(context: Moment, *arguments: Any) -> Any:
-        await settled(context)  # here and not at the call, since a coroutine may begin later
+        await settled(context)  # Check here, because a coroutine can start long after its call.
         return await function(context, *arguments)
 
     @wraps(function)

@@ -1,4 +1,4 @@
-"""The site: everything that a node serves over HTTP, as a table of routes that the runtime mounts."""
+"""Everything that a node serves over HTTP, as a table of routes for the runtime to mount."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from pychain.api.rest.resources import RESOURCES, by_prefix
 RPC_PATH, CORE_PATH = "/rpc", "/"
 """Bitcoin Core's clients post to the root."""
 MIN_BODY_BYTES = 4 * 1024 * 1024
-"""A batch of a thousand transfers with the longest memos fits."""
+"""Large enough for a batch of 1,000 transfers with the longest memos."""
 FILES = (Files("pychain.api.explorer", "static", "/"), Files("pychain.api", "docs", "/docs/"))
-"""The explorer, and the pages about the API."""
+"""The static files of the explorer and of the API documentation."""
 
 
 def routes(context: Context, counters: Counters) -> Iterator[RouteDef]:
-    """The table without `FILES`. `counters` are those of the server that mounts it."""
+    """Yield all routes except the static `FILES`. `counters` are the HTTP server's counters, for the metrics."""
     yield from _rpc(context)
     yield from _rest(context)
     if context.spec.dev:
@@ -43,17 +43,20 @@ def routes(context: Context, counters: Counters) -> Iterator[RouteDef]:
 
 
 def _openapi(context: Context) -> dict[str, Any]:
-    from pychain.api.reference.openapi import document, examples  # few nodes are ever asked for it
+    """Build the OpenAPI document, with examples for this node's network."""
+    from pychain.api.reference.openapi import document, examples  # Imported late, to start faster.
 
     return document(RESOURCES, examples(context.spec))
 
 
 def _rpc(context: Context) -> Iterator[RouteDef]:
+    """Yield the two JSON-RPC routes: `/rpc`, and `/` for Bitcoin Core's clients."""
     methods = table(GROUPS, dev=context.spec.dev)
     servers = {
         RPC_PATH: JsonRpc(methods, context, context.calls, context.clock),
         CORE_PATH: JsonRpc(as_core(methods), context, context.calls, context.clock, partial(help, context)),
     }
+    # `submitblock` must accept the largest block in hex, with some room for the JSON around it.
     block_hex_bytes = 2 * context.spec.largest_block_bytes
     limit = max(MIN_BODY_BYTES, block_hex_bytes + block_hex_bytes // 8)
     for path, rpc in servers.items():
@@ -61,6 +64,7 @@ def _rpc(context: Context) -> Iterator[RouteDef]:
 
 
 def _rest(context: Context) -> Iterator[RouteDef]:
+    """Yield one route for each path prefix of the REST resources."""
     rest = Rest(context, context.calls, context.clock)
     for prefix, endpoints in by_prefix(RESOURCES).items():
         below = any(endpoint.in_path is not None for endpoint in endpoints)
@@ -68,7 +72,7 @@ def _rest(context: Context) -> Iterator[RouteDef]:
 
 
 def _metrics(context: Context, counters: Counters) -> Handler:
-    """The library behind it is loaded on a thread, at the first request."""
+    """Returns the handler of /metrics. It imports the Prometheus library on a worker thread at the first request."""
     exposition: list[Callable[[Request], Awaitable[Response]]] = []
 
     async def serve(request: Request) -> Response:
@@ -81,7 +85,7 @@ def _metrics(context: Context, counters: Counters) -> Handler:
 
 
 def _document(context: Context, make: Callable[[], dict[str, Any]]) -> Handler:
-    """Serve a description that is built on a thread, at the first request."""
+    """Returns a handler that builds a JSON document on a worker thread at the first request, and then caches it."""
     made: list[Response] = []
 
     async def serve(request: Request) -> Response:

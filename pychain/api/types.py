@@ -1,4 +1,4 @@
-"""The types of parameters and results: a name for each kind of value, with its bounds and its unit."""
+"""Annotated types for parameters and results. Each gives a kind of value its bounds and its description."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from msgspec import Meta
 from pychain.base.time import MAX_WALL_S
 
 HEX_LIMIT = 2 * 64_000_000
-"""Digits of the largest block that any chain spec allows."""
+"""The number of hex digits in the largest block that any chain spec allows."""
 ADDRESS_LIMIT = 1_000
-"""Characters: more than an address has, so that a payment link pasted instead is recognised."""
+"""Much longer than an address, so that a payment link that is pasted instead can be recognised."""
 
 LARGE_AMOUNTS = (
     "Amounts are integers in base units, 100,000,000 per coin. Above 2^53 (90 million coins) they need a JSON parser "
     "with 64-bit integers: JavaScript's JSON.parse and others that read numbers as floating-point lose the last digits."
 )
-"""For the descriptions of the API."""
+"""A note for the OpenAPI and OpenRPC documents."""
 
 Height = Annotated[int, Meta(ge=0, description="height of a block, 0 for genesis")]
 Count = Annotated[int, Meta(ge=0)]
 _INT64 = {"format": "int64"}
-"""Tells generators of clients that a floating-point number cannot hold every value."""
+"""Makes client generators use a 64-bit integer, because a floating-point number cannot hold every value."""
 Amount = Annotated[int, Meta(ge=0, description="base units, 100,000,000 per coin", extra_json_schema=_INT64)]
 FeeRate = Annotated[int, Meta(ge=0, description="base units per kilobyte (1,000 bytes)", extra_json_schema=_INT64)]
 Bytes = Annotated[int, Meta(ge=0, description="bytes")]
@@ -35,9 +35,9 @@ HashHex = Annotated[
 Hex = Annotated[str, Meta(max_length=HEX_LIMIT, description="serialized bytes, in hex")]
 Bits = Annotated[str, Meta(description="compact target, 8 hex digits")]
 Target = Annotated[str, Meta(description="the highest valid block hash as a number, 64 hex digits")]
-Work = Annotated[str, Meta(description="expected hashes, 64 hex digits")]
+Work = Annotated[str, Meta(description="chain work (the expected number of hashes), 64 hex digits")]
 Difficulty = Annotated[float, Meta(description="difficulty relative to Bitcoin's easiest target (bits 1d00ffff)")]
 Address = Annotated[str, Meta(max_length=ADDRESS_LIMIT, description="a bech32m address of this network")]
 Ignored = Annotated[Any, Meta(description="ignored, for compatibility")]
-Warnings = Annotated[str, Meta(description="what the operator should look at; empty if there is nothing")]
-Share = Annotated[float, Meta(ge=0, le=1, description="0 to 1")]
+Warnings = Annotated[str, Meta(description="problems that need the operator's attention, or an empty string")]
+Share = Annotated[float, Meta(ge=0, le=1, description="a fraction from 0 to 1")]

@@ -1,5 +1,4 @@
-"""Advice on unknown methods: the nearest name, or the way to the same end for a method of Bitcoin Core or btcd that has
-no meaning here."""
+"""Advice for calls of unknown methods: the alternative to a Bitcoin Core or btcd method, or the closest name."""
 
 from __future__ import annotations
 
@@ -45,10 +44,10 @@ _WORDS: dict[str, str] = {
     "use estimatesmartfee": "estimatefee estimaterawfee estimatepriority",
     "use getblockchaininfo and getnetworkinfo": "getinfo getbestblock getcurrentnet version getchainstates",
     "use getblockheaders": "getheaders",
-    "use getchainspec: all rules hold from genesis on": "getdeploymentinfo",
+    "use getchainspec, which lists the rules and their activation heights": "getdeploymentinfo",
     "the node fetches missing blocks by itself": "getblockfrompeer",
     "the mempool is saved when the node stops": "savemempool importmempool",
-    "the setting log_level says what is logged": "logging debuglevel",
+    "the setting log_level controls what is logged": "logging debuglevel",
     "GET /metrics has memory, CPU time and descriptors": "getmemoryinfo",
     "a higher fee is the only priority": "prioritisetransaction getprioritisedtransactions",
     "use `pychain chain export`": "dumptxoutset loadtxoutset",
@@ -56,7 +55,7 @@ _WORDS: dict[str, str] = {
 
 
 def substitute(name: str, methods: Iterable[str]) -> str:
-    """Advice on an unknown method, to end a sentence, given the names of those that exist."""
+    """Returns advice for the error message about the unknown method `name`. `methods` are the names that exist."""
     asked = name[:MAX_NAME].lower()
     for text, names in _WORDS.items():
         if asked in names.split():

@@ -1,4 +1,4 @@
-"""A typed async client of a node's API.
+"""A typed async client for a node's API.
 
 async with Client(endpoint_of(datadir)) as node:
     height = await node.call("getblockcount", result=int)

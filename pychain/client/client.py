@@ -1,4 +1,4 @@
-"""The client: JSON-RPC 2.0 calls and batches over connections that are kept open."""
+"""A JSON-RPC 2.0 client that sends calls and batches over a pool of persistent connections."""
 
 from __future__ import annotations
 
@@ -36,22 +36,22 @@ from pychain.client.transport import BlockingLines, Lines
 T = TypeVar("T")
 
 CALL_TIMEOUT_S = 60.0
-"""Default time for an answer; calls that wait for something pass their own, or None for no limit."""
+"""The default timeout of a call. For a long poll, pass a longer timeout, or None for no limit."""
 RPC_PATH = "/rpc"
 EVENTS_PATH = "/api/v1/events"
 MAX_ERROR_CHARACTERS = 300
-"""How much of an answer that is not JSON is shown."""
+"""How much of a response that is not JSON-RPC is quoted in the error message."""
 
 
 class Call(NamedTuple):
-    """One call of a batch."""
+    """One call in a batch. `params` is a sequence of positional parameters or a dict of named ones."""
 
     method: str
     params: Sequence[Any] | dict[str, Any] = ()
 
 
 class Event(NamedTuple):
-    """An event: `tip`, `reorg`, `tx` or `peer`, and its data (docs/http.md)."""
+    """An event from the node. `kind` is `tip`, `reorg`, `tx`, `peer` or `reset`. docs/http.md describes the `data`."""
 
     kind: str
     data: Any
@@ -76,7 +76,10 @@ class _Answer(msgspec.Struct):
 
 
 class Client:
-    """Calls to one node. Use it as an async context manager, or `close` it. Any number of calls may be in flight."""
+    """An async client for one node. Use it as an async context manager, or call `close` when you are done.
+
+    Calls may run concurrently, each on its own connection. All methods can raise the errors that `call` lists.
+    """
 
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
@@ -105,23 +108,30 @@ class Client:
     async def call(self, method: str, *params: Any, result: type[T], timeout_s: float | None = CALL_TIMEOUT_S) -> T: ...
 
     async def call(self, method: str, *params: Any, result: Any = Any, timeout_s: float | None = CALL_TIMEOUT_S) -> Any:
-        """The result of a call, converted to the type `result`.
+        """Call a JSON-RPC method with positional parameters and return its result.
 
-        RefusedError if the node answers with an error, UnreachableError if it does not answer, UnauthorizedError if it
-        refuses the login, UnknownFormError for an answer of the wrong form.
+        result: the type to convert the result to. By default it is returned as plain JSON values.
+        timeout_s: the time limit for the call, or None for no limit.
+
+        Raises RefusedError if the node returns an error, UnreachableError if the connection fails, and
+        UnauthorizedError if the password is wrong. Raises their base class ClientError if the call times out or the
+        response does not have the expected format.
         """
         [answer] = await self._exchange([Call(method, params)], timeout_s)
         return _value(answer, result)
 
     async def call_named(self, method: str, params: dict[str, Any], *, timeout_s: float | None = CALL_TIMEOUT_S) -> Any:
-        """Like `call`, with named parameters."""
+        """Call a JSON-RPC method with named parameters, and return its result as plain JSON values."""
         [answer] = await self._exchange([Call(method, params)], timeout_s)
         return _value(answer, Any)
 
     async def batch(
         self, calls: Sequence[Call], *, timeout_s: float | None = CALL_TIMEOUT_S
     ) -> list[Any | RefusedError]:
-        """The results of several calls in one request, in their order; a refused one is its error."""
+        """Send several calls in one request and return their results in the same order.
+
+        If the node returns an error for a call, its RefusedError is put in the list instead of being raised.
+        """
         results: list[Any | RefusedError] = []
         if not calls:
             return results
@@ -132,83 +142,104 @@ class Client:
                 results.append(error)
         return results
 
-    # --- those that the commands and the devnet use
+    # --- typed wrappers for common methods
 
     async def chain_info(self) -> ChainInfo:
+        """Returns the state of the chain, including the tip and sync progress (`getblockchaininfo`)."""
         return await self.call("getblockchaininfo", result=ChainInfo)
 
     async def chain_tips(self) -> list[ChainTip]:
+        """Returns the tips of all branches, starting with the active chain (`getchaintips`)."""
         return await self.call("getchaintips", result=list[ChainTip])
 
     async def header(self, block_hash: str) -> Header:
+        """Returns the header of a block on any branch. Raises RefusedError if the hash is unknown."""
         return await self.call("getblockheader", block_hash, result=Header)
 
     async def raw_headers(self, start: int) -> bytes:
-        """Headers of the active chain from a height on, joined: as many as the node returns at once."""
+        """Returns up to 2,000 concatenated 80-byte headers of the active chain, from the height `start`."""
         return bytes.fromhex((await self.call("getblockheaders", start, result=RawHeaders)).headers)
 
     async def transaction(self, txid: str) -> Located:
-        """A transaction of the mempool or the active chain, and where it is."""
+        """Returns a transaction from the mempool or the active chain. Raises RefusedError if it is in neither."""
         return await self.call("getrawtransaction", txid, True, result=Located)
 
     async def mining_info(self) -> MiningInfo:
+        """Returns the difficulty, the network's hash rate and the state of the node's miner (`getmininginfo`)."""
         return await self.call("getmininginfo", result=MiningInfo)
 
     async def network_info(self) -> NetworkInfo:
+        """Returns the node's version, addresses and connection counts (`getnetworkinfo`)."""
         return await self.call("getnetworkinfo", result=NetworkInfo)
 
     async def connections(self) -> Connections:
-        """The number of connections with peers."""
+        """Returns the node's connection counts. Unlike `network_info`, this works with nodes of every version."""
         return await self.call("getnetworkinfo", result=Connections)
 
     async def peers(self) -> list[Peer]:
+        """Returns all peer connections (`getpeerinfo`)."""
         return await self.call("getpeerinfo", result=list[Peer])
 
     async def mempool_info(self) -> MempoolInfo:
+        """Returns the size and limits of the mempool (`getmempoolinfo`)."""
         return await self.call("getmempoolinfo", result=MempoolInfo)
 
     async def mempool(self) -> dict[str, MempoolEntry]:
+        """Returns all transfers in the mempool, keyed by txid."""
         return await self.call("getrawmempool", True, result=dict[str, MempoolEntry])
 
     async def mempool_page(self, offset: int, limit: int) -> MempoolPage:
-        """Pending transfers from one place on, the highest fee rates first: at most 500, of the best 10,000."""
+        """Returns a page of the mempool, highest fee rate first.
+
+        `offset` is at most 10,000, and `limit` at most 500.
+        """
         path = f"/api/v1/mempool?offset={offset}&limit={limit}"
         text = await self._answer(lambda connection: connection.get(path), CALL_TIMEOUT_S)
         page: MempoolPage = _value(_Answer(result=msgspec.Raw(text)), MempoolPage)
         return page
 
     async def account(self, address: str) -> Account:
+        """Returns an account's balance and the sequence (nonce) for its next transfer (`getaccount`)."""
         return await self.call("getaccount", address, result=Account)
 
     async def account_history(
         self, address: str, count: int = 100, before: str | None = None, *, include_pending: bool = False
     ) -> list[HistoryEntry]:
-        """An account's transactions in the chain, the newest first; `before` is the txid of the one after which to
-        continue. `include_pending`: on the first page, pending ones come before them."""
-        pending = [True] if include_pending else []  # only nodes since 0.3 know it
+        """Returns up to `count` of an account's transactions in the active chain, newest first.
+
+        before: the last txid of the previous page, to get the next page.
+        include_pending: if True, the first page starts with the account's pending transfers, in addition to `count`.
+        """
+        pending = [True] if include_pending else []  # Nodes older than 0.3 reject this parameter.
         return await self.call("getaccounthistory", address, count, before, *pending, result=list[HistoryEntry])
 
     async def account_pending(self, address: str) -> list[PendingPayment]:
-        """An account's pending transfers."""
+        """Returns the pending transfers that an account has sent, in sequence order."""
         return await self.call("getaccountpending", address, result=list[PendingPayment])
 
     async def fee_estimate(self, blocks: int) -> FeeEstimate:
-        """The fee rate for being mined within `target` blocks."""
+        """Returns the estimated fee rate for a transfer to be mined within `blocks` blocks."""
         return await self.call("estimatesmartfee", blocks, result=FeeEstimate)
 
     async def chain_spec(self) -> ChainSpec:
+        """Returns the network's chain spec and genesis block (`getchainspec`)."""
         return await self.call("getchainspec", result=ChainSpec)
 
     async def send(self, raw_transfer: bytes, *, any_fee: bool = False) -> str:
-        """Send a signed transfer; returns its txid. The node refuses a fee rate above 0.1 coins per kilobyte, unless
-        `any_fee` says that it is meant."""
+        """Submit a signed transfer and return its txid. Raises RefusedError if the node rejects it.
+
+        any_fee: allow a fee rate above 0.1 coins per kilobyte, which the node otherwise rejects as a likely mistake.
+        """
         return await self.call("sendrawtransaction", raw_transfer.hex(), *([0] if any_fee else []), result=str)
 
     # --- events
 
     async def events(self, *kinds: str) -> AsyncIterator[Event]:
-        """Follow the events from now on, of these kinds or all. UnreachableError when the node ends; ClientError for
-        kinds that do not exist."""
+        """Yield the node's future events of the given kinds, or all events if no kind is given.
+
+        Raises UnreachableError when the connection ends, and ClientError if the node rejects the request, for example
+        because a kind is unknown.
+        """
         connection = await Connection.open(self.endpoint, self._lines)
         try:
             kind = ""
@@ -221,9 +252,13 @@ class Client:
         finally:
             await connection.close()
 
-    # --- the wire
+    # --- transport
 
     async def _exchange(self, calls: Sequence[Call], timeout_s: float | None) -> list[_Answer]:
+        """Send calls in one HTTP request and return their answers in call order.
+
+        Raises ClientError for bad JSON-RPC.
+        """
         requests = [_Request(number, call.method, call.params) for number, call in enumerate(calls)]
         body = msgspec.json.encode(requests[0] if len(requests) == 1 else requests)
         text = await self._answer(lambda connection: connection.post(RPC_PATH, body), timeout_s)
@@ -237,6 +272,7 @@ class Client:
             raise ClientError(f"the answer is not JSON-RPC: {shown}") from None
 
     async def _answer(self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None) -> bytes:
+        """Run one HTTP request with a timeout and return the response body. Raises ClientError if it times out."""
         try:
             async with self._lines.within(timeout_s):
                 return await self._body(ask)
@@ -244,10 +280,11 @@ class Client:
             raise ClientError(f"the node at {self.endpoint.host_port} did not answer within {timeout_s:g} s") from None
 
     async def _body(self, ask: Callable[[Connection], Awaitable[Response]]) -> bytes:
+        """Run one HTTP request on a pooled connection and return the body. Raises UnauthorizedError for status 401."""
         connection = await self._connection()
         try:
             response = await ask(connection)
-        except BaseException:  # cancelled or broken: its next answer would not belong to the next call
+        except BaseException:  # A late response to this request would be mistaken for the next call's.
             await connection.close()
             raise
         if connection.is_reusable:
@@ -259,6 +296,7 @@ class Client:
         return response.body
 
     async def _connection(self) -> Connection:
+        """Returns an idle connection that is still open, or opens a new one."""
         while self._idle:
             connection = self._idle.pop()
             if connection.is_reusable:
@@ -268,7 +306,10 @@ class Client:
 
 
 class BlockingClient(Client):
-    """One call at a time, without an event loop: see `lines.finish`."""
+    """A `Client` on blocking sockets, whose coroutines never suspend and so need no event loop.
+
+    Run them one at a time with `transport.run_without_loop`. Commands use it to avoid importing asyncio.
+    """
 
     def __init__(self, endpoint: Endpoint) -> None:
         super().__init__(endpoint)
@@ -276,6 +317,10 @@ class BlockingClient(Client):
 
 
 def _value(answer: _Answer, result: Any) -> Any:
+    """Decode an answer's result as the type `result`.
+
+    Raises RefusedError for an error, UnknownFormError for a mismatch.
+    """
     if answer.error is not None:
         raise RefusedError(answer.error.code, answer.error.message)
     try:

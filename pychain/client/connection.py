@@ -1,4 +1,4 @@
-"""One HTTP/1.1 connection; h11 speaks the protocol."""
+"""The client's HTTP/1.1 connection, built on h11."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from pychain.client.transport import Line, Lines
 
 CONNECT_TIMEOUT_S = 10.0
 MAX_ANSWER_BYTES = 1 << 30
-"""Ten times a verbose mempool of 400,000 transfers; an endless answer is not read into memory."""
+"""Stops an endless response from filling memory. It is ten times a verbose mempool of 400,000 transfers."""
 
 
 class Response(NamedTuple):
-    """A complete answer."""
+    """A complete HTTP response."""
 
     status: int
     body: bytes
 
 
 class Connection:
-    """One connection; requests go one after another."""
+    """An HTTP connection to a node, which carries one request at a time."""
 
     def __init__(self, endpoint: Endpoint, line: Line) -> None:
         self._endpoint = endpoint
@@ -35,7 +35,7 @@ class Connection:
 
     @classmethod
     async def open(cls, endpoint: Endpoint, lines: Lines) -> Connection:
-        """Connect; UnreachableError if nobody answers."""
+        """Connect to a node. Raises UnreachableError if the connection fails or times out."""
         try:
             async with lines.within(CONNECT_TIMEOUT_S):
                 return cls(endpoint, await lines.open(endpoint))
@@ -47,7 +47,7 @@ class Connection:
 
     @property
     def is_reusable(self) -> bool:
-        """Whether another request may be sent: the last answer was read, and neither side has closed."""
+        """True if the last response was read completely and neither side has closed the connection."""
         return self._http.our_state is h11.IDLE and self._line.is_open
 
     @property
@@ -57,21 +57,22 @@ class Connection:
         return [("Host", endpoint.host_port), ("Authorization", endpoint.authorization), *operator]
 
     async def post(self, path: str, body: bytes) -> Response:
-        """Send a JSON document and read the answer. UnreachableError if the node closes the connection."""
+        """POST a JSON body and return the response. Raises UnreachableError if the connection breaks."""
         headers = [*self._headers, ("Content-Type", "application/json"), ("Content-Length", str(len(body)))]
         return await self._ask(h11.Request(method="POST", target=path, headers=headers), body)
 
     async def get(self, path: str) -> Response:
-        """Read a resource; errors as for `post`."""
+        """GET a resource and return the response. Raises UnreachableError if the connection breaks."""
         return await self._ask(h11.Request(method="GET", target=path, headers=self._headers))
 
     async def _ask(self, request: h11.Request, body: bytes = b"") -> Response:
+        """Send a request, read the whole response, and prepare the connection for reuse if possible."""
         try:
             parts = (request, h11.Data(data=body), h11.EndOfMessage())
             await self._line.write(b"".join(self._http.send(part) or b"" for part in parts))
             response = await self._answer()
         except (OSError, h11.RemoteProtocolError) as error:
-            if isinstance(error, TimeoutError) and error.errno is None:  # the caller's limit, not the system's
+            if isinstance(error, TimeoutError) and error.errno is None:  # The caller's timeout, not ETIMEDOUT.
                 raise
             raise UnreachableError(f"the node at {self._endpoint.host_port} closed the connection: {error}") from None
         if self._http.our_state is h11.DONE and self._http.their_state is h11.DONE:
@@ -79,7 +80,10 @@ class Connection:
         return response
 
     async def lines(self, path: str) -> AsyncIterator[bytes]:
-        """Read an answer without an end, line by line. UnreachableError once the node closes the connection."""
+        """GET an endless response and yield its lines.
+
+        Raises ClientError if the status is not 200, and UnreachableError when the connection ends.
+        """
         request = h11.Request(method="GET", target=path, headers=self._headers)
         held = b""
         try:
@@ -100,6 +104,7 @@ class Connection:
             raise UnreachableError(f"the node at {self._endpoint.host_port} closed the connection: {error}") from None
 
     async def _answer(self) -> Response:
+        """Read one complete response. Raises ClientError if it exceeds `MAX_ANSWER_BYTES`."""
         status = 0
         body = bytearray()
         while True:

@@ -1,4 +1,4 @@
-"""Where a node's API is and how to log in: read from the node's data directory, or given."""
+"""The address and credentials of a node's API, parsed from a URL or read from the node's data directory."""
 
 from __future__ import annotations
 
@@ -18,14 +18,18 @@ COOKIE_FILE = ".cookie"
 MAX_FILE_BYTES = 64 * 1024
 """Both files are well under a kilobyte."""
 _DEFAULT_PORTS = {"http": 80, "https": 443}
-_NO_URL = "this is no URL of a node: http://HOST:PORT is expected"
-"""It may have a password, so it is not repeated."""
+_NO_URL = "the node's URL is invalid: expected http://HOST:PORT"
+"""The message does not quote the URL, because the URL may contain a password."""
 
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """A node's API. `password` is kept out of text forms, as `repr` ends up in logs. operator: the calls of whoever
-    drives a test, which are served even by an API that misbehaves on purpose."""
+    """The address and credentials of a node's API.
+
+    password: left out of `repr`, so that it does not end up in logs.
+    tls: True to connect with HTTPS.
+    operator: True to exempt the calls from faults injected with `dev_misbehave`, as a test driver needs.
+    """
 
     host: str
     port: int
@@ -36,7 +40,10 @@ class Endpoint:
 
     @classmethod
     def parse(cls, url: str, login: str | None = None) -> Endpoint:
-        """`http[s]://[user:password@]host[:port]`; `login` is `user:password`, as the cookie has it. DecodeError."""
+        """Parse `http[s]://[user:password@]host[:port]`. Raises DecodeError if the URL is invalid.
+
+        login: `user:password`, as in the cookie file. It overrides the credentials in the URL.
+        """
         try:
             parts = urlsplit(url)
             host, port = parts.hostname, parts.port
@@ -51,16 +58,17 @@ class Endpoint:
 
     @property
     def host_port(self) -> str:
+        """The address as host:port, with brackets around an IPv6 address."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     @property
     def url(self) -> str:
-        """The address of its explorer."""
+        """The node's base URL without credentials, at which it serves its explorer."""
         return f"{'https' if self.tls else 'http'}://{self.host_port}/"
 
     @property
     def authorization(self) -> str:
-        """The Authorization header (RFC 7617)."""
+        """The value of the Authorization header for HTTP basic authentication (RFC 7617)."""
         return "Basic " + base64.b64encode(f"{self.user}:{self.password}".encode()).decode()
 
 
@@ -74,7 +82,10 @@ class _Ready(msgspec.Struct):
 
 
 def endpoint_of(datadir: Path) -> Endpoint:
-    """The node that runs in a data directory; UnreachableError if none does."""
+    """Returns the endpoint of the node that runs in `datadir`, with the credentials from its cookie file.
+
+    Raises UnreachableError if no node runs there, and ClientError if its files are unreadable or invalid.
+    """
     ready = _ready(datadir)
     try:
         return Endpoint.parse(ready.api, _read(datadir, COOKIE_FILE).decode("utf-8").strip())
@@ -83,15 +94,18 @@ def endpoint_of(datadir: Path) -> Endpoint:
 
 
 def stratum_of(datadir: Path) -> str:
-    """host:port where the node in a data directory serves miners; UnreachableError if none runs or it does not."""
+    """Returns the host:port of the Stratum server of the node that runs in `datadir`.
+
+    Raises UnreachableError if no node runs there or its Stratum server is off.
+    """
     stratum = _ready(datadir).stratum
     if stratum is None:
-        raise UnreachableError(f"the node in {datadir} serves no miners; `--stratum-port` lets it")
+        raise UnreachableError(f"the node in {datadir} serves no miners. Restart it with `--stratum-port`")
     return stratum
 
 
 def network_of(datadir: Path) -> str | None:
-    """The name of the network whose node runs in a data directory; None if none does."""
+    """Returns the network name of the node that runs in `datadir`, or None if no node runs there."""
     try:
         return _ready(datadir).network
     except ClientError:
@@ -99,8 +113,10 @@ def network_of(datadir: Path) -> str | None:
 
 
 def older_version(datadir: Path) -> str | None:
-    """The version of the node that runs in a data directory if it is older than this program: the node was not
-    restarted since an upgrade. None if it is not, or none runs."""
+    """Returns the version of the node that runs in `datadir` if it is older than this program, and None otherwise.
+
+    An older version means that the node has not been restarted since an upgrade.
+    """
     try:
         version = _ready(datadir).version
         return version if _numbers(version) < _numbers(__version__) else None
@@ -113,6 +129,10 @@ def _numbers(version: str) -> list[int]:
 
 
 def _ready(datadir: Path) -> _Ready:
+    """Read and parse the node's `ready.json`.
+
+    Raises UnreachableError if it is missing, ClientError if it is invalid.
+    """
     try:
         return msgspec.json.decode(_read(datadir, READY_FILE), type=_Ready)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -120,6 +140,10 @@ def _ready(datadir: Path) -> _Ready:
 
 
 def _read(datadir: Path, name: str) -> bytes:
+    """Read a small file from the data directory.
+
+    Raises UnreachableError if it is missing, ClientError on other errors.
+    """
     try:
         with (datadir / name).open("rb") as file:
             return file.read(MAX_FILE_BYTES)

@@ -1,4 +1,4 @@
-"""The ways in which a call can fail."""
+"""The exceptions that the client raises."""
 
 from __future__ import annotations
 
@@ -6,23 +6,27 @@ from pychain.base.errors import PychainError
 
 
 class ClientError(PychainError):
-    """A call failed; one line says why."""
+    """A call to a node failed. This is the base class of all client errors."""
 
 
 class UnreachableError(ClientError):
-    """No node was reached: none runs there, it refuses connections, or it closed the connection."""
+    """The node cannot be reached, because it is not running, refused the connection or closed it."""
 
 
 class UnauthorizedError(ClientError):
-    """The node refuses this user and password."""
+    """The node rejected the user name or password."""
 
 
 class UnknownFormError(ClientError):
-    """The answer has another form than this version knows."""
+    """The node's result does not have the format that this version of the client expects."""
 
 
 class RefusedError(ClientError):
-    """The node answered with an error: `code` for programs (docs/api.md), `message` for people."""
+    """The node returned a JSON-RPC error.
+
+    code: the error code, as listed in docs/api.md.
+    message: the explanation for people.
+    """
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)

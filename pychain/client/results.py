@@ -1,6 +1,6 @@
-"""Results of the calls that have their own method in `Client`. Fields that a newer node adds are ignored.
+"""The result types of the typed methods of `Client`. Fields that a newer node adds are ignored.
 
-Names and meanings are those of docs/api.md: amounts in base units, hashes in display order, times in Unix seconds.
+docs/api.md describes the fields. Amounts are in base units, hashes in display order, and times in Unix seconds.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from msgspec import Struct, field
 
 
 class ChainInfo(Struct, frozen=True):
-    """Result of `getblockchaininfo`."""
+    """The state of the chain (`getblockchaininfo`). `blocks` is the tip's height, and `headers` the best header's."""
 
     chain: str
     genesis: str
@@ -31,7 +31,7 @@ class ChainInfo(Struct, frozen=True):
 
 
 class ChainTip(Struct, frozen=True):
-    """A row of `getchaintips`."""
+    """The tip of a branch (`getchaintips`). `branchlen` counts its blocks since the fork from the active chain."""
 
     height: int
     hash: str
@@ -40,7 +40,7 @@ class ChainTip(Struct, frozen=True):
 
 
 class Header(Struct, frozen=True):
-    """Result of `getblockheader`."""
+    """A block header (`getblockheader`). `confirmations` is -1 if the block is not in the active chain."""
 
     hash: str
     confirmations: int
@@ -63,7 +63,7 @@ class RawHeaders(Struct, frozen=True):
 
 
 class Located(Struct, frozen=True):
-    """The place of a transaction, from the result of `getrawtransaction`; in the mempool it has no block."""
+    """A transaction in hex and its block (`getrawtransaction`). The block fields are None for a pending transfer."""
 
     txid: str
     hex: str
@@ -81,7 +81,7 @@ class NextBlock(Struct, frozen=True):
 
 
 class MiningInfo(Struct, frozen=True):
-    """Result of `getmininginfo`; rates in hashes per second."""
+    """The state of mining (`getmininginfo`). Hash rates are in hashes per second."""
 
     blocks: int
     difficulty: float
@@ -95,7 +95,7 @@ class MiningInfo(Struct, frozen=True):
 
 
 class Connections(Struct, frozen=True):
-    """The part of `getnetworkinfo` that nodes of all versions answer alike."""
+    """The connection counts from `getnetworkinfo`, which nodes of every version return."""
 
     connections: int
     connections_in: int
@@ -104,14 +104,14 @@ class Connections(Struct, frozen=True):
 
 
 class LocalAddress(Struct, frozen=True):
-    """Where peers can connect."""
+    """An address at which peers can connect to the node."""
 
     address: str
     port: int
 
 
 class NetworkInfo(Struct, frozen=True):
-    """Result of `getnetworkinfo`."""
+    """The node's version, addresses and connection counts (`getnetworkinfo`)."""
 
     version: int
     subversion: str
@@ -125,7 +125,7 @@ class NetworkInfo(Struct, frozen=True):
 
 
 class Peer(Struct, frozen=True):
-    """A row of `getpeerinfo`."""
+    """One peer connection (`getpeerinfo`). `misbehaviour` is its ban score, and `pingtime` is in seconds."""
 
     id: int
     addr: str
@@ -144,7 +144,7 @@ class Peer(Struct, frozen=True):
 
 
 class MempoolInfo(Struct, frozen=True):
-    """Result of `getmempoolinfo`."""
+    """The state of the mempool (`getmempoolinfo`). `size` counts transfers, and `maxmempool` is the limit in bytes."""
 
     size: int
     bytes: int
@@ -153,7 +153,7 @@ class MempoolInfo(Struct, frozen=True):
 
 
 class MempoolEntry(Struct, frozen=True):
-    """A value of `getrawmempool true`."""
+    """A transfer in the mempool (`getrawmempool true`). `feerate` is in base units per kilobyte."""
 
     size: int
     fee: int
@@ -170,13 +170,21 @@ class PagedEntry(MempoolEntry, frozen=True, kw_only=True):
 
 
 class MempoolPage(MempoolInfo, frozen=True, kw_only=True):
-    """The resource `/mempool`."""
+    """A page of the mempool, from the REST resource `/mempool`."""
 
     transactions: list[PagedEntry]
 
 
 class Account(Struct, frozen=True):
-    """Result of `getaccount`."""
+    """An account's state at the tip (`getaccount`). Amounts are in base units.
+
+    available: the balance minus the cost of the account's pending transfers.
+    immature: mining rewards that are not credited yet.
+    next_sequence: the next sequence (nonce) according to the chain.
+    pending_sequence: the next sequence after the pending transfers. Use it for a new transfer.
+    pending: the number of pending transfers that the account has sent.
+    incoming: the sum that pending transfers from other accounts will pay it.
+    """
 
     address: str
     public_key: str
@@ -190,7 +198,7 @@ class Account(Struct, frozen=True):
 
 
 class HistoryEntry(Struct, frozen=True):
-    """A row of `getaccounthistory`; a pending transfer has no block."""
+    """A transaction of an account (`getaccounthistory`). `height` and `blockhash` are None while it is pending."""
 
     txid: str
     height: int | None
@@ -205,7 +213,7 @@ class HistoryEntry(Struct, frozen=True):
 
 
 class PendingPayment(Struct, frozen=True):
-    """A row of `getaccountpending`."""
+    """A pending transfer that an account has sent (`getaccountpending`). `memo` is in hex."""
 
     txid: str
     time: int
@@ -217,14 +225,14 @@ class PendingPayment(Struct, frozen=True):
 
 
 class FeeEstimate(Struct, frozen=True):
-    """Result of `estimatesmartfee`: base units per kilobyte, and the target in blocks."""
+    """A fee rate in base units per kilobyte, and its confirmation target in blocks (`estimatesmartfee`)."""
 
     feerate: int
     blocks: int
 
 
 class ChainSpec(Struct, frozen=True):
-    """Result of `getchainspec`. `upgrades` is None where the node is older than 0.4."""
+    """The network's chain spec (`getchainspec`). `upgrades` is None if the node is older than 0.4."""
 
     name: str
     genesis: str

@@ -1,7 +1,7 @@
-"""How a client's bytes reach a node: through asyncio, or by a blocking socket.
+"""The client's two transports: asyncio streams and blocking sockets.
 
-A command asks one thing after the other, and would spend more time on loading asyncio than on all its calls. So that
-is imported where it is used.
+A command makes its calls one at a time, and importing asyncio would take longer than all of them. So commands use
+blocking sockets, and asyncio is imported only inside the functions that need it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _READ_BYTES = 64 * 1024
 
 
 class Line(Protocol):
-    """One connection's bytes. Failures are OSErrors."""
+    """A byte stream to a node. Its methods raise OSError on failure."""
 
     @property
     def is_open(self) -> bool: ...
@@ -35,21 +35,24 @@ class Line(Protocol):
 
 
 class Lines:
-    """Opens lines on the running event loop."""
+    """Opens transports on the running asyncio event loop."""
 
     def within(self, timeout_s: float | None) -> AbstractAsyncContextManager[object]:
-        """TimeoutError if these lines take longer meanwhile."""
+        """Returns a context manager that raises TimeoutError if its body takes longer than `timeout_s`."""
         import asyncio
 
         return asyncio.timeout(timeout_s)
 
     async def open(self, endpoint: Endpoint) -> Line:
+        """Open a TCP connection to the endpoint, with TLS if it requires it."""
         import asyncio
 
         return _Streams(*await asyncio.open_connection(endpoint.host, endpoint.port, ssl=endpoint.tls or None))
 
 
 class _Streams:
+    """A `Transport` on asyncio streams."""
+
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
 
@@ -71,13 +74,14 @@ class _Streams:
 
 
 class BlockingLines(Lines):
-    """Opens lines without TLS that never suspend their caller: `finish` runs a coroutine that awaits nothing else."""
+    """Opens blocking sockets, without TLS. Their coroutines never suspend, so `run_without_loop` can run them."""
 
     def __init__(self) -> None:
         self._deadlines: list[float] = []
 
     @asynccontextmanager
     async def within(self, timeout_s: float | None) -> AsyncIterator[None]:
+        """Set a deadline for all socket operations inside the context. If contexts are nested, the earliest applies."""
         before = self._deadlines
         self._deadlines = before if timeout_s is None else [*before, time.monotonic() + timeout_s]
         try:
@@ -86,18 +90,25 @@ class BlockingLines(Lines):
             self._deadlines = before
 
     def left_s(self) -> float | None:
+        """Returns the seconds until the earliest deadline, or None without one.
+
+        Raises TimeoutError if it has passed.
+        """
         left_s = min(self._deadlines) - time.monotonic() if self._deadlines else None
         if left_s is not None and left_s <= 0:
             raise TimeoutError
         return left_s
 
     async def open(self, endpoint: Endpoint) -> Line:
+        """Open a blocking TCP connection. Raises ConnectionError if the endpoint requires TLS."""
         if endpoint.tls:
             raise ConnectionError("a node's own API has no TLS")
         return _Socket(socket.create_connection((endpoint.host, endpoint.port), self.left_s()), self)
 
 
 class _Socket:
+    """A `Transport` on a blocking socket."""
+
     def __init__(self, connected: socket.socket, lines: BlockingLines) -> None:
         with suppress(OSError):  # macOS refuses options after a reset, which the first read then reports
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -105,7 +116,11 @@ class _Socket:
 
     @property
     def is_open(self) -> bool:
-        """Between answers there is nothing to read but the end: a node closes what is idle while a person types."""
+        """True if the idle socket is still usable.
+
+        The node may have closed it, for example while the user was typing.
+        """
+        # Nothing should arrive between responses, so a readable socket is either closed or out of step.
         try:
             self._socket.setblocking(False)
             self._socket.recv(1, socket.MSG_PEEK)
@@ -126,7 +141,7 @@ class _Socket:
 
 
 def finish(calls: Coroutine[Any, Any, T]) -> T:
-    """The result of calls over `BlockingLines`."""
+    """Run a coroutine that uses only a `BlockingConnector`, without an event loop, and return its result."""
     with closing(calls):
         try:
             calls.send(None)

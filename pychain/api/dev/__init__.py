@@ -1,1 +1,1 @@
-"""For development networks: reverting to a snapshot of the whole node, and automatic mining."""
+"""Tools for development networks: automatic mining, snapshots, reorganisations on demand and injected API faults."""

@@ -17,15 +17,17 @@ from pychain.node.requests import GetTemplate, SubmitBlock
 _log = logging.getLogger(__name__)
 
 Mode = Literal["off", "transaction"] | float
-"""Off, a block for each transfer, or the seconds between blocks."""
+""""off", "transaction" for a block whenever a transfer arrives, or the seconds between blocks."""
 TRIES = 1 << 24
 """Hashes tried for one block, far more than a development network needs."""
 RETRY_S = 1.0
-"""Between two tries while no block can be mined for waiting transfers, for instance since the clock is behind."""
+"""The delay before retrying if no block could be mined for pending transfers, for example because the clock is
+behind.
+"""
 
 
 class Automine:
-    """One per node."""
+    """The background task that mines blocks automatically, and its current mode."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -33,13 +35,13 @@ class Automine:
         self._task: Task | None = None
         self.mode: Mode = "off"
         self.recipient: bytes | None = None
-        """The key that the blocks pay, None while mining is off."""
+        """The public key that receives the rewards, or None while automatic mining is off."""
         self._failure = ""
-        """Why no block was mined, as it was last logged."""
+        """The last logged reason for a failure to mine."""
         backend.listen(self._note)
 
     def set(self, mode: Mode, recipient: bytes) -> None:
-        """Mine in this mode from now on, paying to a public key."""
+        """Switch to the given mode, and pay the rewards to the public key `recipient`."""
         self.close()
         if mode == "off":
             return
@@ -47,6 +49,7 @@ class Automine:
         self._task = self._backend.spawn(self._run(mode, recipient))
 
     def close(self) -> None:
+        """Turn automatic mining off and cancel its task."""
         self.mode, self.recipient = "off", None
         if self._task is not None:
             self._task.cancel()
@@ -57,19 +60,21 @@ class Automine:
             self._wanted.set()
 
     async def _run(self, mode: Mode, recipient: bytes) -> None:
+        """Mine in the given mode until the task is cancelled."""
         try:
             await (self._each_transfer(recipient) if isinstance(mode, str) else self._every(mode, recipient))
-        except Exception:  # a bug, which the runtime reports: do not claim to go on
+        except Exception:  # The runtime logs this bug. The task is dead, so dev_automine must report "off".
             self.mode, self.recipient = "off", None
             raise
 
     async def _every(self, seconds: float, recipient: bytes) -> None:
+        """Mine one block after each pause of `seconds`, for ever."""
         while True:
             await self._backend.clock.sleep(seconds)
             await self._mine(recipient)
 
     async def _each_transfer(self, recipient: bytes) -> None:
-        """Mine while transfers wait; those that arrive meanwhile are in the next block."""
+        """Mine whenever the mempool is not empty. Transfers that arrive during a search go into the next block."""
         while True:
             while len(self._backend.queries.mempool):
                 self._wanted.clear()
@@ -79,7 +84,7 @@ class Automine:
             self._wanted.clear()
 
     async def _mine(self, recipient: bytes) -> bool:
-        """Whether a block was mined and became the tip."""
+        """Mine and submit one block. Returns True if it became the tip. Failures are logged, not raised."""
         try:
             template = await self._backend.ask(GetTemplate())
             granted(template)
@@ -95,7 +100,7 @@ class Automine:
         return refused is None
 
     def _failed(self, why: str) -> bool:
-        """Log a failure, unless the one before had the same reason. False."""
+        """Log a failure to mine, unless the previous failure had the same reason. Always returns False."""
         if why != self._failure:
             _log.warning("no block was mined: %s", why)
         self._failure = why

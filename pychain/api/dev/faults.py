@@ -1,7 +1,7 @@
-"""An API that misbehaves on purpose, so that client programs can be tested: errors, delays, cut and stale answers.
+"""Fault injection for testing client programs: errors, delays, truncated responses and stale responses.
 
-Only on development networks. Requests with the header `X-Pychain-Operator` are served as ever: whoever drives a test
-must be able to end it.
+It is available only on development networks. Requests with the header `X-Pychain-Operator` are never affected, so that
+the test driver can always turn the faults off.
 """
 
 from __future__ import annotations
@@ -22,27 +22,29 @@ from pychain.base.entropy import Random
 from pychain.base.errors import ConfigError
 
 SCALE = 1_000_000
-"""Shares are compared in millionths."""
+"""Probabilities are compared in millionths."""
 MAX_OLD = 256
-"""Old answers that are kept to be given again."""
+"""The maximum number of earlier responses that are kept for replay as stale ones."""
 MAX_OLD_BYTES = 64 * 1024
 MAX_LATENCY_MS = 600_000
 
 MAX_PLANNED = 10_000
-"""Requests whose fate can be said in advance."""
+"""The maximum number of requests whose outcome can be scripted with `next`."""
 
-Share = Annotated[float, Meta(ge=0, le=1, description="a share of all requests, 0 to 1")]
+Share = Annotated[float, Meta(ge=0, le=1, description="the fraction of requests that is affected, from 0 to 1")]
 Fate = Literal["ok", "error", "drop", "stale"]
-Fates = Annotated[
-    list[Fate], Meta(max_length=MAX_PLANNED, description="what happens to the next requests, one after the other")
-]
+Fates = Annotated[list[Fate], Meta(max_length=MAX_PLANNED, description="the outcomes of the next requests, in order")]
 
 
 class Misbehaviour(Struct, frozen=True, forbid_unknown_fields=True):
-    """The faults of an API. rpc_errors: requests answered with an error; latency_ms: delay of each; drop_connections:
-    answers that are cut in the middle, and event streams that end at once; stale: answers that were right earlier.
-    next: the fate of the next requests, before the shares count. method: only calls of this JSON-RPC method are
-    concerned. seed: the same requests in the same order meet the same chance."""
+    """The faults that the API injects.
+
+    `rpc_errors` is the fraction of requests that get an internal error. `latency_ms` delays every request.
+    `drop_connections` is the fraction of responses that are cut off halfway, and of event streams that end at once.
+    `stale` is the fraction of requests that get an earlier response again. `next` scripts the outcomes of the next
+    requests, before the fractions apply. `method` limits the faults to one JSON-RPC method. With a `seed`, the same
+    requests in the same order get the same faults.
+    """
 
     rpc_errors: Share = 0.0
     latency_ms: Annotated[float, Meta(ge=0, le=MAX_LATENCY_MS)] = 0.0
@@ -57,10 +59,10 @@ NONE = Misbehaviour()
 
 
 def parse_misbehaviour(text: str) -> Misbehaviour:
-    """The faults in a setting such as `rpc_errors=0.1,latency_ms=50`. ConfigError if it is none."""
+    """Parse a setting such as `rpc_errors=0.1,latency_ms=50`. Raises ConfigError if it is invalid."""
     pairs = dict(re.findall(r"(?:^|,)\s*([a-z_]+)=([a-z0-9_.]+)\s*(?=,|$)", text))
     if len(pairs) != len([part for part in text.split(",") if part.strip()]):
-        raise ConfigError(f"'{text}' is no list of faults such as rpc_errors=0.1,latency_ms=50")
+        raise ConfigError(f"'{text}' is not a list of faults such as rpc_errors=0.1,latency_ms=50")
     try:
         return msgspec.convert(pairs, Misbehaviour, strict=False)
     except msgspec.ValidationError as error:
@@ -68,7 +70,7 @@ def parse_misbehaviour(text: str) -> Misbehaviour:
 
 
 class CutError(Exception):
-    """An answer that is to be cut, where none but whole ones are known."""
+    """Carries a truncated response through code that can return only complete responses."""
 
     def __init__(self, answer: CutAnswer) -> None:
         super().__init__("the answer was cut")
@@ -76,26 +78,26 @@ class CutError(Exception):
 
 
 class CutAnswer:
-    """Half an answer; then the connection breaks."""
+    """A stream that sends the first half of a response and then aborts the connection."""
 
     def __init__(self, response: Response) -> None:
         self._body = response.body[: len(response.body) // 2]
         self.headers: tuple[Header, ...] = response.headers
 
     def opened(self, sink: Sink) -> None:
-        """As in `Stream`."""
+        """Write the truncated body and abort the connection."""
         sink.write(self._body)
         sink.abort()
 
     def paused(self, paused: bool) -> None:
-        """Nothing follows that could wait."""
+        """Do nothing, because there is no more data to hold back."""
 
     def gone(self) -> None:
-        """Nothing is left to end."""
+        """Do nothing, because there is nothing to release."""
 
 
 class ApiFaults:
-    """One per node."""
+    """Injects the configured faults into the HTTP handlers of one node."""
 
     def __init__(self, backend: Backend) -> None:
         self._clock = backend.clock
@@ -105,14 +107,16 @@ class ApiFaults:
         self._planned: deque[Fate] = deque()
 
     def choose(self, chosen: Misbehaviour) -> None:
-        """From the next request on."""
+        """Use these faults from the next request on, and forget the responses that were kept for replay."""
         self._chosen, self._planned = chosen, deque(chosen.next)
         self._old.clear()
         if chosen.seed is not None:
             self._random = Random(chosen.seed)
 
     def over(self, handler: Handler) -> Handler:
-        """A handler with the faults that are chosen at each request."""
+        """Returns a handler that calls `handler` and injects the faults that are configured at the time of the
+        request.
+        """
 
         def serve(request: Request) -> Outcome | Awaitable[Outcome]:
             is_spared = self._chosen == NONE or OPERATOR in request.headers or not self._concerns(request)
@@ -121,6 +125,7 @@ class ApiFaults:
         return serve
 
     async def _serve(self, handler: Handler, request: Request) -> Outcome:
+        """Serve a request with the next scripted fault, or with random faults if the script is used up."""
         chosen = self._chosen
         fates = {self._planned.popleft()} if self._planned else self._drawn(chosen)
         if chosen.latency_ms:
@@ -136,7 +141,7 @@ class ApiFaults:
         return CutAnswer(answer) if "drop" in fates else answer
 
     def _concerns(self, request: Request) -> bool:
-        """Whether the request calls the chosen method, by itself or in a batch."""
+        """Returns True if the faults apply to every method, or if the request or its batch calls the configured one."""
         if self._chosen.method is None:
             return True
         try:
@@ -146,7 +151,10 @@ class ApiFaults:
         return any(call.method == self._chosen.method for call in ([calls] if isinstance(calls, _Call) else calls))
 
     def _first(self, request: Request, answer: Response) -> Response:
-        """The first answer that the same request got since the faults were chosen."""
+        """Returns the first response to an identical request since the faults were configured.
+
+        Stores `answer` if it is the first. A large response is returned unchanged and not stored.
+        """
         if len(answer.body) > MAX_OLD_BYTES:
             return answer
         first = self._old.setdefault((request.target, request.body), answer)
@@ -155,7 +163,7 @@ class ApiFaults:
         return first
 
     def _drawn(self, chosen: Misbehaviour) -> set[Fate]:
-        """Draw what happens to a request."""
+        """Draw the faults for one request at random, each with its configured probability."""
         shares: dict[Fate, float] = {
             "error": chosen.rpc_errors,
             "drop": chosen.drop_connections,
@@ -165,13 +173,13 @@ class ApiFaults:
 
 
 class _Call(Struct):
-    """A JSON-RPC call, as far as it tells calls apart."""
+    """A JSON-RPC call, of which only the method name is decoded."""
 
     method: str
 
 
 def _refusal(request: Request) -> Response:
-    """An internal error, as a node that is out of order answers."""
+    """Build an injected HTTP 500 response: a JSON-RPC error for a POST request, and plain text for any other."""
     text = "internal error: the node misbehaves on purpose"
     if request.method != b"POST":
         return line(HTTPStatus.INTERNAL_SERVER_ERROR, text)

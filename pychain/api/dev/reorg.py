@@ -1,8 +1,9 @@
-"""Reorganisations on demand: a competing branch of real blocks, mined here, which becomes active by its work.
+"""Reorganisations on demand. The node mines a competing branch of real blocks, which wins because it has more work.
 
-Each new block takes the transfers of the block that it replaces, and pays the same miner. Transfers can be left out or
-replaced by others of the same account and sequence; what is then impossible, such as the later transfers of that
-account, is left out too. Such transfers are not lost: the node takes back into its mempool what is still valid.
+Each new block contains the transfers of the block that it replaces, and pays the same miner. The caller can drop
+transfers, or replace them with others of the same sender and sequence. Transfers that become invalid as a result, such
+as that sender's later ones, are left out too. The node returns omitted transfers to its mempool if they are still
+valid.
 """
 
 from __future__ import annotations
@@ -26,27 +27,30 @@ from pychain.node.requests import INCONCLUSIVE, SubmitBlock
 TRIES = 1 << 24
 """Hashes tried for one block, far more than a development network needs."""
 MAX_DEPTH = 1_000
-"""Blocks of either branch: the old ones are in memory meanwhile."""
+"""The maximum number of blocks to replace or to add. All replaced blocks are held in memory."""
 
 
 MAX_RACE = 16
-"""More blocks that the new branch gets if the old one grows while it is made."""
+"""The maximum number of extra blocks to mine if the old branch grows while the new one is being built."""
 
 
 class ReorgError(PychainError):
-    """The branch cannot be made, or did not become active."""
+    """The competing branch could not be built, or did not become the active chain."""
 
 
 class Reorganised(NamedTuple):
-    """The result: hashes of the new branch, the lowest first, and the txids that were on the old one and are not on
-    it."""
+    """The result of a reorganisation.
+
+    blocks: the hashes of the new branch, lowest first.
+    left_out: the txids that were on the old branch and are not on the new one.
+    """
 
     blocks: list[bytes]
     left_out: list[bytes]
 
 
 class _Branch:
-    """The new branch as it grows: its state, its rewards, and the transfers that still wait for a place."""
+    """The competing branch while it is being mined, with its own account state and block rewards."""
 
     def __init__(self, backend: Backend, fork: Entry) -> None:
         self._backend = backend
@@ -54,10 +58,10 @@ class _Branch:
         self._rewards: list[Reward] = []
         self.parent = fork
         self.state = AccountLayer(backend.store)
-        """The accounts after `parent`."""
+        """The account state after the block `parent`."""
 
     def _matured(self, height: int) -> Reward | None:
-        """The reward that the block at a height credits."""
+        """Returns the earlier reward that matures at `height`, or None if no earlier reward does."""
         matures = maturing_height(self._backend.queries.spec, height)
         if matures is None or matures == height:
             return None
@@ -66,7 +70,10 @@ class _Branch:
         return self._backend.store.reward(self._fork.ancestor_hash(matures))
 
     async def mine(self, transfers: Sequence[Transfer], recipient: bytes) -> Block:
-        """The next block, with those of the transfers that are valid there."""
+        """Mine and submit the branch's next block, with those `transfers` that are valid on the branch.
+
+        Raises ReorgError if no block is found or the node rejects it.
+        """
         queries, height = self._backend.queries, self.parent.height + 1
         fitting = valid_transfers(self.state, transfers)
         fees = sum(transfer.fee for transfer in fitting)
@@ -76,6 +83,7 @@ class _Branch:
         block, _ = await search_block(self._backend, template, recipient, TRIES)
         if block is None:
             raise ReorgError(f"no block was found in {TRIES} hashes")
+        # The node does not connect this branch until it has the most work, so we track its state ourselves.
         connection = connect_block(queries.spec, block, height, self.state, self._matured(height))
         self.state.changes.update(connection.changes)
         self._rewards.append(reward_of(connection.coinbase))
@@ -89,7 +97,7 @@ class _Branch:
 
 
 def valid_transfers(state: AccountLayer, transfers: Sequence[Transfer]) -> list[Transfer]:
-    """Those of some transfers that are valid one after the other on a state, which stays as it is."""
+    """Returns the transfers whose sequence and funds are valid when applied in order. Does not change `state`."""
     trial, fitting = AccountLayer(state), []
     for transfer in transfers:
         sender = trial.account(transfer.sender)
@@ -106,12 +114,17 @@ def valid_transfers(state: AccountLayer, transfers: Sequence[Transfer]) -> list[
 async def reorganise(
     backend: Backend, depth: int, add: int, drop: Collection[bytes] = (), replace: Sequence[Transfer] = ()
 ) -> Reorganised:
-    """Replace the last `depth` blocks by `depth + add` new ones. `drop`: txids to leave out; `replace`: transfers that
-    take the places of those with the same sender and sequence. ReorgError if the new branch does not become active."""
+    """Replace the last `depth` blocks with at least `depth + add` newly mined ones.
+
+    drop: txids to leave out of the new branch.
+    replace: transfers to mine instead of those with the same sender and sequence.
+
+    Raises ReorgError if the new branch does not become the active chain.
+    """
     queries = backend.queries
     tip = queries.tip
     if not 1 <= depth <= min(tip.height, MAX_DEPTH):
-        raise ReorgError(f"the depth cannot be {depth}: the chain has {tip.height} blocks, and {MAX_DEPTH} is the most")
+        raise ReorgError(f"depth {depth} is out of range: the chain has {tip.height} blocks, the limit is {MAX_DEPTH}")
     branch = _Branch(backend, tip.ancestor(tip.height - depth))
     old = await _leave(backend, tip, depth, branch.state)
     instead = {(transfer.sender, transfer.sequence): transfer for transfer in replace}
@@ -136,7 +149,7 @@ async def reorganise(
 
 
 async def _leave(backend: Backend, tip: Entry, depth: int, state: AccountLayer) -> list[Block]:
-    """The last blocks, the lowest first; `state` becomes that before them."""
+    """Undo the last `depth` blocks in `state` and return them, lowest first. Raises ReorgError if one is not stored."""
     blocks, entry = [], tip
     for _ in range(depth):
         raw = backend.queries.raw_block(entry) or await backend.body(entry.hash)

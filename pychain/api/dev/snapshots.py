@@ -1,7 +1,7 @@
-"""Snapshots of a node on a development network (tip, pending transfers, clock), and reverting to one.
+"""Snapshots of a node on a development network (its tip, pending transfers and clock), and reverting to them.
 
-A revert is local: the blocks since then are disconnected and forgotten, as if they had never come. Networking is
-switched off, since peers do not follow and would send them again.
+A revert affects only this node. It disconnects the later blocks and forgets them completely. It also turns networking
+off, because peers still have these blocks and would send them again.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from pychain.node.requests import (
 )
 
 MAX_SNAPSHOTS = 1_000
-"""At the limit the oldest is dropped; each holds references to the transfers that were pending."""
+"""At this limit the oldest snapshot is dropped, because each one keeps its pending transfers in memory."""
 _FIRST_NUMBERS = 1 << 30
 """A new node counts from 1. After a restart it draws its first number from this range, so that a number from before the
 restart does not name another snapshot. The numbers still fit a signed 32-bit integer."""
 MAX_STEPS = 10_000
-"""Branches to leave on the way back; a miner that never stops could keep us busy for ever."""
+"""The maximum number of branches that a revert invalidates. Without it, a running miner could prolong it for ever."""
 _ACCOUNTS_A_TURN = 500
 PARTING_S = 10.0
-"""Time for the connections to close; a peer that reads nothing may need it."""
+"""How long a revert waits for peer connections to close. A peer that has stopped reading can take this long."""
 _FIRST_LOOK_S = 0.0005
 
 
@@ -41,8 +41,13 @@ class RevertError(PychainError):
 
 
 class Snapshot(Struct, frozen=True):
-    """A node at one moment. `pending`: raw transfers in the order of arrival; `mocked_s`, `offset_s`: see the clock;
-    `headers`: how many were known; `reorganisations`, `dropped`: what the API remembered of the past."""
+    """The state of a node at one moment.
+
+    headers: the number of known headers.
+    pending: the serialised mempool transfers, in order of arrival.
+    mocked_s, offset_s: the clock settings, as in `Backend`.
+    reorganisations, dropped: the contents of the API's `Records`.
+    """
 
     tip: Entry
     headers: int
@@ -54,7 +59,7 @@ class Snapshot(Struct, frozen=True):
 
 
 class Snapshots:
-    """One per node."""
+    """The numbered snapshots of one node, kept in memory."""
 
     def __init__(self, backend: Backend, records: Records) -> None:
         self._records = records
@@ -67,7 +72,7 @@ class Snapshots:
         self._free = backend.signal()
 
     def take(self) -> int:
-        """Store the current state and return its number."""
+        """Take a snapshot of the current state and return its number."""
         pending = tuple(each.transfer.raw for each in self._queries.mempool.entries())
         if self._last is None:
             self._last = int.from_bytes(self._backend.entropy.bytes(4), "big") % _FIRST_NUMBERS
@@ -86,8 +91,11 @@ class Snapshots:
         return self._last
 
     async def revert(self, number: int) -> bool:
-        """Revert to a snapshot, and drop it and all later ones. False if there is none with that number; RevertError if
-        the node cannot go back there, and then it stays as it is."""
+        """Revert to a snapshot, and delete it and all later snapshots. Concurrent reverts run one at a time.
+
+        Returns False if no snapshot has this number. Raises RevertError if the node cannot go back. If the snapshot's
+        tip cannot be reached, the node is left unchanged.
+        """
         while self._reverting:
             await self._free.wait()
         self._reverting = True
@@ -99,6 +107,7 @@ class Snapshots:
             self._free.set()
 
     async def _revert(self, number: int) -> bool:
+        """Restore the chain, mempool, clock and records of a snapshot. Returns False if the number is unknown."""
         snapshot = self._kept.get(number)
         if snapshot is None:
             return False
@@ -108,11 +117,13 @@ class Snapshots:
         try:
             await self._go_back(snapshot.tip, invalidated)
         except RevertError:
+            # Undo the partial revert, so that the node is left as it was.
             for block_hash in reversed(invalidated):
                 await self._ask(ReconsiderBlock(block_hash))
             await self._ask(SetNetworking(is_networking))
             raise
         await self._forget(snapshot, invalidated)
+        # Empty the mempool in batches, so that no single turn of the node takes long.
         await self._ask(DropTransfers(_ACCOUNTS_A_TURN))
         while len(self._queries.mempool):
             await self._ask(DropTransfers(_ACCOUNTS_A_TURN))
@@ -125,7 +136,10 @@ class Snapshots:
         return True
 
     async def _go_back(self, goal: Entry, invalidated: list[bytes]) -> None:
-        """Invalidate branches until the goal is the tip. The first block of each is added to `invalidated`."""
+        """Invalidate branches until `goal` is the tip, and append the first block of each to `invalidated`.
+
+        Raises RevertError if `goal` cannot be reached.
+        """
         if goal.invalid:
             await self._ask(ReconsiderBlock(goal.hash))
         for _ in range(MAX_STEPS):
@@ -143,13 +157,16 @@ class Snapshots:
         raise RevertError("new blocks keep coming: stop mining first")
 
     async def _forget(self, snapshot: Snapshot, invalidated: list[bytes]) -> None:
-        """Forget the blocks that came after the snapshot, once the peers are gone. Those that were known before are
-        valid again, unless their branch has become heavier since by a body that came late."""
+        """Make the node forget the blocks that arrived after the snapshot, retrying until its peers have disconnected.
+
+        Invalidated blocks that were known before the snapshot become valid again, unless that would move the tip. That
+        happens if a late block body has given their branch more work.
+        """
         clock, pause_s = self._backend.clock, _FIRST_LOOK_S
         give_up_ns = clock.mono_ns() + seconds(PARTING_S)
         while isinstance(await self._ask(ForgetBlocks(snapshot.headers)), Refused):
             if clock.mono_ns() > give_up_ns:
-                raise RevertError("the blocks since then cannot be forgotten: peers or new blocks keep coming")
+                raise RevertError("cannot forget the blocks after the snapshot: peers or new blocks keep coming")
             await clock.sleep(pause_s)
             pause_s *= 2
         for block_hash in invalidated:

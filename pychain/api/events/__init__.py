@@ -1,5 +1,7 @@
-"""Server-sent events: the node's events, sent to any number of listeners.
+"""Streams the node's events to any number of listeners, as server-sent events.
 
-`views` defines what an event looks like, `ring` keeps the last ones for listeners that reconnect, `broadcast` sends
-to all listeners at each one's reading pace, `stream` is one listener.
+- `views` defines the JSON data of each event.
+- `ring` keeps recent events for listeners that reconnect.
+- `broadcast` sends new events to all listeners, each at its own pace.
+- `stream` serves one listener.
 """

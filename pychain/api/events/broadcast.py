@@ -1,7 +1,8 @@
-"""Sending to all listeners: events are rendered once, and sent to thousands of listeners in time slices.
+"""Sends events to all listeners. Each event is rendered once, and thousands of listeners are served in time slices.
 
-A listener is only a position in the ring: a slow reader gets events later, from the ring, and one that falls behind
-the ring, or does not read at all, is disconnected. So a listener costs no memory beyond its connection's unsent bytes.
+A listener has no queue of its own, only a position in the shared ring. A slow listener catches up from the ring. A
+listener that stops reading is disconnected when it falls out of the ring or stalls for too long. So a listener costs no
+memory beyond its connection's write buffer.
 """
 
 from __future__ import annotations
@@ -23,29 +24,32 @@ MAX_LISTENERS = 8_192
 GATHER_S = 0.005
 """How long events are collected before they are sent, so that a burst of transfers is one write."""
 HEARTBEAT_S = 15.0
-"""Proxies and firewalls drop connections that are silent for a minute; it also lets a browser notice a dead one."""
+"""The keep-alive interval. Proxies drop connections that are silent for a minute, and clients can detect dead ones."""
 STALL_S = 30.0
 """How long a listener may leave sent data unread."""
 _SLICE_NS = NS // 200
-"""After sending for 5 ms, yield to everything else."""
+"""After sending for 5 ms, the broadcaster yields to other tasks."""
 _LOOKS = 16
-"""Listeners served between two reads of the clock."""
+"""The number of listeners served between two reads of the clock."""
 
 
 class Listener(Protocol):
     """A receiver of events."""
 
     def tell(self) -> None:
-        """Send the events not yet sent, as far as the listener accepts them."""
+        """Send the events that this listener has not received yet, until its connection is full."""
         ...
 
     def beat(self, now_ns: int) -> None:
-        """Send a keep-alive, or end a stalled connection."""
+        """Send a keep-alive comment, or abort the connection if it has stalled."""
         ...
 
 
 class Broadcaster:
-    """One per node. Nothing runs while there are no listeners."""
+    """Adds the node's events to the ring and sends them to all listeners.
+
+    Its task sleeps while there are no listeners.
+    """
 
     def __init__(self, backend: Backend, ring: Ring) -> None:
         self.ring = ring
@@ -65,12 +69,12 @@ class Broadcaster:
         self._task = self._backend.spawn(self._run())
 
     def close(self) -> None:
-        """Stop sending; the server ends the connections."""
+        """Stop sending events. The HTTP server closes the connections."""
         if self._task is not None:
             self._task.cancel()
 
     def join(self, listener: Listener) -> None:
-        """Send a listener all events from now on."""
+        """Register a listener for all future events."""
         self.listeners[listener] = None
         if len(self.listeners) == 1:
             self._news.set()
@@ -79,6 +83,7 @@ class Broadcaster:
         self.listeners.pop(listener, None)
 
     def _note(self, event: Event) -> None:
+        """Add the public form of a node event to the ring, and wake the sending task if there are listeners."""
         for kind, make in tellings(event, self._queries):
             self.ring.add(kind, make)
         if self.listeners:
@@ -90,7 +95,7 @@ class Broadcaster:
             await self._tell_while_heard()
 
     async def _tell_while_heard(self) -> None:
-        """Send events, and keep-alives in between, until there are no listeners."""
+        """Send events and periodic keep-alives until no listener is left."""
         next_beat_ns = self.clock.mono_ns() + seconds(HEARTBEAT_S)
         while self.listeners:
             left_ns = next_beat_ns - self.clock.mono_ns()
@@ -104,6 +109,7 @@ class Broadcaster:
         self._news.clear()
 
     async def _for_all(self, do: Callable[[Listener], None]) -> None:
+        """Call `do` for every listener, yielding to other tasks after each time slice. Exceptions are logged."""
         until_ns = self.clock.mono_ns() + _SLICE_NS
         for count, listener in enumerate(list(self.listeners)):
             try:

@@ -1,4 +1,4 @@
-"""The last events, kept for listeners that reconnect, and rendered once for all of them."""
+"""A buffer of recent events, from which listeners catch up. Each event is rendered once for all listeners."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ _log = logging.getLogger(__name__)
 RESET = "reset"
 
 KEPT: dict[Kind, int] = {"tip": 1024, "reorg": 64, "tx": 4096, "peer": 256}
-"""Events of each kind kept for replay, a few megabytes. A flood of one kind does not push out the others."""
+"""How many events of each kind are kept, a few megabytes in all. A flood of one kind cannot evict the other kinds."""
 CHUNK_EVENTS = 256
-"""Events sent to one listener at a time: about 80 KB."""
+"""The maximum number of events in one write to a listener, about 80 KB."""
 
 
 class Chunk(NamedTuple):
@@ -30,7 +30,7 @@ class Chunk(NamedTuple):
 
 
 class _Kept:
-    """An event and, once it was first sent, its text."""
+    """A buffered event. `make` builds its data when it is first sent, and `text` then caches the rendered bytes."""
 
     __slots__ = ("make", "number", "text")
 
@@ -41,10 +41,13 @@ class _Kept:
 
 
 class Ring:
-    """Numbers events from 1 on, and keeps the last ones of each kind."""
+    """Numbers events from 1, and keeps the most recent events of each kind."""
 
     def __init__(self, name: str) -> None:
-        """`name` precedes the numbers in ids, so that ids of another run are recognised."""
+        """Create an empty ring.
+
+        `name` is the prefix of its event ids, so that ids from another run can be recognised.
+        """
         self.name = name
         self.last = 0
         self._kept: dict[Kind, deque[_Kept]] = {kind: deque() for kind in KINDS}
@@ -61,38 +64,44 @@ class Ring:
         self._chunks.clear()
 
     def parse(self, event_id: str) -> int | None:
-        """The number in an id of this run; None for any other text."""
+        """Returns the number in an event id, or None if this ring has not issued the id."""
         name, dash, number = event_id.partition("-")
         if name != self.name or not dash or not number.isascii() or not number.isdecimal() or len(number) > 18:
             return None
         return int(number) if int(number) <= self.last else None
 
     def id_of(self, number: int) -> str:
-        """An event's id, as listeners get it."""
+        """Returns the id that listeners see for an event number."""
         return f"{self.name}-{number}"
 
     def reset(self, number: int, reason: str) -> bytes:
-        """The event that tells a listener to read the state again, with the id of another."""
+        """Render a `reset` event, which asks a listener to read the state again. It gets the id of event `number`."""
         return render(self.id_of(number), RESET, ResetEvent(reason=reason))
 
     def covers(self, since: int, kinds: tuple[Kind, ...]) -> bool:
-        """Whether all events of these kinds after a number are still kept."""
+        """Returns True if all events of these kinds after the number `since` are still in the ring."""
         return all(self._forgotten[kind] <= since for kind in kinds)
 
     def chunk(self, since: int, kinds: tuple[Kind, ...]) -> Chunk:
-        """The next events of these kinds after a number, up to the chunk size."""
+        """Returns up to `CHUNK_EVENTS` rendered events of these kinds that follow the number `since`.
+
+        The chunk is cached until the next event, because most listeners are at the same position.
+        """
         known = self._chunks.get((since, kinds))
         if known is None:
             known = self._chunks[since, kinds] = self._render(since, kinds)
         return known
 
     def _render(self, since: int, kinds: tuple[Kind, ...]) -> Chunk:
+        """Merge the events of these kinds after `since` in order, and render the first `CHUNK_EVENTS` of them."""
         found = list(heapq.merge(*(self._after(since, kind) for kind in kinds)))
         told = found[:CHUNK_EVENTS]
+        # If nothing is left over, move the listener past the events of other kinds too.
         last = told[-1][0] if len(told) < len(found) else self.last
         return Chunk(b"".join(self._text(kept, kind) for _, kind, kept in told), last)
 
     def _after(self, since: int, kind: Kind) -> list[tuple[int, Kind, _Kept]]:
+        """Returns the buffered events of one kind after the number `since`, oldest first."""
         newest_first = []
         for kept in reversed(self._kept[kind]):
             if kept.number <= since:
@@ -101,10 +110,11 @@ class Ring:
         return newest_first[::-1]
 
     def _text(self, kept: _Kept, kind: Kind) -> bytes:
+        """Returns an event's bytes, rendering them on first use. An event that fails to render becomes a `reset`."""
         if kept.make is not None:
             try:
                 kept.text = render(self.id_of(kept.number), kind, kept.make())
-            except Exception:  # a bug, which must not keep later events from everybody
+            except Exception:  # A bug in one event must not block all later events.
                 _log.exception("internal error in an event '%s'", kind)
                 kept.text = self.reset(kept.number, "an event is missing here: read the state again")
             kept.make = None
@@ -112,5 +122,5 @@ class Ring:
 
 
 def render(event_id: str, kind: str, data: object) -> bytes:
-    """One event as it is sent; JSON text has no line ends, so its data is one line."""
+    """Encode one server-sent event. Its data fits on one line, because compact JSON has no line breaks."""
     return b"id: %b\nevent: %b\ndata: %b\n\n" % (event_id.encode(), kind.encode(), msgspec.json.encode(data))

@@ -1,4 +1,4 @@
-"""One listener of GET /api/v1/events, and the request handler that accepts it."""
+"""The handler of GET /api/v1/events, and the stream of one listener."""
 
 from __future__ import annotations
 
@@ -20,13 +20,16 @@ _HEADERS: tuple[Header, ...] = (
 _RETRY = b"retry: 2000\n"
 """How soon a browser reconnects after a broken connection, in milliseconds."""
 NEEDS_DATA = b"node"
-"""The user agent of Node.js. npm's eventsource forgets an id without data."""
+"""The user agent of Node.js. npm's eventsource package ignores an id that comes without data."""
 _HEARTBEAT = b":\n\n"
 
 
 class EventStream:
-    """A listener: its position in the ring, and its connection. It begins after the event with `last_event_id`; if that
-    is impossible, with a reset."""
+    """One listener's connection and position in the ring.
+
+    The stream starts after the event `last_event_id`, or with the next event if that is None. It starts with a `reset`
+    event if the id is unknown or the events since then are no longer kept.
+    """
 
     def __init__(
         self,
@@ -36,7 +39,7 @@ class EventStream:
         *,
         needs_data: bool = False,
     ) -> None:
-        """`needs_data`: see `greeting`."""
+        """Create the stream. Set `needs_data` for clients that ignore an id without data (see `greeting`)."""
         self._needs_data = needs_data
         self._broadcaster = broadcaster
         self._kinds = kinds
@@ -49,23 +52,25 @@ class EventStream:
 
     @property
     def headers(self) -> tuple[Header, ...]:
-        """Those of the response. The id is that of the greeting, for clients whose library shows only events."""
+        """The response headers. They repeat the greeting's id for clients whose library reports only events."""
         return _HEADERS if self._has_gap else (*_HEADERS, (b"last-event-id", self._position.encode()))
 
     @property
     def _position(self) -> str:
         return self._broadcaster.ring.id_of(self._told)
 
-    # --- the connection's side
+    # --- called by the connection
 
     def opened(self, sink: Sink) -> None:
+        """Write the greeting or a reset, register with the broadcaster, and send the events that the client missed."""
         self._sink = sink
-        # A listener with a gap keeps its old id until it has the reset: it would not hear of the gap otherwise.
+        # After a gap, send no new id before the reset. A client that reconnected in between would miss the gap.
         sink.write(_RETRY + b"\n" + self._reset() if self._has_gap else greeting(self._position, self._needs_data))
         self._broadcaster.join(self)
         self.tell()
 
     def paused(self, paused: bool) -> None:
+        """Record when the client stopped reading, or catch up if it has resumed."""
         self._paused_since_ns = self._broadcaster.clock.mono_ns() if paused else None
         if not paused:
             self.tell()
@@ -74,9 +79,13 @@ class EventStream:
         self._sink = None
         self._broadcaster.leave(self)
 
-    # --- the broadcaster's side
+    # --- called by the broadcaster
 
     def tell(self) -> None:
+        """Send the events that this listener has not received yet, until its connection is full.
+
+        A listener that has fallen out of the ring is disconnected if it is not reading, and gets a `reset` otherwise.
+        """
         ring = self._broadcaster.ring
         while self._sink is not None and self._told < ring.last:
             covered = ring.covers(self._told, self._kinds)
@@ -94,6 +103,7 @@ class EventStream:
                 self._sink.write(chunk.data)
 
     def beat(self, now_ns: int) -> None:
+        """Send a keep-alive comment, or abort the connection if the client has not read for `STALL_S`."""
         if self._sink is None:
             return
         if self._paused_since_ns is None:
@@ -102,23 +112,31 @@ class EventStream:
             self._sink.abort()
 
     def _reset(self) -> bytes:
+        """Render the `reset` event for a listener that has missed events."""
         ring = self._broadcaster.ring
         return ring.reset(ring.last, "the events since then are no longer kept: read the state again")
 
 
 def greeting(event_id: str, needs_data: bool) -> bytes:
-    """The first bytes of a stream. They are no event, but they have an id: a client whose connection breaks before its
-    first event resumes from here. `needs_data`: as an event for nobody."""
+    """Returns the first bytes of a stream, which set the retry delay and an event id.
+
+    The id lets a client resume without a gap if its connection breaks before the first event. With `needs_data`, the id
+    is sent in an empty `greeting` event.
+    """
     return b"id: %b\n%b%b\n" % (event_id.encode(), _RETRY, b"event: greeting\ndata:\n" if needs_data else b"")
 
 
 class Events:
-    """The request handler: `?types=` selects kinds, and Last-Event-ID (or `?last_event_id=`) resumes after an event."""
+    """Handles requests for the event stream.
+
+    `?types=` selects the kinds of event. The header Last-Event-ID, or `?last_event_id=`, resumes after an event.
+    """
 
     def __init__(self, broadcaster: Broadcaster) -> None:
         self._broadcaster = broadcaster
 
     def serve(self, request: Request) -> EventStream | Response:
+        """Returns a new event stream, or an error response if the query is invalid or there are too many listeners."""
         try:
             kinds, last_event_id = _parse(request)
         except RpcError as error:
@@ -135,6 +153,7 @@ class Events:
 
 
 def _parse(request: Request) -> tuple[tuple[Kind, ...], str | None]:
+    """Returns the event kinds and the last event id from the request's query. Raises RpcError for unknown names."""
     _, _, query = request.target.decode("ascii", "replace").partition("?")
     fields = fields_of(query)
     wanted = [name.strip() for name in fields.pop("types", ",".join(KINDS)).split(",")]

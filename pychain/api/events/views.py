@@ -1,4 +1,4 @@
-"""Events as listeners see them: the `data` of each kind, typed."""
+"""The JSON data of each kind of event that listeners receive."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pychain.node.queries import Queries
 Kind = Literal["tip", "reorg", "tx", "peer"]
 KINDS: tuple[Kind, ...] = ("tip", "reorg", "tx", "peer")
 MAX_BRANCH_BLOCKS = 1_000
-"""Blocks listed of each branch in a reorganisation: those next to the fork."""
+"""The maximum number of blocks listed for each branch of a reorganisation, counted from the fork point."""
 
 
 class BlockRef(Struct):
@@ -31,7 +31,7 @@ class BlockRef(Struct):
 
 
 class TipEvent(Struct, kw_only=True):
-    """`tip`: the durable tip changed. `connected` blocks joined the active chain since the previous event."""
+    """The event `tip`: a new tip was committed to disk. `connected` counts the blocks added since the last event."""
 
     hash: HashHex
     height: Height
@@ -44,9 +44,11 @@ class TipEvent(Struct, kw_only=True):
 
 
 class ReorgEvent(Struct, kw_only=True):
-    """`reorg`: blocks left the active chain for another branch; a `tip` follows. Both branches from the fork up.
+    """The event `reorg`: blocks left the active chain. A `tip` event follows.
 
-    The new one is empty if the operator invalidated blocks and none replaced them."""
+    Both branches are listed from the fork point up. The new branch is empty if the operator invalidated blocks and no
+    others replaced them.
+    """
 
     fork: BlockRef
     depth: Annotated[int, Meta(ge=1, description="blocks that left the active chain")]
@@ -57,7 +59,7 @@ class ReorgEvent(Struct, kw_only=True):
 
 
 class TxEvent(Struct, kw_only=True):
-    """`tx`: a transfer entered the mempool, or left it without being mined (`reason` says why)."""
+    """The event `tx`: a transfer entered the mempool, or was dropped from it for the given `reason`."""
 
     txid: HashHex
     status: Literal["accepted", "dropped"]
@@ -71,7 +73,7 @@ class TxEvent(Struct, kw_only=True):
 
 
 class PeerEvent(Struct, kw_only=True):
-    """`peer`: a handshake is complete, or a connection ended (`reason` says why)."""
+    """The event `peer`: a handshake completed, or a connection ended for the given `reason`."""
 
     id: int
     addr: str
@@ -82,7 +84,7 @@ class PeerEvent(Struct, kw_only=True):
 
 
 class ResetEvent(Struct, kw_only=True):
-    """`reset`: the events since the listener's last one are no longer kept."""
+    """The event `reset`: the listener has missed events and must read the node's state again."""
 
     reason: str
 
@@ -95,8 +97,11 @@ Telling = tuple[Kind, Callable[[], EventView]]
 
 
 def tellings(event: Event, queries: Queries) -> Iterator[Telling]:
-    """The events that listeners get for one of the node, in order; none for internal ones. Their data are made when
-    somebody listens, from nothing that the node may have forgotten by then."""
+    """Convert a node event into the events for listeners, as pairs of a kind and a function that builds the data.
+
+    Internal events yield nothing. The data is built only if somebody listens, so the functions must not depend on
+    anything that the node could forget in the meantime.
+    """
     match event:
         case TransferAccepted():
             yield "tx", partial(_tx, event.transfer, queries.spec.hrp, "accepted", UNSET)
@@ -127,15 +132,17 @@ def _tip(event: NewTip) -> TipEvent:
 
 
 def fork_of(event: NewTip, queries: Queries) -> bytes:
-    """The hash of the block on which both branches of a reorganisation stand. Ask when it happens: after a revert the
-    node does not know the old branch."""
+    """Returns the hash of a reorganisation's fork point.
+
+    Call it while handling the event, because after a `dev_revert` the node no longer knows the old branch.
+    """
     lowest = queries.entry(event.disconnected[-1])
     assert lowest is not None
     return lowest.header.prev_hash
 
 
 def reorg_view(event: NewTip, fork: bytes) -> ReorgEvent:
-    """The data of a reorganisation from its `fork_of` on."""
+    """Build the data of a `reorg` event. `fork` is the hash of the fork point."""
     old, new = event.disconnected[::-1], event.connected
     fork_height = event.height - len(new)
     return ReorgEvent(
@@ -149,6 +156,7 @@ def reorg_view(event: NewTip, fork: bytes) -> ReorgEvent:
 
 
 def _refs(hashes: tuple[bytes, ...], below: int) -> Iterator[BlockRef]:
+    """Pair consecutive block hashes with their heights, starting at `below + 1`."""
     for height, block_hash in enumerate(hashes, below + 1):
         yield BlockRef(hash_hex(block_hash), height)
 

@@ -1,1 +1,1 @@
-"""The explorer: the files in `static` are served unchanged under `/`, and `index.html` at `/` itself."""
+"""The block explorer. The files in `static` are served unchanged under `/`, and `index.html` at `/` itself."""

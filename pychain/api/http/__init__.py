@@ -1,5 +1,5 @@
-"""HTTP/1.1 on the node's own loop: a thin server on httptools (Node.js' parser), independent of the API.
+"""A small HTTP/1.1 server on the node's event loop. It is built on httptools and does not depend on the API.
 
-`message` defines requests and responses, `connection` is one client, `server` all of them; `guard` and `limiter`
-control access, `assets` serves static files.
+`message` defines requests and responses. `connection` serves one client, and `server` manages all connections. `guard`
+and `limiter` control access, and `assets` serves static files.
 """

@@ -1,4 +1,4 @@
-"""Static files: read once at the start, under a policy that lets a page load only from its own origin."""
+"""Serves static files from memory, with a content security policy that limits pages to their own origin."""
 
 from __future__ import annotations
 
@@ -21,14 +21,15 @@ _TYPES = {
     "webmanifest": b"application/manifest+json",
     "woff2": b"font/woff2",
 }
-"""By file name extension; others are not served."""
+"""The content type for each file extension. Files with other extensions are not served."""
 _SOURCES = (
     b"default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; "
     b"font-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
     b"require-trusted-types-for 'script'; trusted-types 'none'"
 )
-"""Nothing inline, nothing from other hosts, no framing, and no markup from strings (Trusted Types): text from the chain
-stays text in a page."""
+"""Forbids inline code, other hosts, framing and markup built from strings (Trusted Types), so that text from the chain
+cannot inject code into a page.
+"""
 _POLICY: tuple[Header, ...] = (
     (b"content-security-policy", _SOURCES),
     (b"referrer-policy", b"no-referrer"),
@@ -40,7 +41,7 @@ INDEX = "index.html"
 
 
 class Place(Protocol):
-    """A file or a directory, with what `pathlib` and `importlib.resources` both have."""
+    """A file or directory, with the methods that `pathlib` and `importlib.resources` have in common."""
 
     @property
     def name(self) -> str: ...
@@ -55,7 +56,7 @@ class Place(Protocol):
 
 
 class Asset:
-    """One file."""
+    """One static file with its prebuilt responses."""
 
     def __init__(self, name: str, content: bytes) -> None:
         self._tag = b'"%b"' % hashlib.blake2b(content, digest_size=12).hexdigest().encode()
@@ -69,12 +70,16 @@ class Asset:
         self._unchanged = Response(HTTPStatus.NOT_MODIFIED, b"", headers[1:])
 
     def serve(self, request: Request) -> Response:
+        """Returns the file, or 304 if the client already has this version."""
         return self._unchanged if request.has_current(self._tag) else self._whole
 
 
 def load_assets(directory: Place, at: str) -> Iterator[RouteDef]:
-    """Routes to the files below a package's directory, read now; `at` ends in a slash, and `index.html` is also served
-    there, with and without the slash."""
+    """Read all files below `directory` and yield a route for each.
+
+    at: the URL path of the directory, ending in a slash. `index.html` is also served at this path, with and without the
+        slash.
+    """
     if not directory.is_dir():
         return
     for entry in sorted(directory.iterdir(), key=lambda each: each.name):
@@ -89,6 +94,6 @@ def load_assets(directory: Place, at: str) -> Iterator[RouteDef]:
 
 
 def load_files(every: Iterable[Files], find: Callable[[str], Place]) -> Iterator[RouteDef]:
-    """Routes to a site's static files. `find` gives the directory of a package."""
+    """Yield the routes for a site's static files. `find` returns the directory of a package, given its name."""
     for each in every:
         yield from load_assets(find(each.package) / each.folder, each.at)

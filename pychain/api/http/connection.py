@@ -1,8 +1,12 @@
-"""One client: requests are parsed as they arrive, answered in order, and answers are sent at the client's pace.
+"""One HTTP connection. Requests are parsed as they arrive and answered in order, at the pace of the client.
 
-An answer that is ready at once is sent in the same turn of the loop, without a task. After a refusal the connection
-stays open and the rest of the body is read and dropped, since closing at once could lose the answer (RFC 9112, 9.6).
-A client that closes only its sending side (`nc -N`) still gets its answers.
+At most one request is served at a time (`_current`). Pipelined requests wait in `_queue`. Reading pauses if the queue
+grows too long or the client stops reading responses, so a client cannot make us buffer without limit. A handler that
+returns at once is answered in the same turn of the event loop, without a task.
+
+The route is chosen from the head of a request, so the body of a rejected request is never buffered. The connection
+stays open and discards that body, because closing with unread data could lose the response (RFC 9112, 9.6). A client
+that closes only its sending side (`nc -N`) still gets its responses.
 """
 
 from __future__ import annotations
@@ -26,18 +30,22 @@ from pychain.base.hosts import subscriber
 _log = logging.getLogger(__name__)
 
 MAX_HEAD_BYTES = 64 * 1024
-"""Request line and headers; browsers and libraries send under 8 KiB. The head can exceed this by one read."""
+"""The limit for the request line and headers, which one read can overshoot. Real clients send less than 8 KiB."""
 MAX_AHEAD = 64
-"""Pipelined requests that wait before reading stops; one read may bring more."""
+"""Reading pauses when more pipelined requests than this are queued. A single read can overshoot it."""
 WRITE_BUFFER_BYTES = 64 * 1024
-"""Unsent bytes at which a stream must wait."""
+"""The size of the write buffer above which a stream is paused."""
 JOINED_BYTES = 1024 * 1024
-"""A longer body is written by itself, since a copy of it, after the head, would block the loop."""
+"""A larger body is written separately from its head, because copying it would block the event loop."""
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 
 class Owner(Protocol):
-    """The server's interface for connections. `tick` counts its sweeps; connections record it instead of the time."""
+    """The server as its connections see it.
+
+    tick: the number of timeout sweeps so far. Connections record it instead of reading the clock.
+    responses: the number of responses by HTTP status.
+    """
 
     app: App
     tick: int
@@ -49,14 +57,17 @@ class Owner(Protocol):
 
 
 class Connection(asyncio.Protocol):
-    """Parses, queues, answers. `owes_since` is the tick since which the rest of a request is missing, and
-    `idle_since` the tick since which the connection is idle; None otherwise. `is_half_closed`: the client sends nothing
-    more."""
+    """Parses one client's requests and writes the responses in order.
+
+    incomplete_since: the server's tick since which a request has been incomplete, or None.
+    idle_since: the server's tick since which the connection has been idle, or None.
+    is_half_closed: True if the client has closed its sending side.
+    """
 
     def __init__(self, owner: Owner) -> None:
         self._owner = owner
         self._parser = httptools.HttpRequestParser(self)
-        # What follows a last request is not read, and a header may end in a bare LF.
+        # Ignore data after a request with `Connection: close`, and accept headers that end in a bare LF.
         self._parser.set_dangerous_leniencies(lenient_data_after_close=True, lenient_optional_cr_before_lf=True)
         self._transport: asyncio.Transport = cast(asyncio.Transport, None)
         self._remote = ""
@@ -83,14 +94,16 @@ class Connection(asyncio.Protocol):
         self._size = 0
         self._limit = 0
         self._upgrade_offered = False
-        """The head was read, but not the body: the parser stopped there."""
+        """True if the parser stopped after the head of a request with an Upgrade header, and the body is still
+        unread.
+        """
 
     @property
     def host(self) -> str:
-        """The client's host; empty for this machine's."""
+        """The client's IP address or IPv6 /64 for connection limits, or an empty string for loopback."""
         return self._remote and subscriber(self._remote)
 
-    # --- the transport's side
+    # --- called by the transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -102,20 +115,21 @@ class Connection(asyncio.Protocol):
             self._refuse(line(HTTPStatus.SERVICE_UNAVAILABLE, "too many connections"))
 
     def data_received(self, data: bytes) -> None:
+        """Parse received bytes, and close the connection if they are not HTTP or the head is too long."""
         if self._stream is not None or (self._closing and not self._reading):  # nothing more is read
             return
         if self._in_head or not self._reading:
             self._head_bytes += len(data)
         is_http = self._parse(data)
         if self._in_head and self._head_bytes > MAX_HEAD_BYTES:
-            self._refuse(line(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, "the request's head is too long"))
+            self._refuse(line(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, "the request headers are too long"))
         elif not is_http:
             self._refuse(line(HTTPStatus.BAD_REQUEST, "this is not an HTTP/1.1 request"))
         elif len(self._queue) > MAX_AHEAD:
             self._pause_reading()
 
     def _parse(self, data: bytes) -> bool:
-        """Feed the parser; False if this is not HTTP."""
+        """Feed bytes to the parser, which calls the `on_*` methods. Returns False if they are not valid HTTP."""
         if not self._reading:
             data = end_first_line(data)
         while data:
@@ -123,6 +137,8 @@ class Connection(asyncio.Protocol):
                 self._parser.feed_data(data)
                 return True
             except httptools.HttpParserUpgrade as stopped:
+                # We never upgrade, but the parser skips the body of a request that offers it. A synthetic head with the
+                # same framing makes the parser read that body.
                 data = data[stopped.args[0] :]
                 if self._upgrade_offered:
                     data = (head_of_body(self._headers) or b"") + data
@@ -133,28 +149,35 @@ class Connection(asyncio.Protocol):
         return True
 
     def eof_received(self) -> bool:
-        """The client sends nothing more. True to keep the connection for the answers that it still gets; a stream of
-        events ends."""
+        """Handle the client's half-close. Returns True to keep the connection open for outstanding responses.
+
+        An event stream is closed.
+        """
         if self._closing or self._stream is not None or (self._current is None and not self._queue):
             return False
         self.is_half_closed = True
-        self._reading = False  # whatever was begun stays incomplete
+        self._reading = False  # A partly received request can never complete.
         self._incoming = self.owes_since = None
+        # HTTP/1.0 clients cannot be probed, so the idle timeout limits their wait.
         if self._parser.get_http_version() == "1.0":
             self.idle_since = self._owner.tick
         return True
 
     def probe(self) -> None:
-        """Find out whether a half-closed client still reads while a call waits for it: one that is gone answers with a
-        reset. Clients ignore an interim response (RFC 9110, 15.2). Those of HTTP/1.0 do not know it, and wait only as
-        long as a connection may be idle."""
+        """Check that a half-closed client is still there while its long poll is waiting.
+
+        Sends `100 Continue`, which a live client ignores (RFC 9110, 15.2) and a closed socket answers with a reset.
+        HTTP/1.0 clients do not understand it, so the idle timeout applies to them instead.
+        """
         if self._caller_waits and self.idle_since is None:
             self._transport.write(_CONTINUE)
 
     def connection_lost(self, error: Exception | None) -> None:
+        """Release the connection's slot, cancel its long poll and close its stream."""
         self._owner.left(self)
         self._closing = True
         self._queue.clear()
+        # Only calls that may wait for ever are cancelled. Other calls run to their end.
         if self._caller_waits and self._task is not None:
             self._task.cancel()
         self._current = None
@@ -163,7 +186,7 @@ class Connection(asyncio.Protocol):
             stream.gone()
 
     def pause_writing(self) -> None:
-        """The client does not read its answers: stop sending, and stop reading its requests."""
+        """Apply backpressure when the write buffer is full: pause the stream, or stop reading requests."""
         self._choked = True
         if self._stream is not None:
             self._stream.paused(True)
@@ -171,15 +194,17 @@ class Connection(asyncio.Protocol):
             self._pause_reading()
 
     def resume_writing(self) -> None:
+        """Resume the stream or the queued requests after the write buffer has drained."""
         self._choked = False
         if self._stream is not None:
             self._stream.paused(False)
         else:
             self._serve_queue()
 
-    # --- the parser's side
+    # --- called by the parser
 
     def on_message_begin(self) -> None:
+        """Reset the state for a new request, unless this is the synthetic head that follows an upgrade offer."""
         self._reading = self._in_head = True
         if self._upgrade_offered:
             return
@@ -193,13 +218,15 @@ class Connection(asyncio.Protocol):
         self._target = self._target + url if self._target else url
 
     def on_header(self, name: bytes, value: bytes) -> None:
+        """Store a header. The first of repeated headers wins, but a repeated Host counts as missing."""
         name = name.lower()
         if name not in self._headers:
             self._headers[name] = value
-        elif name == b"host":  # others may have judged by the second one: so there is none
+        elif name == b"host":  # A proxy may have checked the other Host, so we trust neither.
             self._headers[name] = b""
 
     def on_headers_complete(self) -> None:
+        """Build and route the request. Queue it now if its route accepts no body, or prepare to read the body."""
         # The bytes received so far may include a body, so a head that came with its end is measured here.
         if self._head_bytes > MAX_HEAD_BYTES:
             size = len(self._target) + sum([len(name) + len(value) for name, value in self._headers.items()])
@@ -207,12 +234,12 @@ class Connection(asyncio.Protocol):
                 raise OverflowError  # stops the parser, and `data_received` refuses the request
         self._in_head = False
         self._head_bytes = 0
-        if self._upgrade_offered:  # its head was handled already
+        if self._upgrade_offered:  # This is the synthetic head. The real one was already routed.
             self._upgrade_offered = False
             return
         parser = self._parser
         method, keep_alive = parser.get_method(), parser.should_keep_alive()
-        if parser.should_upgrade():  # we speak only HTTP/1.1
+        if parser.should_upgrade():  # We support only HTTP/1.1, so the offer is ignored.
             keep_alive = keep_alive and method != b"CONNECT"
             self._upgrade_offered = method != b"CONNECT" and head_of_body(self._headers) is not None
         if not self._target.startswith(b"/"):
@@ -232,10 +259,12 @@ class Connection(asyncio.Protocol):
         self._incoming = request
         self._limit = limit
         expects = self._headers.get(b"expect", b"").lower() == b"100-continue" and parser.get_http_version() != "1.0"
+        # While an earlier request is being served, an interim response would appear to belong to that request.
         if expects and self._current is None:
             self._transport.write(_CONTINUE)
 
     def on_body(self, body: bytes) -> None:
+        """Collect a piece of the body, and reject the request with 413 once it exceeds its route's limit."""
         request = self._incoming
         if request is None:
             return
@@ -252,6 +281,7 @@ class Connection(asyncio.Protocol):
             self._too_large(request, self._limit)
 
     def on_message_complete(self) -> None:
+        """Queue the request now that its body is complete."""
         if self._upgrade_offered:
             return
         self._reading = False
@@ -267,9 +297,10 @@ class Connection(asyncio.Protocol):
         if self._current is None and not self._queue:
             self._at_rest()
 
-    # --- answering, one after the other
+    # --- serving requests in order
 
     def _enqueue(self, request: Request) -> None:
+        """Serve a request now if the connection is free, and queue it otherwise."""
         if self._closing:
             return
         if self._current is None and not self._queue and not self._choked:
@@ -278,6 +309,7 @@ class Connection(asyncio.Protocol):
             self._queue.append(request)
 
     def _serve(self, request: Request) -> None:
+        """Call the request's handler. Write the response now if it is ready, or start a task that waits for it."""
         self._current = request
         try:
             assert request.route is not None
@@ -290,6 +322,7 @@ class Connection(asyncio.Protocol):
         self._answer(request, outcome)
 
     async def _await(self, awaited: Awaitable[Outcome], request: Request) -> None:
+        """Wait for an async handler, write its response, and continue with the queued requests."""
         try:
             outcome = await awaited
         except Exception as error:
@@ -300,6 +333,7 @@ class Connection(asyncio.Protocol):
             self._serve_queue()
 
     def _answer(self, request: Request, outcome: Outcome) -> None:
+        """Write a complete response, or write the head of a stream and hand the connection over to it."""
         with_body = request.method != b"HEAD"
         responses = self._owner.responses
         if isinstance(outcome, Response):
@@ -316,7 +350,7 @@ class Connection(asyncio.Protocol):
                 self._queue.clear()
             return
         responses[HTTPStatus.OK] = responses.get(HTTPStatus.OK, 0) + 1
-        # Python's requests hands on what comes in chunks at once, and anything else in steps of 128 bytes.
+        # Python's requests library delivers chunks immediately, but buffers other bodies in steps of 128 bytes.
         self._chunked = self._parser.get_http_version() != "1.0"
         self._transport.write(render_stream_head(outcome.headers, chunked=self._chunked))
         self._queue.clear()
@@ -328,6 +362,7 @@ class Connection(asyncio.Protocol):
             self._closing = True
 
     def _serve_queue(self) -> None:
+        """Serve queued requests until one has to wait. Resume reading once the queue is empty."""
         while self._current is None and self._queue and not self._choked:
             self._serve(self._queue.popleft())
         if self._current is None and not self._queue:
@@ -343,18 +378,22 @@ class Connection(asyncio.Protocol):
             self._transport.pause_reading()
 
     def _at_rest(self) -> None:
-        """Everything received is answered, and no request is half read."""
+        """Close the connection if it is ending, or start its idle timeout. Called when no request is outstanding."""
         if self._closing or self.is_half_closed:
             self._transport.close()
         else:
             self.idle_since = self._owner.tick
 
     def _too_large(self, request: Request, limit: int) -> None:
+        """Queue a 413 response for the request instead of its handler."""
         request.route = Route(lambda _: too_large(limit))
         self._enqueue(request)
 
     def _refuse(self, response: Response) -> None:
-        """Send the reason and close; do not wait for running requests."""
+        """Close the connection without waiting for handlers.
+
+        Sends `response` first unless a request is being served.
+        """
         self._owner.responses[response.status] = self._owner.responses.get(response.status, 0) + 1
         self._closing = True
         self._queue.clear()
@@ -365,16 +404,18 @@ class Connection(asyncio.Protocol):
     # --- for handlers, streams and the server
 
     def waits(self, waiting: bool) -> None:
+        """Set whether the current handler may wait for ever. Such a handler is cancelled if the client disconnects."""
         self._caller_waits = waiting
         if waiting and self._transport.is_closing() and self._task is not None:
             self._task.cancel()
 
     def write(self, data: bytes) -> None:
-        if data:  # an empty chunk would be the last
+        """Write a piece of a streamed response."""
+        if data:  # An empty chunk would end the response.
             self._transport.write(render_chunk(data) if self._chunked else data)
 
     def close(self) -> None:
-        """Close once everything written is sent."""
+        """Close the connection after all written data has been sent."""
         if self._stream is not None and self._chunked:
             self._transport.write(LAST_CHUNK)
         self._transport.close()
@@ -383,7 +424,10 @@ class Connection(asyncio.Protocol):
         self._transport.abort()
 
     def finish(self) -> asyncio.Task[None] | None:
-        """The server closes: read nothing more, and close after the running request, if any; returns its task."""
+        """Begin to shut down: drop queued requests, and close after the current one.
+
+        Returns its task, if it has one.
+        """
         self._closing = True
         self._queue.clear()
         if self._task is None:
@@ -392,5 +436,6 @@ class Connection(asyncio.Protocol):
 
 
 def _bug(error: Exception) -> Response:
+    """Log a handler's unexpected exception and return a 500 response."""
     _log.error("internal error in the HTTP server", exc_info=error)
-    return line(HTTPStatus.INTERNAL_SERVER_ERROR, "internal error (the node's log has more)")
+    return line(HTTPStatus.INTERNAL_SERVER_ERROR, "internal error (see the node's log)")

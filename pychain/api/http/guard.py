@@ -1,7 +1,7 @@
-"""Access control: the request's Host, and the user's name and password.
+"""Access control by the Host header, and by user name and password.
 
-A malicious page can make a browser send requests here under the page's host name (DNS rebinding). It cannot forge
-the Host header, so requests whose Host is neither loopback nor configured are refused.
+A malicious page can make a browser send requests to this server under the page's own host name (DNS rebinding). The
+page cannot forge the Host header, so we reject every Host that is neither loopback nor configured.
 """
 
 from __future__ import annotations
@@ -23,31 +23,34 @@ _LOOPBACK_NAMES = ("localhost", "localhost.localdomain", "ip6-localhost")
 MAX_HOST_BYTES = 300
 """A DNS name has at most 255 characters; a port follows."""
 MAX_ACCEPTED = 64
-"""Authorization headers known to be right; more than there are users, since each can be written in several ways."""
+"""The size of the cache of valid Authorization headers. One user's header can be spelled in several ways."""
 _CREDENTIAL = re.compile(r"[0-9A-Fa-f]{2,128}\$[0-9A-Fa-f]{64}")
 
 
 class HostGuard:
-    """The allowed host names of this API."""
+    """Checks the Host header of requests against the allowed host names."""
 
     def __init__(self, allowed: Iterable[str] = ()) -> None:
-        """`allowed`: names and addresses besides loopback; of a URL its host counts. `*.example` is every name below
-        `example`."""
+        """Allow the given names and addresses in addition to loopback.
+
+        A URL stands for its host, and `*.example` matches every name below `example`.
+        """
         self._allowed = frozenset(map(_host_in, allowed))
         self._below = tuple(each.removeprefix("*") for each in self._allowed if each.startswith("*."))
         self._known: dict[bytes, None] = {}
 
     def allows(self, host: bytes) -> bool:
-        """Check a Host header (RFC 9110, 7.2: name or address, and maybe a port)."""
+        """Returns True if the Host header, a name or address with an optional port (RFC 9110, 7.2), is allowed."""
         if host in self._known:
             return True
         if len(host) > MAX_HOST_BYTES or not self._judge(host):
             return False
-        if len(self._known) < 64:  # clients repeat the same few names; one with 64 names can wait a microsecond
+        if len(self._known) < 64:  # Clients repeat a few names, so a small cache is enough.
             self._known[host] = None
         return True
 
     def _judge(self, host: bytes) -> bool:
+        """Parse a Host header. Returns True if it is well-formed and names loopback or an allowed host."""
         try:
             text = host.decode("ascii").lower()
         except UnicodeDecodeError:
@@ -72,7 +75,7 @@ class HostGuard:
 
 
 def _host_in(text: str) -> str:
-    """The host of a name, an address, host:port or a URL."""
+    """Extract the normalised host from a name, an IP address, host:port or a URL."""
     plain = text.strip().lower()
     with suppress(ValueError):
         return str(ip_address(plain.strip("[]")))
@@ -82,12 +85,13 @@ def _host_in(text: str) -> str:
 
 
 class Credential(NamedTuple):
-    """A stored password: a salt, and the HMAC-SHA256 of the password under it (the form of Core's `rpcauth`)."""
+    """A stored password in the format of Bitcoin Core's `rpcauth`: a salt, and the password's HMAC-SHA256 under it."""
 
     salt: str
     digest: str
 
     def fits(self, password: bytes) -> bool:
+        """Returns True if `password` is the stored password. The comparison takes constant time."""
         return hmac.compare_digest(_digest(self.salt, password), self.digest)
 
     def __str__(self) -> str:
@@ -95,13 +99,13 @@ class Credential(NamedTuple):
 
 
 def credential(password: str, salt: str | None = None) -> Credential:
-    """A password in its form for a settings file; the salt is random unless given."""
+    """Hash a password for a settings file. The salt is random unless one is given."""
     chosen = os.urandom(16).hex() if salt is None else salt
     return Credential(chosen, _digest(chosen, password.encode()))
 
 
 def parse_credential(text: str) -> Credential:
-    """`salt$hmac`, both in hex; ConfigError for anything else."""
+    """Parse `salt$hmac`, both in hex. Raises ConfigError if the text has another format."""
     if not _CREDENTIAL.fullmatch(text):
         raise ConfigError("a password is stored as salt$hmac, as `pychain rpc-auth` writes it")
     salt, _, digest = text.partition("$")
@@ -112,14 +116,17 @@ class BasicAuth:
     """HTTP basic authentication (RFC 7617) against a table of users."""
 
     def __init__(self, users: Mapping[str, Credential]) -> None:
-        """`users`: by name, including the cookie's `__cookie__`."""
+        """Create the check from credentials by user name, including the cookie's user `__cookie__`."""
         self._users = {name.encode(): user for name, user in users.items()}
         self._accepted: dict[bytes, None] = {}
-        """A cache of right headers, so that they are not verified at each request. The time of a look-up reveals
-        nothing to others: the table uses a keyed hash, and contents are compared only if hashes agree."""
+        """Caches valid headers, to avoid an HMAC for each request.
+
+        Lookup times leak nothing, because the dict uses a keyed hash and compares contents only if the hashes are
+        equal.
+        """
 
     def allows(self, authorization: bytes | None) -> bool:
-        """Check an Authorization header."""
+        """Returns True if the Authorization header has a valid user name and password."""
         if authorization is None:
             return False
         if authorization in self._accepted:
@@ -132,6 +139,7 @@ class BasicAuth:
         return True
 
     def _judge(self, authorization: bytes) -> bool:
+        """Decode a Basic Authorization header and verify its password, without using the cache."""
         scheme, _, encoded = authorization.partition(b" ")
         if scheme.lower() != b"basic":
             return False

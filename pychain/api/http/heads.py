@@ -1,4 +1,4 @@
-"""Heads of requests that need a change before the parser or the router can use them."""
+"""Normalises unusual request heads, so that the parser and the router accept them."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ _CR = 0x0D
 
 
 def end_first_line(data: bytes) -> bytes:
-    """The first bytes of a head, with a CRLF after the first line where there is a bare LF. The parser demands it only
-    there; RFC 9112, 2.2 does not, and ckpool sends such heads."""
+    """Returns `data` with a bare LF after the request line replaced by CRLF.
+
+    The parser requires CRLF there even in lenient mode. RFC 9112, 2.2 allows a bare LF, and ckpool sends one.
+    """
     end = data.find(b"\n")
     if end < 0 or (end and data[end - 1] == _CR):
         return data
@@ -20,10 +22,10 @@ def end_first_line(data: bytes) -> bytes:
 
 
 def head_of_body(headers: dict[bytes, bytes]) -> bytes | None:
-    """A head that only frames the body of a request with these headers; None if it has no body.
+    """Returns a synthetic request head with only the body framing of `headers`, or None if they announce no body.
 
-    A client may offer an upgrade along with its request (RFC 9110, 7.8), as Java's HttpClient and `curl --http2` do.
-    The parser takes it for granted and stops after the head; with this head it reads the body all the same.
+    A client may offer an upgrade with its request (RFC 9110, 7.8), as Java's HttpClient and `curl --http2` do. The
+    parser assumes that we accept, and stops after the head. Feeding it this head makes it read the body.
     """
     for name in (b"transfer-encoding", b"content-length"):
         if name in headers:
@@ -32,8 +34,10 @@ def head_of_body(headers: dict[bytes, bytes]) -> bytes | None:
 
 
 def split_target(target: bytes) -> tuple[bytes | None, bytes]:
-    """Host, and path with query, of a target that is a whole URL, as clients send it to a proxy (RFC 9112, 3.2.2); None
-    and the target itself for others."""
+    """Split an absolute URL, as clients send to a proxy (RFC 9112, 3.2.2), into its host and its path with the query.
+
+    Returns None and the unchanged target if the target is not an absolute URL.
+    """
     for scheme in _SCHEMES:
         if target[: len(scheme)].lower() == scheme:
             rest = target[len(scheme) :]
@@ -44,6 +48,5 @@ def split_target(target: bytes) -> tuple[bytes | None, bytes]:
 
 
 def decoded_unreserved(target: bytes) -> bytes:
-    """A target without needless percent-encoding: of letters, digits and `-._~`, which never changes its meaning (RFC
-    3986, 6.2.2.2)."""
+    """Decode percent-encoded letters, digits and `-._~`, which never changes a URL's meaning (RFC 3986, 6.2.2.2)."""
     return _UNRESERVED.sub(lambda found: bytes.fromhex(found[1].decode()), target)

@@ -1,4 +1,4 @@
-"""The rate limit per address: a token bucket for each recently seen address, in a bounded table."""
+"""Limits the request rate of each client address, with a bounded table of token buckets."""
 
 from __future__ import annotations
 
@@ -8,26 +8,30 @@ from pychain.base.hosts import subscriber
 from pychain.base.time import NS
 
 BURST_S = 2
-"""Seconds' worth of requests that may come at once, for example when a page is opened."""
+"""A client may send this many seconds' worth of requests at once, for example when it opens a page."""
 MAX_ADDRESSES = 4_096
-"""Buckets in the table; the least recently used is dropped first. Few are in use at a time."""
+"""The maximum number of buckets. The least recently used bucket is dropped first."""
 
 
 class RateLimiter:
-    """Count requests by IP address, and IPv6 by /64, which is one subscriber."""
+    """Limits requests per IPv4 address and per IPv6 /64, which usually belongs to one subscriber."""
 
     def __init__(self, per_second: int) -> None:
-        """`per_second`: requests allowed per address on average; 0 for no limit."""
+        """Allow each address `per_second` requests per second on average. 0 disables the limit."""
         self._gap_ns = NS // per_second if per_second else 0
         self._until: dict[str, int] = {}
 
     def allows(self, remote: str) -> bool:
-        """Count a request from an address; True if it is allowed."""
+        """Count a request from the address `remote`. Returns True if it is within the limit."""
         return not self._gap_ns or self._take(remote, time.monotonic_ns())
 
     def _take(self, remote: str, now_ns: int) -> bool:
-        """`_until` is the time at which an address's bucket is full again."""
+        """Consume a token from the address's bucket. Returns False if the bucket is empty.
+
+        A bucket is stored as the time at which it will be full again.
+        """
         key = subscriber(remote)
+        # Popping and reinserting the key keeps the dict in order of last use.
         until = max(self._until.pop(key, 0), now_ns) + self._gap_ns
         allowed = until <= now_ns + BURST_S * NS
         self._until[key] = until if allowed else until - self._gap_ns

@@ -1,4 +1,4 @@
-"""Requests, responses, streams, and the routes between them. Only data: no socket, no clock."""
+"""The types for HTTP requests, responses, streams and routes. This module uses no sockets and no clock."""
 
 from __future__ import annotations
 
@@ -13,23 +13,25 @@ Header = tuple[bytes, bytes]
 JSON: Header = (b"content-type", b"application/json")
 TEXT: Header = (b"content-type", b"text/plain; charset=utf-8")
 SNIFF_NOT: Header = (b"x-content-type-options", b"nosniff")
-"""Browsers use a body only as its declared type."""
+"""Stops browsers from guessing a content type other than the declared one."""
 
 
 class Caller(Protocol):
-    """The client of a request, as far as a handler needs it."""
+    """The client of a request, as a handler sees it."""
 
     def waits(self, waiting: bool) -> None:
-        """Set whether the answer may wait for ever: then the server cancels the handler if the client disconnects."""
+        """Set whether the handler may wait for ever. The server cancels such a handler if the client disconnects."""
         ...
 
 
 class Request(Struct, gc=False):
-    """A request's head, and its body once it is served.
+    """An HTTP request. The body is filled in before the handler is called.
 
-    target: path and query as they came. headers: by lower-case name; the first counts if repeated, and two Hosts are
-    none. remote: the client's IP address, empty for loopback. keep_alive: whether another request may follow. route:
-    the handler, once the application has chosen it.
+    target: the path and query, as received.
+    headers: keyed by lower-case name. The first of repeated headers wins, but a repeated Host counts as missing.
+    remote: the client's IP address, or an empty string for loopback.
+    keep_alive: True if another request may follow on the connection.
+    route: the handler, once the application has chosen it.
     """
 
     method: bytes
@@ -42,8 +44,7 @@ class Request(Struct, gc=False):
     route: Route | None = None
 
     def has_current(self, tag: bytes) -> bool:
-        """Whether the client's copy is the one with this ETag: its If-None-Match has it, weak or strong, or is `*` (RFC
-        9110, 13.1.2)."""
+        """Returns True if If-None-Match is `*` or lists the ETag `tag`, weak or strong (RFC 9110, 13.1.2)."""
         held = self.headers.get(b"if-none-match")
         if held is None or held == tag:
             return held is not None
@@ -59,7 +60,7 @@ class Response(Struct, frozen=True, gc=False):
 
 
 class Sink(Protocol):
-    """The destination of a stream's bytes: a connection whose response head is written."""
+    """The connection that a stream writes to, after the response head has been sent."""
 
     def write(self, data: bytes) -> None: ...
 
@@ -73,7 +74,7 @@ class Sink(Protocol):
 
 
 class Stream(Protocol):
-    """A response without an end. `paused` tells it that the client reads too slowly, and it must then wait."""
+    """A response of unlimited length. It must stop writing while it is paused because the client reads too slowly."""
 
     @property
     def headers(self) -> tuple[Header, ...]: ...
@@ -83,7 +84,7 @@ class Stream(Protocol):
     def paused(self, paused: bool) -> None: ...
 
     def gone(self) -> None:
-        """The connection was closed by either side."""
+        """Handle the closing of the connection by either side."""
         ...
 
 
@@ -92,17 +93,23 @@ Handler = Callable[[Request], Outcome | Awaitable[Outcome]]
 
 
 class Route(NamedTuple):
-    """The handler of a request. Without a `body_limit` it takes no body: it is served as soon as its head is complete,
-    and the rest is dropped. A body longer than the limit is refused."""
+    """The handler of a request, and the size limit for its body.
+
+    A longer body is rejected. If `body_limit` is None, the handler runs as soon as the head is complete, and any body
+    is discarded.
+    """
 
     serve: Handler
     body_limit: int | None = None
 
 
 class RouteDef(NamedTuple):
-    """An entry of a site's table: the handler of an HTTP method (GET also serves HEAD) at a path, or if `below` at all
-    paths that begin with it. `locked`: it always needs a password. `body_limit`: as in `Route`; with one, only JSON is
-    accepted.
+    """An entry in a site's routing table.
+
+    method: the HTTP method. A GET route also serves HEAD.
+    locked: True if the route always needs a password.
+    body_limit: the maximum size of the JSON body, or None if the route accepts no body.
+    below: True if the route serves every path that starts with `path`.
     """
 
     method: str
@@ -114,7 +121,7 @@ class RouteDef(NamedTuple):
 
 
 class Files(NamedTuple):
-    """Static files of a package that a site serves: those below `folder` at paths that begin with `at`."""
+    """A directory of static files: `folder` inside `package`, served under the URL path `at`."""
 
     package: str
     folder: str
@@ -138,5 +145,5 @@ class App(Protocol):
 
 
 def line(status: HTTPStatus, text: str, *headers: Header) -> Response:
-    """A response with one line of text."""
+    """Build a response whose body is one line of plain text."""
     return Response(status.value, text.encode() + b"\n", (TEXT, *headers))

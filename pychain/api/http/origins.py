@@ -1,7 +1,7 @@
-"""Web pages of other origins that may use a site: the CORS protocol of the Fetch standard, for origins that are named.
+"""CORS support, which lets web pages from configured origins use the API.
 
-A page gets no more than any other program: no cookie and no password of the browser is ever accepted, so calls need one
-that the page itself has.
+Such a page has no more rights than any other client. We never allow the browser's own cookies or stored passwords, so
+the page must supply the password for its calls itself.
 """
 
 from __future__ import annotations
@@ -24,27 +24,30 @@ _PERMISSION: tuple[Header, ...] = (
     (b"access-control-max-age", b"600"),
 )
 _SHOWN: Header = (b"access-control-expose-headers", b"last-event-id")
-"""Where a stream begins, for pages that read it by themselves."""
+"""Lets pages that parse the event stream themselves read the id at which it starts."""
 
 
 def parse_origin(text: str) -> str:
-    """An origin as browsers send it, such as `http://localhost:5173`. ConfigError for anything else."""
+    """Normalise an origin to the form that browsers send, such as `http://localhost:5173`.
+
+    Raises ConfigError if the text is not an origin.
+    """
     plain = text.strip().lower().removesuffix("/")
     if not _ORIGIN.fullmatch(plain):
-        raise ConfigError(f"'{text}' is no origin such as http://localhost:5173")
+        raise ConfigError(f"'{text}' is not an origin such as http://localhost:5173")
     parts = urlsplit(plain)
     return plain.removesuffix(f":{_OWN_PORTS[parts.scheme]}")
 
 
 class Origins:
-    """An app that pages of some origins may use, too."""
+    """Wraps an app, and adds CORS headers to its responses for the allowed origins."""
 
     def __init__(self, app: App, origins: Iterable[str]) -> None:
         self._app = app
         self._origins = {parse_origin(each).encode() for each in origins}
 
     def route(self, request: Request) -> Route:
-        """The app's route, whose answer such a page can read; or the permission that a browser asks for before."""
+        """Returns the app's route. For an allowed origin, adds the CORS headers or answers the preflight request."""
         origin = request.headers.get(b"origin", b"")
         if origin not in self._origins:
             return self._app.route(request)
@@ -57,6 +60,8 @@ class Origins:
 
 
 def _readable(serve: Handler, headers: tuple[Header, ...]) -> Handler:
+    """Returns a handler that adds `headers` to every response or stream of `serve`."""
+
     def mark(outcome: Outcome) -> Outcome:
         if isinstance(outcome, Response):
             return structs.replace(outcome, headers=(*outcome.headers, *headers))
@@ -73,7 +78,7 @@ def _readable(serve: Handler, headers: tuple[Header, ...]) -> Handler:
 
 
 class _ReadableStream:
-    """A stream with more headers."""
+    """Wraps a stream and adds CORS headers to it."""
 
     def __init__(self, stream: Stream, headers: tuple[Header, ...]) -> None:
         self.headers = (*stream.headers, *headers, _SHOWN)

@@ -1,4 +1,4 @@
-"""Responses as bytes."""
+"""Serialises HTTP responses."""
 
 from __future__ import annotations
 
@@ -10,17 +10,21 @@ from pychain.api.http.message import Header, Response
 
 CLOSE = b"connection: close\r\n"
 KEEP_ALIVE = b"connection: keep-alive\r\n"
-"""For clients that asked for it: those of HTTP/1.0 wait for the end of the connection otherwise."""
+"""Sent to clients that asked for it. Without it, HTTP/1.0 clients wait for the connection to close."""
 _CHUNKED = b"transfer-encoding: chunked\r\n"
 LAST_CHUNK = b"0\r\n\r\n"
 _DAYS = (b"Mon", b"Tue", b"Wed", b"Thu", b"Fri", b"Sat", b"Sun")
 _MONTHS = (b"Jan", b"Feb", b"Mar", b"Apr", b"May", b"Jun", b"Jul", b"Aug", b"Sep", b"Oct", b"Nov", b"Dec")
 _WITHOUT_LENGTH = (HTTPStatus.NO_CONTENT.value, HTTPStatus.NOT_MODIFIED.value)
-"""Their heads end the response; a length in a 304 would have to be that of the 200 (RFC 9110, 8.6)."""
+"""Statuses that are sent without a Content-Length. In a 304 it would have to equal that of the 200 (RFC 9110, 8.6)."""
 
 
 def render(response: Response, connection: bytes = b"", *, body: bool = True) -> bytes:
-    """The bytes of a response; without its body for HEAD. `connection`: the header that says what follows, if any."""
+    """Serialise a response.
+
+    connection: the Connection header line, or empty for none.
+    body: False to leave out the body, as for a HEAD request.
+    """
     head = _head(response.status, response.headers, int(time.time()))
     if response.status in _WITHOUT_LENGTH:
         return b"%b%b\r\n" % (head, connection)
@@ -28,25 +32,25 @@ def render(response: Response, connection: bytes = b"", *, body: bool = True) ->
 
 
 def render_stream_head(headers: tuple[Header, ...], *, chunked: bool) -> bytes:
-    """The head of a response without a known length, which may last until the connection ends."""
+    """Serialise the head of a response of unknown length, which lasts until the connection closes."""
     return b"%b%b%b\r\n" % (_head(HTTPStatus.OK.value, headers, int(time.time())), _CHUNKED if chunked else b"", CLOSE)
 
 
 def render_chunk(data: bytes) -> bytes:
-    """A part of such a response (RFC 9112, 7.1)."""
+    """Frame data as one chunk of a chunked response (RFC 9112, 7.1)."""
     return b"%x\r\n%b\r\n" % (len(data), data)
 
 
 @lru_cache(maxsize=64)
 def _head(status: int, headers: tuple[Header, ...], second: int) -> bytes:
-    """Status line, date (RFC 9110, 6.6.1: required of a server with a clock) and headers."""
+    """Serialise the status line and headers, with the Date header that RFC 9110, 6.6.1 requires."""
     lines = [b"HTTP/1.1 %d %b" % (status, HTTPStatus(status).phrase.encode())]
     lines += [b"%b: %b" % header for header in headers]
     return b"\r\n".join([*lines, b"date: " + http_date(second), b""])
 
 
 def http_date(second: int) -> bytes:
-    """A time as HTTP writes it (RFC 9110, 5.6.7): in English, whatever the locale is."""
+    """Format a Unix time as an HTTP date (RFC 9110, 5.6.7), in English regardless of the locale."""
     now = time.gmtime(second)
     day = b"%b, %02d %b %d" % (_DAYS[now.tm_wday], now.tm_mday, _MONTHS[now.tm_mon - 1], now.tm_year)
     return b"%b %02d:%02d:%02d GMT" % (day, now.tm_hour, now.tm_min, now.tm_sec)

@@ -1,7 +1,7 @@
-"""The router: a site's routes, and access to them.
+"""Routes requests and enforces access control.
 
-Reads (GET) are open to anyone who reaches the port under an allowed Host, like Core's REST interface, unless the
-operator requires passwords for them too; calls (POST) always need one.
+Reads (GET) are open to anyone who reaches the port with an allowed Host, like Bitcoin Core's REST interface, unless the
+operator requires a password for them. JSON-RPC calls (POST) need a password.
 """
 
 from __future__ import annotations
@@ -10,19 +10,19 @@ import asyncio
 from functools import partial
 from http import HTTPStatus
 
-from pychain.api.http.guard import BasicAuth, HostGuard
+from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard
 from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import JSON, Request, Response, Route, line
 from pychain.api.http.routes import NOT_JSON, Routes, is_acceptable
 
 FAILED_LOGIN_DELAY_S = 0.25
-"""As in Core: the delay after a wrong password."""
+"""The delay after a wrong password, which slows down guessing. Bitcoin Core uses the same value."""
 MAX_ALLOWED = 64
-"""Remembered heads of calls: more than there are programs on a machine that call often."""
+"""The size of the cache of accepted request heads. Few local programs call often."""
 
 
 class Router(Routes):
-    """Routes for the server: requests are checked by their heads before they are served."""
+    """Checks the Host, rate limit, password and content type of each request before it is routed."""
 
     def __init__(self, hosts: HostGuard, auth: BasicAuth, limiter: RateLimiter, *, open_reads: bool) -> None:
         super().__init__()
@@ -31,11 +31,14 @@ class Router(Routes):
         self._limiter = limiter
         self._open_reads = open_reads
         self._allowed: dict[tuple[bytes | None, ...], Route] = {}
-        """Calls from this machine that were allowed, by what is checked in their heads: programs repeat a few. As in
-        `BasicAuth`, the time of a look-up reveals nothing about a password."""
+        """Caches the routes of accepted local calls, keyed by all checked parts of the head.
+
+        As in `BasicAuth`, lookup times leak nothing about a password.
+        """
 
     def route(self, request: Request) -> Route:
-        """The handler of a request, or a refusal, which takes no body."""
+        """Returns the route for a request. A rejected request gets a route that sends the error and accepts no body."""
+        # Remote requests bypass the cache, because each of them must count against the rate limit.
         if request.remote or request.method != b"POST":
             return self._check(request)
         header = request.headers.get
@@ -43,17 +46,18 @@ class Router(Routes):
         route = self._allowed.get(head)
         if route is None:
             route = self._check(request)
-            if route.body_limit is not None and head[-1] == JSON[1]:  # other types are judged by more headers
+            if route.body_limit is not None and head[-1] == JSON[1]:  # Other content types depend on more headers.
                 if len(self._allowed) >= MAX_ALLOWED:
                     self._allowed.clear()
                 self._allowed[head] = route
         return route
 
     def _check(self, request: Request) -> Route:
+        """Run all access checks on a request. Returns its route, or a route that sends the first error."""
         headers = request.headers
         host = headers.get(b"host", b"")
         if not self._hosts.allows(host):
-            return _route(_WRONG_HOST if host else _NO_HOST)
+            return _route(_host_not_allowed(host) if host else _NO_HOST)
         if request.remote and not self._limiter.allows(request.remote):
             return _route(_TOO_MANY)
         endpoint = self.find(request)
@@ -64,21 +68,27 @@ class Router(Routes):
         return endpoint.route if is_acceptable(request, endpoint.route) else _route(NOT_JSON)
 
 
-_WRONG_HOST = line(
-    HTTPStatus.FORBIDDEN, "requests under this Host are refused (api_allowed_hosts allows others than loopback)"
-)
+def _host_not_allowed(host: bytes) -> Response:
+    """Build the 403 response for a Host that is not allowed. The untrusted value is shortened and escaped."""
+    shown = ascii(host[:MAX_HOST_BYTES].decode("latin-1"))
+    return line(
+        HTTPStatus.FORBIDDEN, f"Host {shown} is not allowed. Add its name to api_allowed_hosts in pychain.toml."
+    )
+
+
 _NO_HOST = line(HTTPStatus.BAD_REQUEST, "a request needs one Host header")
 _TOO_MANY = line(
     HTTPStatus.TOO_MANY_REQUESTS, "too many requests; api_rate_limit sets the limit", (b"retry-after", b"1")
 )
 _LOGIN = line(
     HTTPStatus.UNAUTHORIZED,
-    "user and password are missing or wrong (the data directory's .cookie holds a pair)",
+    "user and password are missing or wrong. Use those in the file .cookie in the node's data directory",
     (b"www-authenticate", b'Basic realm="pychain"'),
 )
 
 
 async def _refuse_login(request: Request) -> Response:
+    """Return 401 after a delay that slows down password guessing."""
     await asyncio.sleep(FAILED_LOGIN_DELAY_S)
     return _LOGIN
 
@@ -87,6 +97,7 @@ _REFUSE_LOGIN = Route(_refuse_login)
 
 
 def _route(response: Response) -> Route:
+    """Returns a route that always sends `response`."""
     return Route(partial(_answer, response))
 
 

@@ -1,4 +1,4 @@
-"""A site's table of routes: from paths to handlers."""
+"""The routing table, which maps paths and HTTP methods to handlers."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ class Endpoint(NamedTuple):
 
 
 Endpoints = Mapping[bytes, Endpoint]
-"""By method."""
+"""The endpoints at one path, keyed by HTTP method."""
 
 
 class Routes:
-    """Paths are exact, except those under a prefix, whose handlers parse the target themselves."""
+    """A table of exact paths and path prefixes. The handler of a prefix parses the rest of the path itself."""
 
     def __init__(self) -> None:
         self._exact: dict[bytes, Endpoints] = {}
@@ -39,10 +39,10 @@ class Routes:
             table[path] = endpoints
 
     def find(self, request: Request) -> Endpoint | Response:
-        """The endpoint of a request, or the response if there is none."""
+        """Returns the endpoint for a request, or a 404 or 405 response if there is no match."""
         endpoints = self._exact.get(request.target) or self._look_up(request)
         if endpoints is None:
-            return line(HTTPStatus.NOT_FOUND, "there is nothing here; see /docs")
+            return line(HTTPStatus.NOT_FOUND, "there is no resource at this path. See /docs")
         endpoint = endpoints.get(request.method)
         if endpoint is None:
             return line(
@@ -51,8 +51,11 @@ class Routes:
         return endpoint
 
     def _look_up(self, request: Request) -> Endpoints | None:
-        """The endpoints of a target that is not an exact path: it has a query, needless percent-encoding or a slash at
-        the end, or it is below a prefix."""
+        """Returns the endpoints for a target that has no exact match, or None.
+
+        Ignores the query and a trailing slash, and then tries the prefixes. Decodes needless percent-encoding in
+        `request.target` in place.
+        """
         if b"%" in request.target:
             request.target = decoded_unreserved(request.target)
         path = request.target.partition(b"?")[0]
@@ -66,11 +69,11 @@ class Routes:
 
 
 def is_acceptable(request: Request, route: Route) -> bool:
-    """Whether a request's content may be taken as what its route takes: JSON, if it takes a body.
+    """Returns True if the request's Content-Type is acceptable for its route.
 
-    Programs may give any type or none, as curl and several clients of Bitcoin Core do. Only web pages must say JSON
-    (case and parameters do not matter), which they can only do with a permission that is never given: browsers add an
-    Origin to each of their calls.
+    Programs may send any type or no type, as curl and several Bitcoin Core clients do. A request from a web page, which
+    browsers mark with Origin or Sec-Fetch-Site, must declare JSON. This prevents cross-site request forgery, because a
+    page on another origin can declare JSON only after a successful CORS preflight.
     """
     headers = request.headers
     if route.body_limit is None or headers.get(b"content-type") == b"application/json":
@@ -84,5 +87,5 @@ NOT_JSON = line(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "the Content-Type of a web pa
 
 
 def too_large(limit: int) -> Response:
-    """The response to a body that is longer than its route allows."""
+    """Build the 413 response for a body that exceeds `limit` bytes."""
     return line(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a request here has at most {limit} bytes")

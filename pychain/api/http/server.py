@@ -1,4 +1,4 @@
-"""The server: accepts connections on one socket, closes idle and incomplete ones, and stops cleanly."""
+"""The HTTP server. It accepts connections on one socket, enforces timeouts and shuts down cleanly."""
 
 from __future__ import annotations
 
@@ -9,28 +9,32 @@ from pychain.api.http.connection import Connection
 from pychain.api.http.message import App
 
 MAX_CONNECTIONS = 10_000
-"""Calls and event streams together; each takes about 10 KB."""
+"""The limit for calls and event streams together. Each connection uses about 10 KB."""
 HOST_SHARE = 8
-"""Another machine may take an eighth of the places, so that one alone cannot keep all others out."""
+"""One remote host may use at most an eighth of the slots, so that it cannot lock out all others."""
 REQUEST_TIMEOUT_S = 30
-"""From a connection's opening, or a request's first byte, to the request's last byte."""
+"""The time allowed from a connection's opening, or a request's first byte, to the request's last byte."""
 KEEP_ALIVE_S = 75
 """How long an idle connection stays open, as in most servers: reconnecting costs the client more than it costs us."""
 SWEEP_S = 5.0
 GRACE_S = 2.0
-"""How long running requests may take when the node stops."""
+"""How long running requests may continue when the node stops."""
 BACKLOG = 1024
 """The listen backlog: thousands of listeners may connect at once."""
 
 
 class HttpServer:
-    """Serves an application on one listening socket. `tick` counts sweeps, `responses` counts by status."""
+    """Serves an application on one listening socket.
+
+    tick: the number of timeout sweeps so far.
+    responses: the number of responses by HTTP status.
+    """
 
     def __init__(self, app: App, max_connections: int = MAX_CONNECTIONS) -> None:
         self.app = app
         self.tick = 0
         self.connections: dict[Connection, str] = {}
-        """With their hosts; this machine's own have an empty name."""
+        """Maps each open connection to its client's host, which is empty for loopback."""
         self.responses: dict[int, int] = {}
         self._hosts: dict[str, int] = {}
         """Number of connections of each host."""
@@ -45,7 +49,7 @@ class HttpServer:
         self._sweeper = loop.call_later(SWEEP_S, self._sweep)
 
     def admits(self, connection: Connection) -> bool:
-        """Give a new connection a place, if there is one for its host."""
+        """Give a new connection a slot. Returns False if the server is full or the client's host has used its quota."""
         host = connection.host
         has_share = not host or self._hosts.get(host, 0) < max(1, self._max_connections // HOST_SHARE)
         if len(self.connections) >= self._max_connections or not has_share:
@@ -55,7 +59,7 @@ class HttpServer:
         return True
 
     def left(self, connection: Connection) -> None:
-        """A connection is closed."""
+        """Free the slot of a closed connection."""
         host = self.connections.pop(connection, None)
         if host is not None:
             self._hosts[host] -= 1
@@ -63,7 +67,7 @@ class HttpServer:
                 del self._hosts[host]
 
     async def close(self) -> None:
-        """Accept no more requests, let running ones end within the grace, and cancel the rest."""
+        """Stop accepting requests, give running ones `GRACE_S` to finish, and cancel the rest."""
         if self._server is None or self._sweeper is None:
             return
         self._sweeper.cancel()
@@ -75,11 +79,13 @@ class HttpServer:
                 task.cancel()
         for connection in list(self.connections):
             connection.abort()
-        await asyncio.sleep(0)  # lets the aborted connections notice
+        await asyncio.sleep(0)  # Let the loop run `connection_lost` for the aborted connections.
         self._server = None
 
     def _sweep(self) -> None:
-        """Close connections that are incomplete or idle for too long."""
+        """Close connections that have been idle or in the middle of a request for too long, and schedule the next
+        sweep.
+        """
         self.tick += 1
         overdue = self.tick - REQUEST_TIMEOUT_S / SWEEP_S
         idle = self.tick - KEEP_ALIVE_S / SWEEP_S

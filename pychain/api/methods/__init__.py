@@ -1,1 +1,1 @@
-"""The methods of JSON-RPC, one file per topic; `control.GROUPS` lists them all."""
+"""The JSON-RPC methods, one module for each topic. `control.GROUPS` lists them all."""

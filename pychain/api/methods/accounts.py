@@ -1,6 +1,7 @@
-"""Accounts: an address's balance, and the sequence of its next transfer.
+"""JSON-RPC methods for accounts: balances, history and pending transfers.
 
-`sequence` is the account's nonce, as geth calls it."""
+An account's `sequence` is what geth calls its nonce.
+"""
 
 from __future__ import annotations
 
@@ -34,28 +35,29 @@ group = Group("accounts", "Accounts")
 
 Shape = TypeVar("Shape")
 
-NO_ADDRESS = {Code.INVALID_ADDRESS_OR_KEY: "not an address of this network"}
+NO_ADDRESS = {Code.INVALID_ADDRESS_OR_KEY: "the address is not valid on this network"}
 _CONDITION = re.compile(r"([0-9a-fA-F]{2}){42,}")
-"""The shortest has 42 bytes."""
+"""Matches the spending condition of a multisig account in hex. The shortest condition has 42 bytes."""
 MAX_HISTORY = 1_000
-"""Transactions in one answer: each may be in a different block, which has to be read."""
+"""The maximum number of transactions in one page. Each of them can require reading another block."""
 MAX_INCOMING = 10_000
-"""Pending transfers to one account that are summed, the newest: anyone can send it more than anyone reads."""
+"""Only this many of the newest incoming pending transfers are summed, because anyone can flood an account with them."""
 MAX_INCOMING_SHOWN = 1_000
-"""Those that a history lists."""
+"""The maximum number of incoming pending transfers that a history lists."""
 
 AddressOrCondition = Annotated[
-    str, Meta(max_length=2_000, description="a bech32m address of this network, or a condition in hex")
+    str, Meta(max_length=2_000, description="a bech32m address of this network, or a multisig condition in hex")
 ]
 Sequence = Annotated[int, Meta(ge=0, description="the sequence (nonce) that the next transfer must have")]
 
 
 class AccountView(Struct, kw_only=True):
-    """An account in the state after the tip; an address that was never paid has zeros.
+    """An account's state at the tip. All values are zero for an address that has never been paid.
 
-    `available` is the balance minus what the account's pending transfers spend, `incoming` is what those of others will
-    pay it. `immature` are mined rewards that are not credited yet. `next_sequence` is the next sequence (nonce) in the
-    state; `pending_sequence` is the one after the account's pending transfers.
+    `available` is the balance minus the cost of the account's pending transfers. `incoming` is the sum that pending
+    transfers from other accounts will pay it. `immature` is the sum of its mining rewards that are not credited yet.
+    `next_sequence` is the next sequence (nonce) according to the chain, and `pending_sequence` is the next sequence
+    after the account's pending transfers.
     """
 
     address: Address
@@ -65,15 +67,15 @@ class AccountView(Struct, kw_only=True):
     immature: Amount
     incoming: Amount
     incoming_is_partial: Annotated[
-        bool, Meta(description="whether `incoming` leaves transfers out, because it adds up only the newest 10,000")
+        bool, Meta(description="true if `incoming` is incomplete, because it sums only the newest 10,000 transfers")
     ]
     next_sequence: Sequence
     pending_sequence: Sequence
-    pending: Annotated[int, Meta(ge=0, description="the account's own pending transfers")]
+    pending: Annotated[int, Meta(ge=0, description="the number of pending transfers that it has sent")]
 
 
 class AddressCheck(Struct, kw_only=True):
-    """The check of an address. `address` is in this node's form."""
+    """The result of validating an address. `address` is the normalised form, and `error` explains why it is invalid."""
 
     isvalid: bool
     address: Address | UnsetType = UNSET
@@ -82,8 +84,11 @@ class AddressCheck(Struct, kw_only=True):
 
 
 class StateHashView(Struct, kw_only=True):
-    """The state after a block. `supply` is what all accounts hold, immature rewards included; `issued` is what the
-    rules have created by then, so both are equal."""
+    """A summary of the state after a block.
+
+    `supply` is the sum of all balances and immature rewards. `issued` is the amount that the rules have created up to
+    this block. The two must be equal.
+    """
 
     height: Height
     bestblock: HashHex
@@ -95,14 +100,14 @@ class StateHashView(Struct, kw_only=True):
 
 @group.method(errors=NO_ADDRESS, settled=True, example=("dpyc1...",))
 def getaccount(context: Context, address: AddressOrCondition) -> AccountView:
-    """An account's balance, and the sequence (nonce) of its next transfer.
+    """Returns an account's balance and the sequence (nonce) for its next transfer.
 
-    The condition of a shared account, in hex, stands for its address.
+    For a multisig (shared) account, you can pass its spending condition in hex instead of its address.
     """
     queries = context.queries
     key = _account_of(context, address)
     account = queries.account(key)
-    pending_sequence = queries.pending.next_sequence(key)  # of the working tip, which may be slightly ahead
+    pending_sequence = queries.pending.next_sequence(key)  # This follows the working tip, which may be ahead.
     queue = queries.pending.queue(key)
     incoming = queries.mempool.paying(key, MAX_INCOMING + 1)
     return AccountView(
@@ -120,7 +125,7 @@ def getaccount(context: Context, address: AddressOrCondition) -> AccountView:
 
 
 def _account_of(context: Context, text: str) -> bytes:
-    """The account of an address, or of a condition in hex."""
+    """Returns the account key for an address, or for a multisig condition in hex. Raises RpcError if it is invalid."""
     if not _CONDITION.fullmatch(text):
         return key_of(context, text)
     try:
@@ -129,9 +134,12 @@ def _account_of(context: Context, text: str) -> bytes:
         raise RpcError(Code.INVALID_ADDRESS_OR_KEY, f"Invalid condition: {error}") from None
 
 
-@group.method(errors={Code.MISC_ERROR: "new blocks came during each scan"}, settled=True)
+@group.method(errors={Code.MISC_ERROR: "the tip changed during every attempt to scan the state"}, settled=True)
 async def getstatehash(context: Context) -> StateHashView:
-    """A hash over all accounts, for comparing nodes: it is the same wherever the tip is. Reads the whole state."""
+    """Returns a hash of all accounts, for comparing nodes.
+
+    Nodes with the same tip return the same hash. The call reads the whole state.
+    """
     queries = context.queries
     state = await state_hash(context.backend)
     tip = queries.entry(state.tip)
@@ -148,7 +156,7 @@ async def getstatehash(context: Context) -> StateHashView:
 
 @group.method(example=("dpyc1...",))
 def validateaddress(context: Context, address: Annotated[str, Meta(max_length=1000)]) -> AddressCheck:
-    """Whether a text is an address of this network that can be paid, and if not, why."""
+    """Checks whether a string is an address that can be paid on this network, and returns the reason if it is not."""
     try:
         key = payable_key(context, address)
     except RpcError as error:
@@ -158,7 +166,7 @@ def validateaddress(context: Context, address: Annotated[str, Meta(max_length=10
 
 @group.method(
     errors={
-        Code.INVALID_ADDRESS_OR_KEY: "not an address of this network, or `before` is not in the active chain",
+        Code.INVALID_ADDRESS_OR_KEY: "the address is not valid on this network, or `before` is not in the active chain",
     },
     settled=True,
     example=("dpyc1...", 10),
@@ -166,17 +174,17 @@ def validateaddress(context: Context, address: Annotated[str, Meta(max_length=10
 async def getaccounthistory(
     context: Context,
     address: Address,
-    count: Annotated[int, Meta(ge=1, le=MAX_HISTORY, description="the most to return")] = 100,
+    count: Annotated[int, Meta(ge=1, le=MAX_HISTORY, description="the page size")] = 100,
     before: HashHex | None = None,
     include_pending: bool = False,
 ) -> list[HistoryView]:
-    """An account's transactions in the active chain, newest first: sent, received and mined.
+    """Returns an account's sent, received and mined transactions in the active chain, newest first.
 
-    For the next page give the last txid of this one as `before`. Transactions in blocks that this node has pruned are
-    left out (`pruneheight` of getblockchaininfo).
+    To get the next page, pass the last txid of this page as `before`. Transactions in pruned blocks are left out (see
+    `pruneheight` in `getblockchaininfo`).
 
-    `include_pending` puts pending transfers in front of the first page, beyond `count`: all that the account sends, and
-    the last thousand that it receives. They have 0 confirmations, and may never be mined.
+    With `include_pending`, the first page starts with all pending transfers from the account and the newest 1,000 to
+    it. They do not count against `count`. They have 0 confirmations and may never be mined.
     """
     return await account_history(context, address, count, before, include_pending, lambda views, _: views)
 
@@ -189,18 +197,20 @@ async def account_history(
     include_pending: bool,
     shape: Callable[[list[HistoryView], int], Shape],
 ) -> Shape:
-    """A page of an account's history, built and encoded on a thread. `shape` gets its transactions, and the number of
-    those left out since their blocks are pruned.
+    """Build and encode one page of an account's history on a worker thread.
 
-    Pending transfers are never split over pages, since a block puts them into another order.
+    shape: builds the result from the page's transactions and the number that were left out because of pruning.
+
+    Pending transfers appear only on the first page, because mining changes their order. Raises RpcError if `before` is
+    not in the active chain.
     """
     queries = context.queries
     key = key_of(context, address)
     last = None if before is None else parse_hash_hex(before)
     if last is not None and queries.transaction(last) is None:
-        # The end of a page of pending transfers alone is a cursor too; behind it there is nothing.
+        # If the first page had only pending transfers, its last txid is a valid cursor. The next page is empty.
         if not include_pending or last not in queries.pending or queries.history(key, 1):
-            raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction in the active chain: read from the start")
+            raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction in the active chain: restart at page 1")
         last = None
     waiting = _waiting(queries, key) if include_pending and before is None else []
     blocks = []
@@ -220,22 +230,22 @@ async def account_history(
 
 
 def _incoming(queries: Queries, key: bytes, limit: int) -> list[Pending]:
-    """The pending transfers from others to an account."""
+    """Returns up to `limit` pending transfers from other accounts to the account `key`."""
     return [each for each in queries.mempool.paying(key, limit) if each.transfer.sender != key]
 
 
 def _waiting(queries: Queries, key: bytes) -> list[Pending]:
-    """The pending transfers from and to an account, newest first."""
+    """Returns the pending transfers from and to an account, newest first."""
     waiting = [*queries.pending.queue(key), *_incoming(queries, key, MAX_INCOMING_SHOWN)]
     return sorted(waiting, key=lambda each: (each.since, each.transfer.sequence, each.transfer.txid), reverse=True)
 
 
 @group.method(errors=NO_ADDRESS, settled=True, example=("dpyc1...",))
 def getaccountpending(context: Context, address: Address) -> list[PendingPaymentView]:
-    """The account's pending transfers, in the order of their sequences.
+    """Returns the pending transfers that an account has sent, in sequence order.
 
-    These are its transfers in the mempool, and those that were submitted to this node and wait outside the mempool
-    after a reorganisation.
+    They include its transfers in the mempool, and transfers that were submitted to this node and are waiting outside
+    the mempool after a reorganisation.
     """
     queries = context.queries
     return [pending_payment_view(queries.spec.hrp, each) for each in queries.pending.queue(key_of(context, address))]
@@ -244,8 +254,10 @@ def getaccountpending(context: Context, address: Address) -> list[PendingPayment
 def _history(
     read: Callable[[bytes], bytes | None], hrp: str, key: bytes, blocks: list[tuple[Confirmed, list[TransactionPlace]]]
 ) -> tuple[list[HistoryView], int]:
-    """The views of an account's transactions, and the number of those in pruned blocks. Blocks are read one at a
-    time. It runs on a thread."""
+    """Read an account's transactions from their blocks. Runs on a worker thread.
+
+    Returns their views, and the number of transactions that were skipped because their blocks are pruned.
+    """
     views: list[HistoryView] = []
     pruned = 0
     for block, places in blocks:

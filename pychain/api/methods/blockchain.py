@@ -1,4 +1,4 @@
-"""The chain: tip, blocks, headers, branches, and the network's rules."""
+"""JSON-RPC methods for the chain: its tip, blocks, headers, branches and consensus rules."""
 
 from __future__ import annotations
 
@@ -36,15 +36,15 @@ from pychain.node.requests import InvalidateBlock, PreciousBlock, ReconsiderBloc
 
 group = Group("blockchain", "The chain")
 
-BLOCK_UNKNOWN = {Code.INVALID_ADDRESS_OR_KEY: "no such block"}
+BLOCK_UNKNOWN = {Code.INVALID_ADDRESS_OR_KEY: "the block is unknown"}
 MONTH_S = 30 * 24 * 3600
 MAX_HEADERS = 2_000
-"""In one answer: a millisecond or two of the node's time."""
-Milliseconds = Annotated[int, Meta(ge=0, le=2**31 - 1, description="milliseconds to wait, 0 for ever")]
+"""The maximum number of headers in one result. Collecting them takes the node a millisecond or two."""
+Milliseconds = Annotated[int, Meta(ge=0, le=2**31 - 1, description="the timeout in milliseconds, or 0 for no timeout")]
 
 
 class ChainInfo(Struct, kw_only=True):
-    """The state of the chain. `headers` is the height of the best header, `blocks` that of the tip."""
+    """The state of the chain. `blocks` is the height of the tip, and `headers` is the height of the best header."""
 
     chain: str
     genesis: HashHex
@@ -58,12 +58,12 @@ class ChainInfo(Struct, kw_only=True):
     mediantime: UnixTime
     verificationprogress: Share
     initialblockdownload: bool
-    secondsleft: Annotated[int | None, Meta(description="seconds until the best header, at the last minute's speed")]
+    secondsleft: Annotated[int | None, Meta(description="estimated seconds until the node is synced, null if unknown")]
     chainwork: Work
     pruned: bool
     pruneheight: Annotated[
         int | None,
-        Meta(description="the height below which blocks have been pruned; null if the node has all and keeps them"),
+        Meta(description="the height below which blocks have been pruned, or null if the node keeps all blocks"),
     ]
     warnings: Warnings
 
@@ -72,21 +72,24 @@ class HeadersView(Struct, kw_only=True):
     """Consecutive headers of the active chain."""
 
     start: Height
-    count: Annotated[int, Meta(ge=0, description="fewer than requested at the end of the chain")]
+    count: Annotated[int, Meta(ge=0, description="the number of headers, fewer than requested at the tip")]
     headers: Annotated[str, Meta(description="80 bytes each, concatenated, in hex")]
 
 
 class ChainTipView(Struct, kw_only=True):
-    """The end of a branch."""
+    """The tip of a branch."""
 
     height: Height
     hash: HashHex
-    branchlen: Annotated[int, Meta(ge=0, description="blocks since the branch left the active chain")]
+    branchlen: Annotated[int, Meta(ge=0, description="the number of blocks since the fork from the active chain")]
     status: Literal["active", "valid-fork", "valid-headers", "headers-only", "invalid"]
 
 
 class ChainTxStats(Struct, kw_only=True):
-    """Transactions in a window of blocks. `txcount`: from genesis to the end of the window; `txrate`: per second."""
+    """Transaction statistics for a window of blocks.
+
+    `txcount` counts from genesis to the end of the window, and `txrate` is in transactions per second.
+    """
 
     time: UnixTime
     txcount: Count | UnsetType = UNSET
@@ -94,14 +97,14 @@ class ChainTxStats(Struct, kw_only=True):
     window_final_block_height: Height
     window_block_count: Count
     window_tx_count: Count | UnsetType = UNSET
-    window_interval: Annotated[int, Meta(description="seconds between the median times of its ends")] | UnsetType = (
+    window_interval: Annotated[int, Meta(description="the window's duration in seconds of median time")] | UnsetType = (
         UNSET
     )
     txrate: float | UnsetType = UNSET
 
 
 class TipView(Struct):
-    """A tip."""
+    """The hash and height of the tip."""
 
     hash: HashHex
     height: Height
@@ -115,7 +118,7 @@ class BlockSizeUpgrade(Struct, kw_only=True):
 
 
 class RetargetUpgrade(Struct, kw_only=True):
-    """From `height` on, this retarget rule applies. `bits` is its first target, or null if it keeps the last one."""
+    """From `height` on, this retarget rule applies. `bits` is its first target, or null to keep the previous target."""
 
     height: Height
     rule: str
@@ -125,8 +128,10 @@ class RetargetUpgrade(Struct, kw_only=True):
 
 
 class UpgradesView(Struct, kw_only=True):
-    """The upgrades of the node's chain spec, lowest height first. `shared_accounts` is the first height at which
-    multisig accounts can pay, or null if they never can."""
+    """The scheduled upgrades in the node's chain spec, lowest height first.
+
+    `shared_accounts` is the first height at which multisig accounts can spend, or null if they never can.
+    """
 
     shared_accounts: Height | None
     max_block_bytes: list[BlockSizeUpgrade]
@@ -134,13 +139,13 @@ class UpgradesView(Struct, kw_only=True):
 
 
 class ChainSpecView(Struct, kw_only=True):
-    """The rules of the network: those that genesis commits to, and the defaults that it does not commit to."""
+    """The network's chain spec: the consensus rules that genesis commits to, and defaults such as ports and seeds."""
 
     name: str
     genesis: HashHex
-    genesis_block: Annotated[str, Meta(description="the first block, in hex")]
-    canonical: Annotated[str, Meta(description="the text whose sha256d is in the extra of the genesis coinbase")]
-    spec: Annotated[dict[str, Any], Meta(description="the same, as JSON")]
+    genesis_block: Annotated[str, Meta(description="the serialised genesis block, in hex")]
+    canonical: Annotated[str, Meta(description="the text whose sha256d is in the genesis coinbase's `extra`")]
+    spec: Annotated[dict[str, Any], Meta(description="`canonical`, parsed as JSON")]
     p2p_port: int
     api_port: int
     seeds: list[str]
@@ -151,7 +156,7 @@ class ChainSpecView(Struct, kw_only=True):
 
 @group.method()
 def getblockchaininfo(context: Context) -> ChainInfo:
-    """The state of the chain."""
+    """Returns the state of the chain, including the tip, sync progress and pruning."""
     queries = context.queries
     tip, sync = queries.tip, queries.sync()
     prune_height = context.machine.prune_height()
@@ -178,25 +183,25 @@ def getblockchaininfo(context: Context) -> ChainInfo:
 
 @group.method()
 def getbestblockhash(context: Context) -> HashHex:
-    """Hash of the tip."""
+    """Returns the hash of the tip."""
     return hash_hex(context.queries.tip.hash)
 
 
 @group.method()
 def getblockcount(context: Context) -> Height:
-    """Height of the tip."""
+    """Returns the height of the tip."""
     return context.queries.tip.height
 
 
 @group.method()
 def getdifficulty(context: Context) -> Difficulty:
-    """Difficulty of the tip."""
+    """Returns the difficulty of the tip."""
     return difficulty(context.queries.tip.header.bits)
 
 
-@group.method(errors={Code.INVALID_PARAMETER: "the chain is lower than that"}, example=(0,))
+@group.method(errors={Code.INVALID_PARAMETER: "the height is above the tip"}, example=(0,))
 def getblockhash(context: Context, height: Height) -> HashHex:
-    """Hash of the active block at a height."""
+    """Returns the hash of the block at a height in the active chain."""
     entry = context.queries.at(height)
     if entry is None:
         raise RpcError(Code.INVALID_PARAMETER, "Block height out of range")
@@ -205,16 +210,16 @@ def getblockhash(context: Context, height: Height) -> HashHex:
 
 @group.method(errors=BLOCK_UNKNOWN, example=("00" * 32,))
 def getblockheader(context: Context, blockhash: HashHex, verbose: bool = True) -> HeaderView | str:
-    """A header with its position in the chain, or (verbose false) its 80 bytes in hex."""
+    """Returns a block header and its position in the chain, or its 80 bytes in hex if `verbose` is false."""
     entry = known_block(context, blockhash)
     return header_view(context.queries, entry) if verbose else entry.header.raw.hex()
 
 
-@group.method(errors={Code.INVALID_PARAMETER: "the chain is lower than that"}, example=(0, 2))
+@group.method(errors={Code.INVALID_PARAMETER: "the height is above the tip"}, example=(0, 2))
 def getblockheaders(
     context: Context, start: Height, count: Annotated[int, Meta(ge=1, le=MAX_HEADERS)] = MAX_HEADERS
 ) -> HeadersView:
-    """Raw headers of the active chain from a height on, for clients that check the proof of work themselves."""
+    """Returns up to `count` raw headers of the active chain from the height `start`, for light clients."""
     queries = context.queries
     if start > queries.tip.height:
         raise RpcError(Code.INVALID_PARAMETER, "Block height out of range")
@@ -228,14 +233,18 @@ def getblockheaders(
 
 
 @group.method(
-    errors=BLOCK_UNKNOWN | {Code.MISC_ERROR: "only its header is known"},
+    errors=BLOCK_UNKNOWN | {Code.MISC_ERROR: "the block is pruned or has not been downloaded"},
     aliases={"verbose": "verbosity"},
     example=("00" * 32, 1),
 )
 async def getblock(
     context: Context, blockhash: HashHex, verbosity: Annotated[int, Meta(ge=0, le=3)] | bool = 1
 ) -> BlockView | str:
-    """A block: verbosity 0 is its bytes in hex, 1 has txids, 2 has whole transactions, and so has 3."""
+    """Returns a block by its hash.
+
+    Verbosity 0 returns the serialised block in hex. Verbosity 1 returns an object with txids, and 2 or 3 an object with
+    decoded transactions.
+    """
     entry = known_block(context, blockhash)
     raw = await body(context, entry)
     if not verbosity:
@@ -248,10 +257,11 @@ async def getblock(
 
 @group.method()
 def getchaintips(context: Context) -> list[ChainTipView]:
-    """The ends of all branches, the active one first.
+    """Returns the tips of all branches, starting with the active chain.
 
-    As in Core: `valid-fork` was once connected, `valid-headers` has its blocks but was never connected, `headers-only`
-    lacks blocks, `invalid` breaks a rule or was invalidated.
+    The statuses are Bitcoin Core's. A `valid-fork` was fully validated but is no longer active. A `valid-headers`
+    branch has all its blocks but was never connected. A `headers-only` branch lacks blocks. An `invalid` branch breaks
+    a rule or was marked with `invalidateblock`.
     """
     return [
         ChainTipView(
@@ -263,13 +273,16 @@ def getchaintips(context: Context) -> list[ChainTipView]:
 
 @group.method(
     errors=BLOCK_UNKNOWN
-    | {Code.INVALID_PARAMETER: "no active block at that height, or an unknown statistic", Code.MISC_ERROR: "no body"},
+    | {
+        Code.INVALID_PARAMETER: "the height is above the tip, or a statistic is unknown",
+        Code.MISC_ERROR: "the block is pruned or has not been downloaded",
+    },
     example=(1, ["txs", "totalfee"]),
 )
 async def getblockstats(
     context: Context, hash_or_height: HashHex | Height, stats: list[str] | None = None
 ) -> BlockStats:
-    """Statistics of a block; `stats` selects some by name."""
+    """Returns fee and size statistics for a block. Pass a list of field names as `stats` to get only those fields."""
     queries = context.queries
     if isinstance(hash_or_height, int):
         entry = queries.at(hash_or_height)
@@ -288,19 +301,19 @@ async def getblockstats(
 
 
 @group.method(
-    errors=BLOCK_UNKNOWN | {Code.INVALID_PARAMETER: "a block off the active chain, or more blocks than there are"},
+    errors=BLOCK_UNKNOWN | {Code.INVALID_PARAMETER: "the block is not active, or `nblocks` is out of range"},
     waits=True,
     example=(100,),
 )
 async def getchaintxstats(
     context: Context,
-    nblocks: Annotated[int | None, Meta(description="the size of the window, by default a month")] = None,
+    nblocks: Annotated[int | None, Meta(description="the number of blocks in the window, by default a month's")] = None,
     blockhash: HashHex | None = None,
 ) -> ChainTxStats:
-    """Number and rate of the transactions in a window of blocks that ends at the tip, or at another block.
+    """Returns the number and rate of transactions in a window of blocks that ends at `blockhash` or at the tip.
 
-    The first call reads the whole chain: seconds per 100,000 blocks. Where old blocks are pruned, the figures that need
-    them are missing.
+    The first call reads the whole chain, which takes a few seconds per 100,000 blocks. Fields that depend on pruned
+    blocks are left out.
     """
     queries = context.queries
     last = queries.tip if blockhash is None else known_block(context, blockhash)
@@ -331,17 +344,17 @@ async def getchaintxstats(
     return stats
 
 
-@group.method(errors={Code.MISC_ERROR: "the tip changed meanwhile"}, waits=True, example=(1, 10))
+@group.method(errors={Code.MISC_ERROR: "the tip kept changing during the check"}, waits=True, example=(1, 10))
 async def verifychain(
     context: Context,
     checklevel: Annotated[int, Meta(ge=0, le=MAX_LEVEL)] = 3,
-    nblocks: Annotated[int, Meta(ge=0, description="0 for all")] = 6,
+    nblocks: Annotated[int, Meta(ge=0, description="the number of blocks to check, or 0 for all")] = 6,
 ) -> bool:
-    """Check the last blocks on disk against the rules.
+    """Verifies the most recent blocks on disk. Returns false if one fails, and logs the reason.
 
-    Level 0 reads the blocks, 1 checks all rules that need no state (signatures included), 2 checks the undo records, 3
-    disconnects the blocks in memory, 4 connects them again and compares. False if something is wrong; the log says
-    what.
+    Each `checklevel` includes the lower ones. Level 0 reads the blocks. Level 1 checks signatures and all other rules
+    that need no state. Level 2 decodes the undo records. Level 3 disconnects the blocks in memory. Level 4 reconnects
+    them and compares the state.
     """
     return await check_chain(context.backend, checklevel, nblocks)
 
@@ -349,15 +362,15 @@ async def verifychain(
 @group.method(
     errors={
         Code.MISC_ERROR: "the node does not prune (see `prune_mb`)",
-        Code.INVALID_PARAMETER: "the chain is lower than that",
+        Code.INVALID_PARAMETER: "the height is above the tip",
     },
     waits=True,
     example=(1000,),
 )
 async def pruneblockchain(context: Context, height: Height) -> int:
-    """Remove the blocks up to a height from disk; returns the height of the last one removed so far, -1 for none.
+    """Deletes blocks up to a height from disk. Returns the height of the last pruned block, or -1 if none is pruned.
 
-    Whole files are removed, so some of these blocks may stay, as do the last 288 of the chain.
+    Only whole block files are deleted, so some of these blocks may remain. The last 288 blocks are always kept.
     """
     machine = context.machine
     if machine.prune_height() is None:
@@ -374,7 +387,10 @@ async def waitfornewblock(
     timeout: Milliseconds = 0,  # noqa: ASYNC109  # Core's name
     current_tip: HashHex | None = None,
 ) -> TipView:
-    """Wait until the tip differs from the tip at the time of the call, or from `current_tip`."""
+    """Waits until the tip changes or the timeout expires, and returns the tip.
+
+    If `current_tip` is given, the call waits until the tip differs from that hash.
+    """
     old = hash_hex(context.queries.tip.hash) if current_tip is None else current_tip.lower()
     await wait_for_tip(context.backend, lambda tip: hash_hex(tip.hash) != old, timeout / 1000 or None)
     return _tip(context)
@@ -386,7 +402,7 @@ async def waitforblockheight(
     height: Height,
     timeout: Milliseconds = 0,  # noqa: ASYNC109  # Core's name
 ) -> TipView:
-    """Wait until the tip is at least at this height."""
+    """Waits until the chain reaches a height or the timeout expires, and returns the tip."""
     await wait_for_tip(context.backend, lambda tip: tip.height >= height, timeout / 1000 or None)
     return _tip(context)
 
@@ -397,27 +413,27 @@ async def waitforblock(
     blockhash: HashHex,
     timeout: Milliseconds = 0,  # noqa: ASYNC109  # Core's name
 ) -> TipView:
-    """Wait until a block is the tip."""
+    """Waits until the given block is the tip or the timeout expires, and returns the tip."""
     wanted = blockhash.lower()
     await wait_for_tip(context.backend, lambda tip: hash_hex(tip.hash) == wanted, timeout / 1000 or None)
     return _tip(context)
 
 
 @group.method(
-    errors=BLOCK_UNKNOWN | {Code.MISC_ERROR: "the block can no longer be disconnected, since it is pruned"},
+    errors=BLOCK_UNKNOWN | {Code.MISC_ERROR: "the block cannot be disconnected because it is pruned"},
     example=("00" * 32,),
 )
 async def invalidateblock(context: Context, blockhash: HashHex) -> None:
-    """Treat a block and its descendants as invalid, until `reconsiderblock`; returns when the tip has changed."""
+    """Marks a block and its descendants as invalid until `reconsiderblock`. Returns after the tip has been updated."""
     answer = await context.ask(InvalidateBlock(known_block(context, blockhash).hash))
     granted(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
 
 
 @group.method(errors=BLOCK_UNKNOWN, example=("00" * 32,))
 async def reconsiderblock(context: Context, blockhash: HashHex) -> None:
-    """Undo `invalidateblock` for a block, its ancestors and descendants.
+    """Undoes `invalidateblock` for a block, its ancestors and its descendants.
 
-    A branch that leaves the chain below what a pruned node can disconnect is not followed: see `warnings`.
+    A pruned node cannot switch to a branch that forks below its pruned blocks. It reports this in `warnings`.
     """
     answer = await context.ask(ReconsiderBlock(known_block(context, blockhash).hash))
     granted(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
@@ -425,14 +441,14 @@ async def reconsiderblock(context: Context, blockhash: HashHex) -> None:
 
 @group.method(errors=BLOCK_UNKNOWN, example=("00" * 32,))
 async def preciousblock(context: Context, blockhash: HashHex) -> None:
-    """Prefer a block to others with the same work, as if it had come first, until the next call or restart."""
+    """Prefers a block over others with the same work, as if it had arrived first, until the next call or a restart."""
     answer = await context.ask(PreciousBlock(known_block(context, blockhash).hash))
     granted(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
 
 
 @group.method()
 def getchainspec(context: Context) -> ChainSpecView:
-    """The network's rules, the text that genesis commits to, and genesis itself."""
+    """Returns the network's chain spec, the canonical text that genesis commits to, and the genesis block."""
     spec = context.spec
     canonical = spec.canonical()
     return ChainSpecView(
@@ -451,6 +467,7 @@ def getchainspec(context: Context) -> ChainSpecView:
 
 
 def _upgrades_view(upgrades: Upgrades) -> UpgradesView:
+    """Convert a chain spec's upgrades into their API form, lowest height first."""
     sizes = [BlockSizeUpgrade(height=each.height, value=each.max_block_bytes) for each in upgrades.block_sizes]
     retargets = [
         RetargetUpgrade(

@@ -1,4 +1,4 @@
-"""The node itself: help, uptime and stop. It imports all other groups, since `help` lists them."""
+"""JSON-RPC methods that control the node itself. This module imports all other groups, because `help` lists them."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ class IndexInfo(Struct, kw_only=True):
 
 @group.method(errors={Code.METHOD_NOT_FOUND: "there is no such method"}, example=("getblock",))
 def help(context: Context, command: str | None = None) -> str:
-    """All methods, or one with its parameters, result and errors."""
-    from pychain.api.reference.describe import method_text, overview_text  # most nodes are never asked
+    """Lists all methods, or describes the parameters, result and errors of the method `command`."""
+    from pychain.api.reference.describe import method_text, overview_text  # Imported late, to start faster.
 
     methods = table(GROUPS, dev=context.spec.dev)
     if not command:
@@ -59,20 +59,20 @@ def help(context: Context, command: str | None = None) -> str:
 
 @group.method(name="rpc.discover")
 async def discover(context: Context) -> dict[str, Any]:
-    """An OpenRPC document of all methods, from the definitions that serve them."""
+    """Returns the OpenRPC document that describes all methods of this node."""
     return await rendered(context.backend, lambda: openrpc(context.spec.dev))
 
 
 def openrpc(dev: bool) -> dict[str, Any]:
-    """The OpenRPC document of a node, with or without the methods of dev networks. Takes some 20 ms: use a thread."""
-    from pychain.api.reference.openrpc import document  # most nodes are never asked
+    """Build the OpenRPC document, with the development methods if `dev` is True. Takes about 20 ms, so use a thread."""
+    from pychain.api.reference.openrpc import document  # Imported late, to start faster.
 
     return document(table(GROUPS, dev=dev))
 
 
 @group.method()
 def getrpcinfo(context: Context) -> RpcInfo:
-    """The calls that are being executed, this one included."""
+    """Returns the calls that are in progress, including this one."""
     now_ns = context.clock.mono_ns()
     running = [
         ActiveCall(method=name, duration=(now_ns - began_ns) // 1000) for name, began_ns in context.calls.running()
@@ -82,7 +82,7 @@ def getrpcinfo(context: Context) -> RpcInfo:
 
 @group.method()
 def getindexinfo(context: Context, index_name: str | None = None) -> dict[str, IndexInfo]:
-    """The index of transactions, which every node has and which is always up to date.
+    """Returns the status of the transaction index, which is always enabled and always up to date.
 
     Its name is `txindex`. For any other `index_name` the result is empty.
     """
@@ -93,18 +93,21 @@ def getindexinfo(context: Context, index_name: str | None = None) -> dict[str, I
 
 @group.method()
 async def syncwithvalidationinterfacequeue(context: Context) -> None:
-    """Wait until no block is being processed and everything is durable; for tests, as in Core."""
+    """Waits until no block is being processed and all changes are on disk.
+
+    It is meant for tests, as in Bitcoin Core.
+    """
     granted(await context.ask(AwaitRest()))
 
 
 @group.method()
 def uptime(context: Context) -> int:
-    """Seconds since the node started."""
+    """Returns the number of seconds since the node started."""
     return context.uptime_ns() // NS
 
 
 @group.method()
 def stop(context: Context) -> str:
-    """Stop the node cleanly; returns at once."""
+    """Starts a clean shutdown of the node, and returns without waiting for it."""
     context.machine.stop()
     return "pychain stopping"

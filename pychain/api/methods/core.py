@@ -1,6 +1,6 @@
-"""Methods as clients of Bitcoin Core get them, which call at `/`, where Core's form is another than that of `/rpc`.
+"""Variants of methods for Bitcoin Core's clients, which post to `/` instead of `/rpc`.
 
-Releases have promised both: `/rpc` to programs for this node, Core's form to Core's clients.
+Both formats are promised by earlier releases, so a method is overridden here if Core's result differs from ours.
 """
 
 from __future__ import annotations
@@ -31,15 +31,15 @@ from pychain.node.queries import Queries
 group = Group("core", "As Bitcoin Core answers")
 
 CORE_VERSION = 270_200
-"""27.2, the last release whose `warnings` are one text, as here. Clients refuse nodes that seem too old to them."""
+"""Bitcoin Core 27.2, the last release in which `warnings` is a string, as it is here. Clients reject old versions."""
 
 
 class CorePeer(PeerView, kw_only=True):
-    """A peer with all fields that `bitcoin-cli -netinfo` reads of every peer. Compact blocks have messages of their own
-    here, so nobody uses BIP 152.
+    """A peer with all fields that `bitcoin-cli -netinfo` requires.
 
-    synced_headers: the height of the best header that the peer has shown, or -1 before it has shown one.
-    synced_blocks: the height of the last block that its chain and our active chain have in common, or -1 likewise.
+    synced_headers: the height of the best header that the peer has announced, or -1 before its first announcement.
+    synced_blocks: the height of the last block that its chain shares with our active chain, or -1 likewise.
+    bip152_hb_to, bip152_hb_from: always false, because pychain's compact blocks do not use BIP 152.
     """
 
     synced_headers: int = -1
@@ -61,7 +61,7 @@ class CoreHeader(HeaderView, kw_only=True):
 
 
 class CoreTransfer(TransferView, kw_only=True, tag="transfer"):
-    """`time` is the same as `blocktime`. `in_active_chain` is there if the call has named a block."""
+    """A transfer with Core's fields. `time` equals `blocktime`. `in_active_chain` is set if the call named a block."""
 
     time: UnixTime | UnsetType = UNSET
     in_active_chain: bool | UnsetType = UNSET
@@ -75,7 +75,7 @@ class CoreCoinbase(CoinbaseView, kw_only=True, tag="coinbase"):
 
 
 class CoreAcceptance(Acceptance, kw_only=True):
-    """An allowed transfer has its size and fee under Core's names too."""
+    """A mempool test result that repeats an allowed transfer's size and fee under Bitcoin Core's field names."""
 
     vsize: Bytes | UnsetType = UNSET
     fees: PendingFees | UnsetType = UNSET
@@ -83,14 +83,14 @@ class CoreAcceptance(Acceptance, kw_only=True):
 
 @group.method()
 def getblockchaininfo(context: Context) -> CoreChainInfo:
-    """Adds `size_on_disk`."""
+    """Returns the state of the chain, with Bitcoin Core's field `size_on_disk`."""
     info = blockchain.getblockchaininfo(context)
     return CoreChainInfo(**structs.asdict(info), size_on_disk=context.machine.block_file_bytes())
 
 
 @group.method()
 async def getblockheader(context: Context, blockhash: HashHex, verbose: bool = True) -> CoreHeader | str:
-    """Adds `nTx`. Only the block itself has that number, so the block is read."""
+    """Returns a block header with Bitcoin Core's field `nTx`, which requires reading the block."""
     entry = known_block(context, blockhash)
     if not verbose:
         return entry.header.raw.hex()
@@ -109,7 +109,7 @@ async def getrawtransaction(
     verbose: bool | Annotated[int, Meta(ge=0, le=2)] = False,
     blockhash: HashHex | None = None,
 ) -> CoreTransfer | CoreCoinbase | Hex:
-    """Adds `time` and `in_active_chain`."""
+    """Returns a transaction, with Bitcoin Core's fields `time` and `in_active_chain` if `verbose` is set."""
     view = await mempool.getrawtransaction(context, txid, verbose, blockhash)
     if isinstance(view, str):
         return view
@@ -124,7 +124,7 @@ async def testmempoolaccept(
     rawtxs: TestedTransfers,
     maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE,  # noqa: PT028  # not a test
 ) -> list[CoreAcceptance]:
-    """Adds `vsize` and `fees`."""
+    """Checks whether the mempool would accept transactions, and adds Bitcoin Core's fields `vsize` and `fees`."""
     return [
         CoreAcceptance(
             **structs.asdict(each), vsize=each.size, fees=UNSET if each.fee is UNSET else PendingFees(base=each.fee)
@@ -135,17 +135,18 @@ async def testmempoolaccept(
 
 @group.method()
 def getnetworkinfo(context: Context) -> NetworkInfo:
-    """`version` is that of Core."""
+    """Returns the node's network state, with a Bitcoin Core version number in `version`."""
     return structs.replace(network.getnetworkinfo(context), version=CORE_VERSION)
 
 
 @group.method()
 def getpeerinfo(context: Context) -> list[CorePeer]:
-    """Peers that have not said hello have a version, too."""
+    """Returns all peer connections, with the fields that Bitcoin Core's clients require."""
     return [_core_peer(view, context.queries) for view in network.getpeerinfo(context)]
 
 
 def _core_peer(view: PeerView, queries: Queries) -> CorePeer:
+    """Add Bitcoin Core's sync fields to a peer's view, and placeholders for the version before its handshake."""
     peer = CorePeer(**structs.asdict(view))
     if peer.version is UNSET:
         peer.version, peer.subver = 0, ""
@@ -157,7 +158,7 @@ def _core_peer(view: PeerView, queries: Queries) -> CorePeer:
 
 @group.method()
 def help(context: Context, command: str | None = None) -> str:
-    """An unknown command is no error."""
+    """Returns the help text. As in Bitcoin Core, an unknown command gives a message instead of an error."""
     try:
         return control.help(context, command)
     except RpcError as error:
@@ -165,5 +166,5 @@ def help(context: Context, command: str | None = None) -> str:
 
 
 def as_core(methods: Mapping[str, Method]) -> dict[str, Method]:
-    """A table of methods, with Core's forms of these."""
+    """Returns a copy of a method table in which this module's variants replace the methods of the same names."""
     return {**methods, **table([group], dev=False)}

@@ -1,4 +1,4 @@
-"""For development: methods that only a network whose spec says `dev = true` allows."""
+"""JSON-RPC methods that exist only on development networks, whose chain spec has `dev = true`."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ from pychain.wallet.payment import Payment, fee_for, sign_transfer
 
 group = Group("dev", "Development networks only", dev_only=True)
 
-SnapshotId = Annotated[int, Meta(ge=0, description="the number from dev_snapshot")]
+SnapshotId = Annotated[int, Meta(ge=0, description="a snapshot number, as returned by dev_snapshot")]
 AutomineMode = Annotated[
     Literal["off", "transaction"] | bool | float,
     Meta(
-        description="`off`, `transaction` (a block for each that arrives), or seconds between blocks; true and false "
-        "stand for `transaction` and `off`"
+        description="`off`, `transaction` for a block whenever a transfer arrives, or the seconds between blocks. "
+        "True means `transaction`, and false means `off`"
     ),
 ]
 MAX_SHIFT_S = 10**9
-"""Thirty years."""
+"""About thirty years."""
 FUNDING_RATE = 1_000
-"""Base units per kilobyte that the faucet pays at least."""
+"""The minimum fee rate of `dev_fund`, in base units per kilobyte."""
 MIN_INTERVAL_S = 0.001
 MAX_INTERVAL_S = 1e6
 
 
 class AutomineView(Struct, kw_only=True):
-    """The automatic mining. `address` is paid by the blocks."""
+    """The current settings of automatic mining. `address` receives the block rewards."""
 
     mode: Literal["off", "transaction", "interval"]
     interval: Annotated[float | None, Meta(description="seconds between blocks")]
@@ -50,49 +50,50 @@ class AutomineView(Struct, kw_only=True):
 
 
 class Funding(Struct, kw_only=True):
-    """A payment from a funded key. `mined`: it is in a block that was mined for it."""
+    """A payment from a pre-funded development key. `mined` is true if the call also mined a block for it."""
 
     txid: HashHex
     mined: bool
 
 
 class Reorganisation(Struct, kw_only=True):
-    """A new branch, the lowest block first, and the transactions of the old one that are not on it."""
+    """The hashes of the new branch, lowest first, and the txids of the old branch that are not on the new one."""
 
     blocks: list[HashHex]
     left_out: list[HashHex]
 
 
-@group.method(errors={Code.INVALID_PARAMETER: "a time that no block header can hold"}, example=(1795132800,))
+@group.method(errors={Code.INVALID_PARAMETER: "the time does not fit in a block header"}, example=(1795132800,))
 def setmocktime(context: Context, timestamp: ClockTime) -> None:
-    """Stop the node's clock at a time, or (0) let it follow the machine's again."""
+    """Freezes the node's clock at a Unix time. 0 lets the clock run again."""
     context.backend.mock_time(timestamp or None)
 
 
 @group.method(example=(3600,))
 def dev_shiftclock(
-    context: Context, seconds: Annotated[int, Meta(ge=-MAX_SHIFT_S, le=MAX_SHIFT_S, description="0 for the true time")]
+    context: Context,
+    seconds: Annotated[int, Meta(ge=-MAX_SHIFT_S, le=MAX_SHIFT_S, description="the offset, or 0 for none")],
 ) -> None:
-    """Let the node's clock run ahead of the machine's by some seconds, or behind it."""
+    """Runs the node's clock a number of seconds ahead of the system clock, or behind it if the number is negative."""
     context.backend.shift_time(seconds)
 
 
 @group.method()
 def dev_snapshot(context: Context) -> SnapshotId:
-    """Take a snapshot: tip, pending transfers, clock. Returns a number for dev_revert.
+    """Takes a snapshot of the tip, the pending transfers and the clock. Returns its number for `dev_revert`.
 
-    Snapshots are in memory and end with the node. A new node counts from 1. After a restart the first number is
-    random, so that dev_revert does not mistake an earlier number for a new one.
+    Snapshots are kept in memory and are lost when the node stops. A new node counts from 1. After a restart the first
+    number is random, so that `dev_revert` does not mistake an earlier number for a new one.
     """
     return context.snapshots.take()
 
 
-@group.method(errors={Code.MISC_ERROR: "new blocks keep coming, or old ones are pruned: nothing changed"}, example=(1,))
+@group.method(errors={Code.MISC_ERROR: "new blocks keep arriving, or the required blocks are pruned"}, example=(1,))
 async def dev_revert(context: Context, snapshot: SnapshotId) -> bool:
-    """Revert to a snapshot, with clock and pending transfers; it and later ones are dropped.
+    """Restores the chain, pending transfers and clock from a snapshot. Returns false if the snapshot does not exist.
 
-    False if there is no such snapshot. The node forgets the blocks since then, and switches networking off, since
-    peers do not follow and would send them again; `setnetworkactive true` switches it on and connects at once.
+    This snapshot and all later ones are deleted. The node forgets the blocks after the snapshot. It also turns
+    networking off, because peers would send these blocks again. Call `setnetworkactive true` to reconnect.
     """
     return await context.snapshots.revert(snapshot)
 
@@ -105,13 +106,13 @@ def dev_misbehave(
     drop_connections: Share = 0,
     stale: Share = 0,
     next: Fates = [],  # noqa: B006 - msgspec copies it
-    method: Annotated[str | None, Meta(description="only calls of this method misbehave")] = None,
-    seed: Annotated[int | None, Meta(description="the same requests in the same order meet the same chance")] = None,
+    method: Annotated[str | None, Meta(description="inject faults only into calls of this method")] = None,
+    seed: Annotated[int | None, Meta(description="a seed that makes the random faults reproducible")] = None,
 ) -> Misbehaviour:
-    """Let the API misbehave, to test client programs; without parameters it behaves again.
+    """Injects faults into the API, for testing client programs. Call it without parameters to turn them off.
 
-    A share of requests gets errors, cut answers, or answers that were right earlier; each is delayed. Requests with the
-    header `X-Pychain-Operator` are served as ever.
+    The given fractions of requests get errors, truncated responses or stale responses, and every request is delayed by
+    `latency_ms`. Requests with the header `X-Pychain-Operator` are not affected.
     """
     chosen = {"rpc_errors": rpc_errors, "latency_ms": latency_ms, "drop_connections": drop_connections, "stale": stale}
     try:
@@ -124,8 +125,8 @@ def dev_misbehave(
 
 @group.method(
     errors={
-        Code.MISC_ERROR: "the chain is lower than that, or other blocks came meanwhile",
-        Code.DESERIALIZATION_ERROR: "a transaction to put in is none",
+        Code.MISC_ERROR: "the chain is shorter than `depth`, or other blocks kept arriving",
+        Code.DESERIALIZATION_ERROR: "an item of `replace` is not a valid transfer",
     },
     waits=True,
     example=(3,),
@@ -133,15 +134,15 @@ def dev_misbehave(
 async def dev_reorg(
     context: Context,
     depth: Annotated[int, Meta(ge=1, le=MAX_DEPTH, description="how many blocks to replace")],
-    add: Annotated[int, Meta(ge=1, le=MAX_DEPTH, description="how much longer the new branch is, at least")] = 1,
+    add: Annotated[int, Meta(ge=1, le=MAX_DEPTH, description="the minimum number of extra blocks to mine")] = 1,
     drop: list[HashHex] = [],  # noqa: B006 - msgspec copies it
     replace: list[Hex] = [],  # noqa: B006
 ) -> Reorganisation:
-    """Reorganise the chain: mine a competing branch that replaces the last blocks, as other miners would.
+    """Forces a reorganisation by mining a competing branch that replaces the last `depth` blocks.
 
-    The new blocks have the transactions of those that they replace, except the txids in `drop`. Those in `replace`
-    take the place of transactions with the same sender and sequence: double spends. Peers follow the new branch, as it
-    has more work; no block is marked invalid.
+    The new blocks contain the transactions of the old ones, except for the txids in `drop`. To simulate double spends,
+    pass signed transfers in `replace`. Each replaces the transfer with the same sender and sequence. Peers follow the
+    new branch because it has more work. No block is marked invalid.
     """
     transfers = [parsed_transfer(from_hex(text, "TX")) for text in replace]
     done = await reorganise(context.backend, depth, add, [parse_hash_hex(txid) for txid in drop], transfers)
@@ -150,15 +151,16 @@ async def dev_reorg(
 
 @group.method(
     errors={
-        Code.INVALID_ADDRESS_OR_KEY: "not an address of this network",
-        Code.INVALID_PARAMETER: "an unknown mode, or a bad interval",
+        Code.INVALID_ADDRESS_OR_KEY: "the address is not valid on this network",
+        Code.INVALID_PARAMETER: "the mode is unknown, or the interval is out of range",
     },
     example=("transaction",),
 )
 def dev_automine(context: Context, mode: AutomineMode | None = None, address: Address | None = None) -> AutomineView:
-    """Set automatic mining: a block for each transfer that arrives, one per interval, or off; without a mode, show it.
+    """Sets automatic mining to one block per incoming transfer, one block per interval, or off.
 
-    Blocks pay `address`, by default the node's mining address, else the first of the well-known keys.
+    Without a `mode`, it only returns the current settings. The rewards go to `address`. The default is the node's
+    mining address, or the first development key if the node has no mining address.
     """
     automine, queries = context.automine, context.queries
     if mode is not None:
@@ -173,22 +175,27 @@ def dev_automine(context: Context, mode: AutomineMode | None = None, address: Ad
 
 
 def _mode(mode: AutomineMode) -> Literal["off", "transaction"] | float:
+    """Convert the `mode` parameter of `dev_automine` to a mode. Raises RpcError if the interval is out of range."""
     if isinstance(mode, bool):
         return "transaction" if mode else "off"
     if isinstance(mode, str):
         return mode
     if not MIN_INTERVAL_S <= mode <= MAX_INTERVAL_S:
-        raise out_of_range(f"the interval between blocks is {MIN_INTERVAL_S} to {MAX_INTERVAL_S}")
+        raise out_of_range(
+            f"the interval between blocks must be {MIN_INTERVAL_S} to {MAX_INTERVAL_S} seconds, not {mode}"
+        )
     return mode
 
 
 @group.method(
-    errors=BAD_ADDRESS | {Code.MISC_ERROR: "no funded key has as much"}, waits=True, example=("dpyc1...", 100 * COIN)
+    errors=BAD_ADDRESS | {Code.MISC_ERROR: "no development key has enough coins"},
+    waits=True,
+    example=("dpyc1...", 100 * COIN),
 )
 async def dev_fund(context: Context, address: Address, amount: Amount = 100 * COIN) -> Funding:
-    """Pay an address from the richest of the well-known keys.
+    """Pays `amount` to an address from the richest pre-funded development key.
 
-    Unless the node mines by itself, a block with the payment is mined at once.
+    Unless the node is already mining, the call also mines a block with the payment.
     """
     recipient, queries = payable_key(context, address), context.queries
     answer = None
@@ -207,12 +214,12 @@ async def dev_fund(context: Context, address: Address, amount: Amount = 100 * CO
 
 
 def _available(context: Context, key: PrivateKey) -> int:
-    """The coins that a key can still spend."""
+    """Returns a key's balance minus the cost of its pending transfers, in base units."""
     spent = sum(pending.cost for pending in context.queries.pending.queue(key.public_key))
     return context.queries.account(key.public_key).balance - spent
 
 
-@group.method(errors={Code.INVALID_ADDRESS_OR_KEY: "not pending here"}, example=("00" * 32,))
+@group.method(errors={Code.INVALID_ADDRESS_OR_KEY: "the transfer is not pending on this node"}, example=("00" * 32,))
 async def dev_droptransaction(context: Context, txid: HashHex) -> None:
-    """The same as droptransaction."""
+    """Drops a pending transfer from this node. It is an alias of `droptransaction`."""
     await droptransaction(context, txid)

@@ -1,4 +1,4 @@
-"""Fees: what a transfer should pay."""
+"""The JSON-RPC method for fee estimation."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from pychain.api.types import FeeRate, Ignored
 group = Group("fees", "Fees")
 
 MAX_TARGET = 1_008
-"""As in Core."""
+"""The highest confirmation target in blocks, as in Bitcoin Core."""
 
-Target = Annotated[int, Meta(ge=1, le=MAX_TARGET, description="blocks")]
+Target = Annotated[int, Meta(ge=1, le=MAX_TARGET, description="the confirmation target, in blocks")]
 
 
 class FeeEstimateView(Struct, kw_only=True):
-    """A suggestion, and its target."""
+    """An estimated fee rate, and the confirmation target that it is for."""
 
     feerate: FeeRate
     blocks: Target
@@ -27,10 +27,10 @@ class FeeEstimateView(Struct, kw_only=True):
 
 @group.method(example=(3,))
 async def estimatesmartfee(context: Context, conf_target: Target, estimate_mode: Ignored = None) -> FeeEstimateView:
-    """The fee rate for a transfer to be mined within a number of blocks.
+    """Estimates the fee rate that a transfer needs to be mined within `conf_target` blocks.
 
-    The higher of two rates: the lowest that would have been mined within that time, at any point of the last 24 blocks;
-    and the rate that outbids enough of the mempool. Never less than the mempool accepts. This is arithmetic on past
-    blocks, not a forecast.
+    The result is the higher of two rates. The first is the lowest rate that would have met the target at every point in
+    the last 24 blocks. The second outbids enough of the current mempool. The result is never below the mempool's
+    minimum. It reflects the past and does not predict future demand.
     """
     return FeeEstimateView(feerate=await context.fees.rate(conf_target), blocks=conf_target)

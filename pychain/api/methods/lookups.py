@@ -1,4 +1,4 @@
-"""Look-ups that methods share, with Core's errors if nothing is found."""
+"""Lookups and parsers that the methods share. They raise RpcError with Bitcoin Core's codes and messages."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pychain.wallet.payment import check_recipient
 
 
 def known_block(context: Context, blockhash: HashHex) -> Entry:
-    """The block with that hash, on any branch."""
+    """Returns the block tree entry for a hash, on any branch. Raises RpcError if the block is unknown."""
     entry = context.queries.entry(parse_hash_hex(blockhash))
     if entry is None:
         raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "Block not found")
@@ -28,7 +28,7 @@ def known_block(context: Context, blockhash: HashHex) -> Entry:
 
 
 async def body(context: Context, entry: Entry) -> bytes:
-    """The raw block, from memory or disk."""
+    """Returns a serialised block from memory or disk. Raises RpcError if it is pruned or not downloaded yet."""
     raw = context.queries.raw_block(entry) or await context.backend.body(entry.hash)
     if raw is None:
         was_here = entry.has_body or Status.CONNECTED in entry.status
@@ -38,7 +38,7 @@ async def body(context: Context, entry: Entry) -> bytes:
 
 
 def key_of(context: Context, address: Address) -> bytes:
-    """The public key behind an address of this network."""
+    """Decode an address of this network into its account key. Raises RpcError if the address is invalid."""
     try:
         return decode_address(context.spec.hrp, address)
     except DecodeError as error:
@@ -46,7 +46,7 @@ def key_of(context: Context, address: Address) -> bytes:
 
 
 def payable_key(context: Context, address: Address) -> bytes:
-    """Like `key_of`, for an address to be paid."""
+    """Decode a recipient's address into its account key. Raises RpcError if it is invalid or unsafe to pay."""
     key = key_of(context, address)
     try:
         check_recipient(key)
@@ -56,7 +56,7 @@ def payable_key(context: Context, address: Address) -> bytes:
 
 
 def from_hex(text: Hex, what: str) -> bytes:
-    """The bytes behind hex digits."""
+    """Decode hex digits. Raises RpcError if they are invalid, with `what` as the subject of its message."""
     try:
         return unhexlify(text)  # `bytes.fromhex` would skip blanks
     except ValueError:
@@ -66,7 +66,7 @@ def from_hex(text: Hex, what: str) -> bytes:
 
 
 def parsed_transfer(raw: bytes) -> Transfer:
-    """A transfer that keeps the rules of level 1."""
+    """Parse a transfer and check its structure, but not its signature. Raises RpcError if it is malformed."""
     try:
         return parse_transfer(raw)
     except RuleError as error:

@@ -1,4 +1,4 @@
-"""Transactions: pending, in blocks, and new ones."""
+"""JSON-RPC methods that submit transactions, look them up and inspect the mempool."""
 
 from __future__ import annotations
 
@@ -41,20 +41,20 @@ from pychain.wallet.payment import check_recipient
 group = Group("mempool", "Transactions")
 
 MAX_TESTED = 25
-"""As in Core."""
+"""The maximum number of transactions in one `testmempoolaccept` call, as in Bitcoin Core."""
 TestedTransfers = Annotated[list[Hex], Meta(min_length=1, max_length=MAX_TESTED)]
-NOT_PENDING = {Code.INVALID_ADDRESS_OR_KEY: "it is not in the mempool"}
+NOT_PENDING = {Code.INVALID_ADDRESS_OR_KEY: "the transaction is not in the mempool"}
 NOT_DECODED = {Code.DESERIALIZATION_ERROR: "the hex is not a transaction"}
 UNSAFE_RECIPIENT = "unsafe-recipient"
 _NO_TXID = b""
-"""For a look at a transfer's fee alone: hashing it takes as long as the rest."""
+"""A placeholder txid for parsing a transfer only to read its fee. Hashing would double the cost."""
 
 
 class MempoolInfo(Struct, kw_only=True):
-    """The state of the mempool. `usage` counts against `maxmempool`: the transfers' own bytes."""
+    """The state of the mempool. `usage` is the serialised size of all transfers, which `maxmempool` limits."""
 
     loaded: bool
-    size: Annotated[int, Meta(ge=0, description="transfers")]
+    size: Annotated[int, Meta(ge=0, description="the number of transfers")]
     bytes: Bytes
     usage: Bytes
     total_fee: Amount
@@ -96,7 +96,7 @@ class TransferStatus(Struct, kw_only=True):
 
 
 @group.method(
-    errors={Code.INVALID_ADDRESS_OR_KEY: "it is not in the mempool, nor in the block or the active chain"},
+    errors={Code.INVALID_ADDRESS_OR_KEY: "the transaction is not in the mempool, the active chain or the given block"},
     aliases={"verbosity": "verbose"},
     settled=True,
     example=("00" * 32, True),
@@ -107,7 +107,10 @@ async def getrawtransaction(
     verbose: bool | Annotated[int, Meta(ge=0, le=2)] = False,
     blockhash: HashHex | None = None,
 ) -> TransferView | CoinbaseView | Hex:
-    """A transaction that is pending or in the active chain (or in the given block): its bytes in hex, or verbose."""
+    """Returns a transaction from the mempool or the active chain, as hex or, with `verbose`, as an object.
+
+    If `blockhash` is given, only that block is searched. It can be on any branch.
+    """
     queries = context.queries
     wanted = parse_hash_hex(txid)
     pending = queries.pending.get(wanted) if blockhash is None else None
@@ -124,24 +127,25 @@ async def getrawtransaction(
 @group.method(
     errors=NOT_DECODED
     | {
-        Code.VERIFY_ERROR: "earlier transfers of its account are missing, or its fee rate exceeds `maxfeerate`",
-        Code.VERIFY_REJECTED: "it breaks a consensus or mempool rule",
-        Code.VERIFY_ALREADY_IN_CHAIN: "it is in a block",
+        Code.VERIFY_ERROR: "earlier transfers of the sender are missing, or the fee rate exceeds `maxfeerate`",
+        Code.VERIFY_REJECTED: "the transfer breaks a consensus or mempool rule",
+        Code.VERIFY_ALREADY_IN_CHAIN: "the transfer is already in the active chain",
     },
     example=("00",),
 )
 async def sendrawtransaction(
     context: Context, hexstring: Hex, maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE, maxburnamount: Ignored = None
 ) -> HashHex:
-    """Accept a signed transfer into the mempool and relay it; returns its txid.
+    """Adds a signed transfer to the mempool and relays it to peers. Returns its txid.
 
-    The node keeps the transfer, across crashes and reorganisations, until it is 100 blocks deep or dropped
-    (gettransferstatus). Submitting a pending transfer again announces it again.
+    The node keeps the transfer across crashes and reorganisations, until it is 100 blocks deep or is dropped (see
+    `gettransferstatus`). Submitting a pending transfer again announces it again.
 
-    A transfer to a key that is not a canonical point of large order is refused: anybody could spend its coins.
+    A transfer is rejected if the recipient's key is not a canonical curve point of large order, because anybody could
+    spend its coins.
     """
     raw = from_hex(hexstring, "TX")
-    with suppress(RuleError):  # the node says what is wrong with it
+    with suppress(RuleError):  # The node reports a malformed transfer below.
         check_fee_rate(parse_transfer(raw, _NO_TXID), maxfeerate)
     refused = _judge_recipient(raw)
     if refused is None:
@@ -155,10 +159,10 @@ async def sendrawtransaction(
 
 @group.method(settled=True, example=("00" * 32,))
 def gettransferstatus(context: Context, txid: HashHex) -> TransferStatus:
-    """Whether a transfer is pending, mined or dropped, and why it was dropped.
+    """Returns whether a transfer is pending, mined, dropped or unknown, and the reason if it was dropped.
 
-    The node never offers a dropped transfer again by itself, and its sequence is free. Other nodes may still have it
-    and mine it, until another transfer with that sequence is mined.
+    The node never resends a dropped transfer, and its sequence can be used again. Other nodes may still have the
+    transfer and mine it, until another transfer with that sequence is mined.
     """
     queries, wanted = context.queries, parse_hash_hex(txid)
     txid = hash_hex(wanted)
@@ -175,9 +179,9 @@ def gettransferstatus(context: Context, txid: HashHex) -> TransferStatus:
     return TransferStatus(txid=txid, status="unknown")
 
 
-@group.method(errors={Code.INVALID_ADDRESS_OR_KEY: "it is not pending"}, example=("00" * 32,))
+@group.method(errors={Code.INVALID_ADDRESS_OR_KEY: "the transfer is not pending on this node"}, example=("00" * 32,))
 async def droptransaction(context: Context, txid: HashHex) -> None:
-    """Drop a pending transfer from this node, with the later transfers of its account, and free their sequences.
+    """Drops a pending transfer and the sender's later transfers from this node, so their sequences can be reused.
 
     This does not cancel the payment, because peers keep the transfer and may mine it. To cancel it, send another
     transfer with the same sequence and a higher fee.
@@ -186,19 +190,25 @@ async def droptransaction(context: Context, txid: HashHex) -> None:
         raise RpcError(Code.INVALID_ADDRESS_OR_KEY, f"Transaction {txid} not in mempool")
 
 
-@group.method(errors={Code.INVALID_PARAMETER: f"none, or over {MAX_TESTED}"} | NOT_DECODED, example=(["00"],))
+@group.method(
+    errors={Code.INVALID_PARAMETER: f"`rawtxs` is empty or has more than {MAX_TESTED} items"} | NOT_DECODED,
+    example=(["00"],),
+)
 async def testmempoolaccept(
     context: Context,
     rawtxs: TestedTransfers,
     maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE,  # noqa: PT028  # not a test
 ) -> list[Acceptance]:
-    """Whether the mempool would accept these. Each is checked by itself, signature included; nothing changes."""
+    """Checks whether the mempool would accept signed transfers, without submitting them.
+
+    Each transfer is checked independently of the others, including its signature.
+    """
     return [await _try(context, from_hex(text, "TX"), maxfeerate) for text in rawtxs]
 
 
 @group.method(errors=NOT_DECODED, example=("00",))
 def decoderawtransaction(context: Context, hexstring: Hex, iswitness: Ignored = None) -> TransferView | CoinbaseView:
-    """The fields of a raw transaction; only its encoding is checked."""
+    """Decodes a serialised transaction. Only its encoding is checked."""
     try:
         transaction = decode_transaction(from_hex(hexstring, "TX"))
     except DecodeError as error:
@@ -208,7 +218,7 @@ def decoderawtransaction(context: Context, hexstring: Hex, iswitness: Ignored = 
 
 @group.method()
 def getmempoolinfo(context: Context) -> MempoolInfo:
-    """The state of the mempool."""
+    """Returns the size, fees and limits of the mempool."""
     mempool = context.queries.mempool
     return MempoolInfo(
         loaded=True,
@@ -226,7 +236,7 @@ def getmempoolinfo(context: Context) -> MempoolInfo:
 
 @group.method(errors=NOT_PENDING, settled=True, example=("00" * 32,))
 def getmempoolentry(context: Context, txid: HashHex) -> PendingView:
-    """A pending transfer: its fee, and its time of arrival."""
+    """Returns the size, fee, sender and arrival time of a pending transfer."""
     return pending_view(context.spec.hrp, _pending(context, txid))
 
 
@@ -234,7 +244,7 @@ def getmempoolentry(context: Context, txid: HashHex) -> PendingView:
 async def getmempoolancestors(
     context: Context, txid: HashHex, verbose: bool = False
 ) -> list[HashHex] | dict[HashHex, PendingView]:
-    """The pending transfers that must be mined before this one: its account's with lower sequences."""
+    """Returns the sender's pending transfers with lower sequences, which must be mined before this transfer."""
     transfer = _pending(context, txid).transfer
     queue = context.queries.pending.queue(transfer.sender)
     return await _listed(context, [each for each in queue if each.transfer.sequence < transfer.sequence], verbose)
@@ -244,19 +254,22 @@ async def getmempoolancestors(
 async def getmempooldescendants(
     context: Context, txid: HashHex, verbose: bool = False
 ) -> list[HashHex] | dict[HashHex, PendingView]:
-    """The pending transfers that can only be mined after this one: its account's with higher sequences."""
+    """Returns the sender's pending transfers with higher sequences, which can only be mined after this transfer."""
     transfer = _pending(context, txid).transfer
     queue = context.queries.pending.queue(transfer.sender)
     return await _listed(context, [each for each in queue if each.transfer.sequence > transfer.sequence], verbose)
 
 
-@group.method(errors={Code.INVALID_PARAMETER: "both options"}, settled=True, example=(True,))
+@group.method(
+    errors={Code.INVALID_PARAMETER: "`verbose` and `mempool_sequence` are both true"}, settled=True, example=(True,)
+)
 async def getrawmempool(
     context: Context, verbose: bool = False, mempool_sequence: bool = False
 ) -> list[HashHex] | Mapping[str, PendingView | list[HashHex] | int]:
-    """The mempool's txids, oldest first; verbose adds each one's fee.
+    """Returns the txids in the mempool, oldest first. With `verbose`, returns the details of each transfer by txid.
 
-    With `mempool_sequence` an object: `txids`, and as `mempool_sequence` a number that grows with each change.
+    With `mempool_sequence`, the result is an object with the list `txids` and a counter `mempool_sequence` that
+    increases whenever the mempool changes.
     """
     mempool = context.queries.mempool
     if not mempool_sequence:
@@ -268,7 +281,10 @@ async def getrawmempool(
 
 
 async def _mined(context: Context, txid: bytes, blockhash: HashHex | None) -> tuple[tuple[Entry, int], bytes]:
-    """A transaction's block, its position there, and its bytes."""
+    """Find a transaction in the block `blockhash`, or in the active chain if that is None.
+
+    Returns ((block, position), serialised transaction). Raises RpcError if it is not found.
+    """
     queries = context.queries
     if blockhash is not None:
         entry = known_block(context, blockhash)
@@ -289,7 +305,7 @@ async def _mined(context: Context, txid: bytes, blockhash: HashHex | None) -> tu
 
 
 def _judge_recipient(raw: bytes) -> Refused | None:
-    """The refusal to pay a key that is not a canonical point of large order; the node checks everything else."""
+    """Returns a refusal if a transfer pays a key that is not a canonical point of large order, and None otherwise."""
     recipient = recipient_of(raw)
     try:
         if recipient is not None:
@@ -300,7 +316,7 @@ def _judge_recipient(raw: bytes) -> Refused | None:
 
 
 def _refusal(context: Context, raw: bytes, refused: Refused) -> RpcError:
-    """The node's refusal, under Core's codes."""
+    """Convert the node's rejection of a transfer into the RpcError that Bitcoin Core would return."""
     message = f"{refused.code}: {refused.text}"
     if refused.code == Rule.TX_ENCODING.code:
         return RpcError(Code.DESERIALIZATION_ERROR, f"TX decode failed: {refused.text}")
@@ -312,6 +328,7 @@ def _refusal(context: Context, raw: bytes, refused: Refused) -> RpcError:
 
 
 def _pending(context: Context, txid: HashHex) -> Pending:
+    """Returns the pending transfer with this txid. Raises RpcError if it is not pending."""
     pending = context.queries.pending.get(parse_hash_hex(txid))
     if pending is None:
         raise not_found("Transaction not in mempool")
@@ -319,13 +336,14 @@ def _pending(context: Context, txid: HashHex) -> Pending:
 
 
 async def _txids(context: Context, entries: list[Pending]) -> list[HashHex]:
+    """Returns the txids of pending transfers as pre-encoded JSON."""
     return await rendered_items(context.backend, entries, lambda some: [hash_hex(each.transfer.txid) for each in some])
 
 
 async def _listed(
     context: Context, entries: list[Pending], verbose: bool
 ) -> list[HashHex] | dict[HashHex, PendingView]:
-    """The txids of pending transfers; verbose adds the details of each."""
+    """Returns pending transfers as pre-encoded JSON: a list of txids, or their details by txid if `verbose` is set."""
     if not verbose:
         return await _txids(context, entries)
     hrp = context.spec.hrp
@@ -337,6 +355,7 @@ async def _listed(
 
 
 async def _try(context: Context, raw: bytes, maxfeerate: MaxFeeRate) -> Acceptance:
+    """Check one transfer for `testmempoolaccept` without submitting it. Raises RpcError if it cannot be decoded."""
     refused: object = _judge_recipient(raw) or await context.ask(TestTransfer(raw))
     try:
         transfer = parse_transfer(raw)
@@ -355,6 +374,7 @@ async def _try(context: Context, raw: bytes, maxfeerate: MaxFeeRate) -> Acceptan
 
 
 def _judge_fee(transfer: Transfer, maxfeerate: MaxFeeRate) -> Refused | None:
+    """Returns a refusal if the transfer's fee rate exceeds `maxfeerate`, and None otherwise."""
     try:
         check_fee_rate(transfer, maxfeerate)
     except RpcError as error:
@@ -365,5 +385,6 @@ def _judge_fee(transfer: Transfer, maxfeerate: MaxFeeRate) -> Refused | None:
 
 
 def _is_signed(context: Context, transfer: Transfer) -> bool:
+    """Returns True if the transfer passes the strict signature check."""
     (is_valid,) = check_strictly(context.spec, (transfer,))
     return is_valid

@@ -1,4 +1,4 @@
-"""Mining: templates for external miners, blocks from them, and blocks on demand."""
+"""JSON-RPC methods for mining: templates for external miners, block submission and mining on demand."""
 
 from __future__ import annotations
 
@@ -33,18 +33,18 @@ from pychain.wallet.keys import dev_key
 group = Group("mining", "Mining")
 
 DEFAULT_TRIES = 1_000_000
-"""As in Core: enough on a dev network, and a bound on any other."""
+"""The default limit on hashes, as in Bitcoin Core. It is enough on a dev network and ends the search on any other."""
 HASH_RATE_BLOCKS = 120
-"""Blocks over which the network's hash rate is estimated, as in Core."""
+"""The number of blocks over which the network's hash rate is estimated, as in Bitcoin Core."""
 MAX_SAME_BITS = 2_016
-"""The most blocks since the last change of difficulty: as in Bitcoin, since on some networks it never changes."""
+"""Limits the search for the last change of difficulty to Bitcoin's period, because some networks never retarget."""
 INCONCLUSIVE = "inconclusive"
-BAD_ADDRESS = {Code.INVALID_ADDRESS_OR_KEY: "not an address of this network, or one that cannot be paid"}
+BAD_ADDRESS = {Code.INVALID_ADDRESS_OR_KEY: "the address is not valid on this network, or is unsafe to pay"}
 SearchTries = Annotated[int, Meta(ge=1, le=2**63 - 1)]
 
 
 class NextBlock(Struct, kw_only=True):
-    """The requirements of the block after the tip."""
+    """The height and difficulty of the next block."""
 
     height: Height
     bits: Bits
@@ -53,7 +53,7 @@ class NextBlock(Struct, kw_only=True):
 
 
 class MiningInfo(Struct, kw_only=True):
-    """The state of mining. `hashespersec` is the node's own rate, `networkhashps` is estimated from the chain."""
+    """The state of mining. `hashespersec` is this node's hash rate, and `networkhashps` is estimated from the chain."""
 
     chain: str
     blocks: Height
@@ -67,15 +67,17 @@ class MiningInfo(Struct, kw_only=True):
     threads: Count
     hashespersec: float
     interval: Annotated[
-        float | None, Meta(description="mean seconds between blocks mined here, if a dev network spaces them")
+        float | None, Meta(description="mean seconds between this node's blocks, if a dev network paces them")
     ]
     miningaddress: Address | UnsetType = UNSET
     currentblocktx: Count | UnsetType = UNSET
 
 
 class TemplateRequest(Struct, kw_only=True):
-    """BIP 22's request object. The coinbase pays `address`, by default the node's mining address; without one, on a dev
-    network, the first of its well-known keys.
+    """The request object of BIP 22.
+
+    The coinbase pays `address`. The default is the node's mining address or, on a development network without one, the
+    first development key.
     """
 
     mode: Annotated[
@@ -97,7 +99,7 @@ class GeneratedBlock(Struct, kw_only=True):
 
 @group.method()
 def getmininginfo(context: Context) -> MiningInfo:
-    """The state of mining."""
+    """Returns the difficulty, the estimated network hash rate and the state of this node's miner."""
     queries, miner = context.queries, context.machine.miner
     tip = queries.tip
     next_bits = queries.next_bits(tip)
@@ -127,19 +129,19 @@ def getmininginfo(context: Context) -> MiningInfo:
 
 @group.method()
 def getstratuminfo(context: Context) -> StratumInfo:
-    """The Stratum miners: shares, rejects and estimated hash rates of workers and connections."""
+    """Returns the accepted shares, rejected shares and estimated hash rate of each Stratum worker and connection."""
     return context.stratum_info()
 
 
-@group.method(errors={Code.INVALID_PARAMETER: "no blocks, or the chain is lower than that"}, example=(120,))
+@group.method(errors={Code.INVALID_PARAMETER: "`nblocks` is 0, or the height is above the tip"}, example=(120,))
 def getnetworkhashps(
     context: Context,
     nblocks: Annotated[
-        int, Meta(ge=-1, description="1 or more, or -1 for those since the last change of difficulty")
+        int, Meta(ge=-1, description="the number of blocks, or -1 for all since the last change of difficulty")
     ] = HASH_RATE_BLOCKS,
-    height: Annotated[int, Meta(ge=-1, description="height of the last of them, -1 for the tip")] = -1,
+    height: Annotated[int, Meta(ge=-1, description="the height of the last block, or -1 for the tip")] = -1,
 ) -> float:
-    """The network's hashes per second, from the work and time of a number of blocks."""
+    """Estimates the network's hashes per second from the work and timestamps of `nblocks` blocks."""
     queries = context.queries
     last = queries.tip if height == -1 else queries.at(height)
     if last is None:
@@ -153,10 +155,10 @@ def getnetworkhashps(
 
 @group.method(errors=BAD_ADDRESS, example=(None,))
 async def setmining(context: Context, address: Address | None) -> None:
-    """Mine to an address from now on; null stops mining.
+    """Starts mining to an address, or stops mining if the address is null.
 
-    On dev networks of fixed difficulty the node mines a block a second, unless `mine_interval_s` says otherwise.
-    `generatetoaddress` and `dev_automine` mine at once.
+    On development networks with a fixed difficulty, the node mines one block per second unless `mine_interval_s` is
+    set. To mine without waiting, use `generatetoaddress` or `dev_automine`.
     """
     await context.ask(SetMining(None if address is None else payable_key(context, address)))
 
@@ -164,9 +166,9 @@ async def setmining(context: Context, address: Address | None) -> None:
 @group.method(
     errors=BAD_ADDRESS
     | {
-        Code.MISC_ERROR: "neither the call nor the node has an address to pay",
+        Code.MISC_ERROR: "no address was given, and the node has no mining address",
         Code.IN_INITIAL_DOWNLOAD: "the node is still syncing",
-        Code.DESERIALIZATION_ERROR: "a proposal is not a block",
+        Code.DESERIALIZATION_ERROR: "the proposed block cannot be decoded",
     },
     waits=True,
     example=({"rules": []},),
@@ -174,11 +176,14 @@ async def setmining(context: Context, address: Address | None) -> None:
 async def getblocktemplate(
     context: Context, template_request: TemplateRequest | None = None
 ) -> TemplateView | str | None:
-    """A block to mine, as in BIP 22, with the whole coinbase in `coinbasetxn`.
+    """Returns a block template as in BIP 22, with the complete coinbase in `coinbasetxn`.
 
-    With the `longpollid` of an earlier answer, waits for a new tip, or after a minute for better paying transfers.
-    `submitblock` takes header, count, coinbase and transactions in Bitcoin's framing. In the mode `proposal` the result
-    is null if the block in `data` would be valid on the tip, apart from its proof of work, or the reason why not.
+    With the `longpollid` of an earlier result, the call waits for a new tip. After a minute it also returns if the
+    mempool has changed. Pass the solved block to `submitblock` in Bitcoin's framing: header, transaction count,
+    coinbase, transactions.
+
+    In the mode `proposal`, the call checks the block in `data` against the tip, except for its proof of work. It
+    returns null if the block is valid, and the reason otherwise.
     """
     request = template_request or TemplateRequest()
     if request.mode == "proposal":
@@ -204,13 +209,14 @@ async def getblocktemplate(
 
 @group.method(errors={Code.DESERIALIZATION_ERROR: "the hex is not a block"}, example=("00",))
 async def submitblock(context: Context, hexdata: Hex, dummy: Ignored = None) -> str | None:
-    """Submit a block. Null once it is the durable tip, else the reason as in BIP 22.
+    """Submits a block. Returns null once it is the tip and is on disk, and otherwise a reason as in BIP 22.
 
-    The reason is a rule's code, `duplicate`, `duplicate-invalid`, `duplicate-inconclusive`, or `inconclusive` for a
-    block that is valid but not on the best chain.
+    The reason is the code of a broken rule, `duplicate`, `duplicate-invalid`, `duplicate-inconclusive`, or
+    `inconclusive` for a block that is valid but not on the best chain.
 
-    A dev network of fixed difficulty takes a block a second from miners: one on the latest template that comes earlier
-    is held until it is due, and another one meanwhile is `inconclusive`. `--mine-interval 0` takes all at once.
+    A development network with a fixed difficulty accepts one block per second from miners. A block on the latest
+    template that arrives early is held until it is due, and further blocks in that time are `inconclusive`. Start the
+    node with `--mine-interval 0` to accept all blocks immediately.
     """
     raw = _block(hexdata)
     return await _submit(context, raw, is_paced=raw[PREV_HASH] == context.mined_on)
@@ -219,12 +225,12 @@ async def submitblock(context: Context, hexdata: Hex, dummy: Ignored = None) -> 
 @group.method(
     errors={
         Code.DESERIALIZATION_ERROR: "the hex is not a header",
-        Code.VERIFY_ERROR: "it breaks a rule, or its parent is unknown",
+        Code.VERIFY_ERROR: "the header breaks a rule, or its parent is unknown",
     },
     example=("00" * 80,),
 )
 async def submitheader(context: Context, hexdata: Hex) -> None:
-    """Submit a header without its block: if it is valid, the node fetches the block from its peers."""
+    """Submits a header without its block. If the header is valid, the node fetches the block from its peers."""
     try:
         header = decode_header(from_hex(hexdata, "Block header"))
     except DecodeError as error:
@@ -244,11 +250,12 @@ async def generatetoaddress(
     address: Address,
     maxtries: SearchTries = DEFAULT_TRIES,
 ) -> list[HashHex]:
-    """Mine blocks to an address, one after the other, and return their hashes: fewer if `maxtries` hashes run out.
+    """Mines `nblocks` blocks to an address and returns their hashes. It stops early after `maxtries` hashes in total.
 
-    A block's time must be above the median of the last eleven. So with more than six blocks a second, or a clock that
-    stands still, the times run ahead of the clock, and no block is valid that is ahead by more than the network's
-    `max_future_s`: two hours on `dev`, or 43,000 blocks at once. `dev_shiftclock` and `setmocktime` move the clock on.
+    A block's time must be above the median time of the last eleven blocks. So block times run ahead of the clock if you
+    mine more than six blocks per second, or if the clock is frozen. A block may be at most `max_future_s` ahead. On
+    `dev` that is two hours, or about 43,000 blocks in one burst. To mine more, advance the clock with `dev_shiftclock`
+    or `setmocktime`.
     """
     recipient = payable_key(context, address)
     hashes: list[HashHex] = []
@@ -269,7 +276,7 @@ async def generatetoaddress(
 @group.method(
     errors=BAD_ADDRESS
     | {
-        Code.DESERIALIZATION_ERROR: "neither a transaction's hex nor a txid",
+        Code.DESERIALIZATION_ERROR: "an item is neither a transaction in hex nor a txid",
         Code.VERIFY_ERROR: "the block would not be valid",
         Code.MISC_ERROR: "no block was found, or the tip moved first",
     },
@@ -279,7 +286,11 @@ async def generatetoaddress(
 async def generateblock(
     context: Context, output: Address, transactions: list[Hex], submit: bool = True
 ) -> GeneratedBlock:
-    """Mine one block to an address, with exactly these transactions, in this order: hex, or txids in the mempool."""
+    """Mines one block to the address `output`, with exactly the given transactions in the given order.
+
+    Each item of `transactions` is a signed transfer in hex, or the txid of a pending transfer. If `submit` is false,
+    the block is returned in hex and not submitted.
+    """
     recipient = payable_key(context, output)
     transfers = tuple(_transfer(context, text) for text in transactions)
     template = await _template(context)
@@ -301,6 +312,7 @@ async def generateblock(
 
 
 async def _template(context: Context) -> BlockTemplate:
+    """Request a block template from the node. Raises RpcError if the node refuses."""
     template = await context.ask(GetTemplate())
     granted(template)
     assert isinstance(template, BlockTemplate)
@@ -308,7 +320,7 @@ async def _template(context: Context) -> BlockTemplate:
 
 
 def _block(text: Hex) -> bytes:
-    """The raw block behind hex digits."""
+    """Decode hex digits into a serialised block. Raises RpcError if they do not encode a block."""
     raw = from_hex(text, "Block")
     try:
         decode_block(raw)
@@ -318,6 +330,7 @@ def _block(text: Hex) -> bytes:
 
 
 async def _submit(context: Context, raw: bytes, *, is_paced: bool = False) -> str | None:
+    """Submit a block to the node. Returns None if it became the tip, and the BIP 22 reason otherwise."""
     answer = await context.ask(SubmitBlock(raw, is_paced))
     granted(answer)
     assert answer is None or isinstance(answer, str)
@@ -325,7 +338,7 @@ async def _submit(context: Context, raw: bytes, *, is_paced: bool = False) -> st
 
 
 async def _extended(context: Context, block: Block) -> bool:
-    """Submit a block that was just mined; False if another one became the tip first."""
+    """Submit a newly mined block. Returns False if another block won the race. Raises RpcError if it is rejected."""
     refused = await _submit(context, block.raw)
     if refused not in (None, INCONCLUSIVE):
         raise RpcError(Code.MISC_ERROR, f"the block was refused: {refused}")
@@ -333,7 +346,7 @@ async def _extended(context: Context, block: Block) -> bool:
 
 
 def _transfer(context: Context, text: Hex) -> Transfer:
-    """A transfer from its hex, or by its txid from the mempool."""
+    """Returns the transfer for a serialised transfer in hex or a pending txid. Raises RpcError for anything else."""
     raw = from_hex(text, "TX")
     if len(raw) == HASH_BYTES:
         pending = context.queries.pending.get(parse_hash_hex(text))
@@ -344,14 +357,15 @@ def _transfer(context: Context, text: Hex) -> Transfer:
 
 
 def network_hash_rate(tip: Entry, blocks: int = HASH_RATE_BLOCKS) -> float:
-    """Hashes per second from the work and time of the last blocks up to `tip`; 0 if there are none."""
+    """Estimate the hashes per second over the last `blocks` blocks up to `tip`. Returns 0 if no time has elapsed."""
+    # Start at block 1 at the earliest, because the genesis timestamp does not show when mining began.
     first = tip.ancestor(max(1, tip.height - blocks)) if tip.height else tip
     elapsed = max(tip.header.time - first.header.time, 0)
     return (tip.work - first.work) / elapsed if elapsed else 0.0
 
 
 def _same_bits(last: Entry) -> int:
-    """Blocks up to `last` since the difficulty changed; one with a rule that changes it at each block."""
+    """Count the consecutive blocks up to and including `last` that have its difficulty, up to `MAX_SAME_BITS`."""
     first, count = last, 1
     while count < MAX_SAME_BITS and first.parent is not None and first.parent.header.bits == last.header.bits:
         first, count = first.parent, count + 1

@@ -1,4 +1,4 @@
-"""The network: peers, manual connections, bans."""
+"""JSON-RPC methods for peers, manual connections and bans."""
 
 from __future__ import annotations
 
@@ -33,14 +33,17 @@ from pychain.p2p.peer import Peer
 
 group = Group("network", "Peers")
 
-PeerText = Annotated[str, Meta(max_length=512, description="host:port or a multiaddr; the port is optional")]
+PeerText = Annotated[str, Meta(max_length=512, description="host, host:port or a multiaddr")]
 _Command = Literal["add", "remove", "onetry"]
 HostText = Annotated[str, Meta(max_length=512, description="an IP address, or a subnet like 192.0.2.0/24")]
 
 
 class LocalAddress(Struct, kw_only=True):
-    """Where peers can connect: where this node listens, and last the address at which several peers see it. It is
-    never a wildcard such as 0.0.0.0. `score` has no meaning here: all are equal."""
+    """An address at which peers can connect.
+
+    The listening addresses come first, followed by the external address that peers report. Wildcards such as 0.0.0.0
+    are never listed. `score` is always 0.
+    """
 
     address: str
     port: int
@@ -51,7 +54,7 @@ DialledNetwork = Literal["ipv4", "ipv6", "onion"]
 
 
 class NetworkView(Struct, kw_only=True):
-    """A kind of address, and whether this node can dial it."""
+    """A type of network address, and whether this node can connect to it."""
 
     name: DialledNetwork
     limited: bool
@@ -61,13 +64,13 @@ class NetworkView(Struct, kw_only=True):
 
 
 class NetworkInfo(Struct, kw_only=True):
-    """This node in the network."""
+    """The state of this node's peer-to-peer networking."""
 
-    version: Annotated[int, Meta(description="10000 * major + 100 * minor + patch, as in Core; at `/` Core's own")]
+    version: Annotated[int, Meta(description="10000 * major + 100 * minor + patch, or a Bitcoin Core version at `/`")]
     subversion: str
     protocolversion: int
-    localrelay: Annotated[bool, Meta(description="whether transfers are relayed: always")] = True
-    timeoffset: Annotated[int, Meta(description="seconds that the clocks of peers are ahead of this one, the median")]
+    localrelay: Annotated[bool, Meta(description="always true, because the node relays transfers")] = True
+    timeoffset: Annotated[int, Meta(description="the median of the seconds by which peers' clocks are ahead of ours")]
     networks: list[NetworkView]
     node_id: Annotated[str, Meta(description="libp2p peer id")]
     networkactive: bool
@@ -75,9 +78,11 @@ class NetworkInfo(Struct, kw_only=True):
     connections_in: Count
     connections_out: Count
     localaddresses: list[LocalAddress]
-    relayedaddresses: Annotated[list[str], Meta(description="multiaddrs by which relays lead to this node")]
+    relayedaddresses: Annotated[
+        list[str], Meta(description="multiaddrs at which this node is reachable through relays")
+    ]
     addednodes: Annotated[list[str], Meta(description="manual peers, host:port")]
-    knownaddresses: Annotated[int, Meta(description="known addresses of nodes")]
+    knownaddresses: Annotated[int, Meta(description="the number of known peer addresses")]
     relayfee: FeeRate
     incrementalfee: FeeRate
     warnings: Warnings
@@ -88,7 +93,7 @@ class NetTotals(Struct, kw_only=True):
 
     totalbytesrecv: Bytes
     totalbytessent: Bytes
-    timemillis: Annotated[int, Meta(description="the machine's clock, Unix milliseconds")]
+    timemillis: Annotated[int, Meta(description="the system clock, in Unix milliseconds")]
 
 
 class AddedNodeConnection(Struct, kw_only=True):
@@ -128,7 +133,7 @@ class BanView(Struct, kw_only=True):
 
 @group.method()
 def getnetworkinfo(context: Context) -> NetworkInfo:
-    """This node in the network. Connections count once the handshake is complete."""
+    """Returns the node's version, addresses and connection counts. Only completed handshakes are counted."""
     queries, machine = context.queries, context.machine
     ready = [peer for peer in queries.peers() if peer.hello is not None]
     inbound = sum(peer.inbound for peer in ready)
@@ -157,20 +162,20 @@ def getnetworkinfo(context: Context) -> NetworkInfo:
 
 @group.method()
 def getconnectioncount(context: Context) -> Count:
-    """The number of peers whose handshake is complete."""
+    """Returns the number of peers that have completed the handshake."""
     return sum(peer.hello is not None for peer in context.queries.peers())
 
 
 @group.method(example=(True,))
 async def setnetworkactive(context: Context, state: bool) -> bool:
-    """Switch networking with peers on or off; returns the new state."""
+    """Turns peer-to-peer networking on or off, and returns the new state."""
     await context.ask(SetNetworking(state))
     return context.queries.networking
 
 
 @group.method()
 def getnettotals(context: Context) -> NetTotals:
-    """Bytes exchanged with peers since the node started, over all connections."""
+    """Returns the total bytes sent to and received from peers since the node started."""
     queries = context.queries
     return NetTotals(
         totalbytesrecv=queries.received().bytes,
@@ -181,20 +186,20 @@ def getnettotals(context: Context) -> NetTotals:
 
 @group.method()
 def getpeerinfo(context: Context) -> list[PeerView]:
-    """All connections."""
+    """Returns the state, traffic and latency of every peer connection."""
     queries, now = context.queries, context.clock.now()
     return [peer_view(peer, queries, now) for peer in queries.peers()]
 
 
 @group.method()
 async def ping(context: Context) -> None:
-    """Ping all peers now; `getpeerinfo` shows the round-trip times a moment later, as `pingtime`."""
+    """Sends a ping to every peer. `getpeerinfo` shows the round-trip times in `pingtime` once the peers reply."""
     await context.ask(PingPeers())
 
 
-@group.method(errors={Code.NODE_NOT_ADDED: "it was not added"}, example=())
+@group.method(errors={Code.NODE_NOT_ADDED: "the peer has not been added"}, example=())
 def getaddednodeinfo(context: Context, node: PeerText | None = None) -> list[AddedNode]:
-    """The manual peers, or one of them, and whether they are connected."""
+    """Returns the peers added with `addnode` or in the settings, or only `node`, and whether they are connected."""
     queries = context.queries
     ready = [peer for peer in queries.peers() if peer.hello is not None]
     found = []
@@ -217,10 +222,10 @@ def getaddednodeinfo(context: Context, node: PeerText | None = None) -> list[Add
 @group.method(example=(5,))
 def getnodeaddresses(
     context: Context,
-    count: Annotated[int, Meta(ge=0, description="the most to return, 0 for all")] = 1,
+    count: Annotated[int, Meta(ge=0, description="the maximum number to return, or 0 for all")] = 1,
     network: AddressNetwork | None = None,
 ) -> list[NodeAddress]:
-    """Known addresses of nodes, drawn at random."""
+    """Returns a random sample of the peer addresses that this node knows."""
     random = Random(int.from_bytes(context.backend.entropy.bytes(8), "big"))
     known = [_node_address(each) for each in context.queries.addresses()]
     found = random.shuffled([each for each in known if network in (None, each.network)])
@@ -229,17 +234,17 @@ def getnodeaddresses(
 
 @group.method(
     errors={
-        Code.INVALID_PARAMETER: "no address",
-        Code.NODE_ALREADY_ADDED: "it was already added",
-        Code.NODE_NOT_ADDED: "it was not added",
+        Code.INVALID_PARAMETER: "the address is invalid or cannot be dialled with the node's settings",
+        Code.NODE_ALREADY_ADDED: "the peer has already been added",
+        Code.NODE_NOT_ADDED: "the peer has not been added",
         Code.NETWORK_DISABLED: "networking is switched off",
     },
     example=("192.0.2.1:30700", "add"),
 )
 async def addnode(context: Context, node: PeerText, command: _Command, v2transport: bool | None = None) -> None:
-    """Add or remove a manual peer, or try to connect once. `v2transport` is ignored, for compatibility.
+    """Adds or removes a manual peer, or tries to connect once. `v2transport` is ignored, for compatibility.
 
-    The address may lead through a relay, `/ip4/.../p2p/RELAY/p2p-circuit/p2p/NODE`.
+    To reach a peer through a relay, use an address like `/ip4/.../p2p/RELAY/p2p-circuit/p2p/NODE`.
     """
     request = _relayed_request(node, command) if is_relayed(node) else _peer_request(_endpoint(context, node), command)
     codes = {
@@ -253,6 +258,7 @@ async def addnode(context: Context, node: PeerText, command: _Command, v2transpo
 
 
 def _peer_request(endpoint: Endpoint, command: _Command) -> Request:
+    """Build the node request for an `addnode` command with a direct address."""
     match command:
         case "add":
             return AddPeer(endpoint)
@@ -263,20 +269,21 @@ def _peer_request(endpoint: Endpoint, command: _Command) -> Request:
 
 
 def _relayed_request(node: PeerText, command: _Command) -> Request:
+    """Build the node request for an `addnode` command with a relayed address. Raises RpcError for `onetry`."""
     if command == "onetry":
-        raise RpcError(Code.INVALID_PARAMETER, "A peer behind a relay can be added or removed, and not tried once.")
+        raise RpcError(Code.INVALID_PARAMETER, "A peer behind a relay cannot be tried once. Use `add` or `remove`.")
     return ReachPeer(_relayed_endpoint(node), wanted=command == "add")
 
 
 @group.method(
     errors={
-        Code.INVALID_PARAMETER: "give exactly one of address and id",
-        Code.NODE_NOT_CONNECTED: "no such connection",
+        Code.INVALID_PARAMETER: "both or neither of `address` and `nodeid` were given",
+        Code.NODE_NOT_CONNECTED: "the peer is not connected",
     },
     example=("192.0.2.1:30700",),
 )
 async def disconnectnode(context: Context, address: PeerText | None = None, nodeid: PeerId | None = None) -> None:
-    """Disconnect a peer, given by its `addr` or its `id` in `getpeerinfo`."""
+    """Disconnects a peer, identified by its `addr` or its `id` in `getpeerinfo`."""
     if (address is None or address == "") == (nodeid is None):
         raise RpcError(Code.INVALID_PARAMETER, "Only one of address and nodeid should be provided.")
     if nodeid is None:
@@ -288,8 +295,8 @@ async def disconnectnode(context: Context, address: PeerText | None = None, node
 
 @group.method(
     errors={
-        Code.INVALID_IP_OR_SUBNET: "not an address or a subnet, or not banned",
-        Code.INVALID_PARAMETER: "absolute time in the past",
+        Code.INVALID_IP_OR_SUBNET: "the address or subnet is invalid, or has no ban to remove",
+        Code.INVALID_PARAMETER: "the absolute time is in the past",
     },
     example=("192.0.2.0/24", "add", 3600),
 )
@@ -300,10 +307,10 @@ async def setban(
     bantime: UnixTime = 0,
     absolute: bool = False,
 ) -> None:
-    """Ban an address or subnet for `bantime` seconds (0: a day) from now on, or remove a ban.
+    """Bans an IP address or subnet for `bantime` seconds, or removes a ban. A `bantime` of 0 means one day.
 
-    `absolute` means that `bantime` is a Unix time. Existing connections are closed. A second ban of the same subnet
-    replaces the first, even if it is shorter.
+    If `absolute` is true, `bantime` is the Unix time at which the ban ends. Existing connections are closed. A second
+    ban of the same subnet replaces the first, even if it is shorter.
     """
     duration_s = 0
     if command == "add":
@@ -316,13 +323,13 @@ async def setban(
 
 @group.method()
 async def clearbanned(context: Context) -> None:
-    """Lift all bans."""
+    """Removes all bans."""
     await context.ask(ClearBans())
 
 
 @group.method()
 def listbanned(context: Context) -> list[BanView]:
-    """The current bans."""
+    """Returns the banned IP addresses and subnets."""
     now = context.clock.now()
     return [
         BanView(
@@ -337,17 +344,19 @@ def listbanned(context: Context) -> list[BanView]:
 
 
 def version_number(version: str) -> int:
-    """A version as Bitcoin Core counts: 10203 for 1.2.3."""
+    """Convert a version string to Bitcoin Core's numeric form, for example 1.2.3 to 10203."""
     major, minor, patch = (int(part) for part in version.split(".")[:3])
     return 10_000 * major + 100 * minor + patch
 
 
 def _network_view(name: DialledNetwork, proxy: str) -> NetworkView:
+    """Describe one address type. Onion addresses are reachable only if a proxy is set."""
     is_reachable = name != "onion" or proxy != ""
     return NetworkView(name=name, limited=not is_reachable, reachable=is_reachable, proxy=proxy)
 
 
 def _endpoint(context: Context, node: PeerText) -> Endpoint:
+    """Parse a peer address, with the network's default port. Raises RpcError if it is invalid."""
     try:
         return Endpoint.parse(node, context.spec.p2p_port or None)
     except AddressError as error:
@@ -355,6 +364,7 @@ def _endpoint(context: Context, node: PeerText) -> Endpoint:
 
 
 def _relayed_endpoint(node: PeerText) -> RelayedEndpoint:
+    """Parse the multiaddr of a peer behind a relay. Raises RpcError if it is invalid."""
     try:
         return RelayedEndpoint.parse(node)
     except AddressError as error:

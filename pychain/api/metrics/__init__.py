@@ -1,1 +1,1 @@
-"""Metrics: counts since the process started (`meters`), and their Prometheus format (`exposition`)."""
+"""Prometheus metrics. `families` collects the values, and `exposition` serves them at /metrics."""

@@ -1,8 +1,7 @@
-"""The Prometheus endpoint: the node's state and its meters as metric families.
+"""The Prometheus endpoint.
 
-The families are collected at one moment, in about a millisecond; the text is encoded on a thread. The library is
-imported only here, since loading it takes longer than everything else that a node without Prometheus does at its
-start.
+All values are collected at one moment, in about a millisecond, and are then encoded on a worker thread. This module is
+imported at the first scrape, because loading the Prometheus library would dominate the node's startup time.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ class Exposition:
         self._counters = counters
 
     async def serve(self, request: Request) -> Response:
-        """Answer in OpenMetrics if the client accepts it, as Prometheus does, else in the plain text format."""
+        """Answer a scrape in OpenMetrics if the client accepts it, as Prometheus does, and in plain text otherwise."""
         encode, content_type = choose_encoder(request.headers.get(b"accept", b"").decode("latin-1"))
         machine = self._context.machine
         gathered = _Gathered([*families(self._context, self._counters), *machine.process_metrics()])
@@ -38,7 +37,7 @@ class Exposition:
 
 @dataclass(frozen=True, eq=False)
 class _Gathered(Collector):
-    """Families already collected, with the interface of a registry that the encoders need."""
+    """Presents already collected metrics through the registry interface that the encoders expect."""
 
     metrics: list[Metric]
 

@@ -1,4 +1,4 @@
-"""The metric families of a node, by the naming rules of Prometheus: base units, `_total` for counters."""
+"""The node's metric families. Their names follow Prometheus conventions: base units, and `_total` for counters."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from pychain.p2p.messages import type_name
 from pychain.p2p.peer import Traffic
 
 MAX_WORKERS_SHOWN = 100
-"""Workers shown singly, those with the highest rates: miners choose their names, and each is a handful of series."""
+"""Only this many of the fastest workers get their own series, because miners can invent any number of worker names."""
 
 
 def families(context: Context, counters: Counters) -> Iterator[Metric]:
-    """All families, with their current values."""
+    """Yield all metric families of the node, with their current values."""
     yield from _chain(context)
     yield from _peers(context)
     yield from _mempool(context)
@@ -42,6 +42,7 @@ def families(context: Context, counters: Counters) -> Iterator[Metric]:
 
 
 def _chain(context: Context) -> Iterator[Metric]:
+    """Yield the metrics for the build, the tip, sync progress and reorganisations."""
     queries, events = context.queries, context.events
     tip, sync = queries.tip, queries.sync()
     about = {
@@ -59,7 +60,7 @@ def _chain(context: Context) -> Iterator[Metric]:
     yield _gauge("pychain_sync_progress_ratio", "Share of the best header's work that is connected.", sync.progress)
     yield _gauge("pychain_syncing", "1 while the tip is well behind the best header.", sync.behind)
     if (left := context.forecast.seconds_left()) is not None:
-        yield _gauge("pychain_sync_remaining_seconds", "Until the best header, at the last minute's speed.", left)
+        yield _gauge("pychain_sync_remaining_seconds", "Estimated time until the node is synced.", left)
     yield _gauge("pychain_blocks_in_flight", "Blocks requested from peers and not yet received.", sync.in_flight)
     yield _gauge("pychain_blocks_verifying", "Blocks under verification.", sync.verifying)
     yield _counter("pychain_blocks_connected", "Blocks that joined the active chain.", events.connected)
@@ -73,6 +74,7 @@ def _chain(context: Context) -> Iterator[Metric]:
 
 
 def _peers(context: Context) -> Iterator[Metric]:
+    """Yield the metrics for peer connections, traffic and bans."""
     queries = context.queries
     peers = GaugeMetricFamily("pychain_peers", "Peers whose handshake is complete.", labels=["direction"])
     ready = [peer for peer in queries.peers() if peer.hello is not None]
@@ -92,16 +94,17 @@ def _peers(context: Context) -> Iterator[Metric]:
     yield transferred
     yield messages
     refused = context.machine.refused_connections
-    yield _counter("pychain_peer_connections_refused", "Connections closed because there was no room.", refused)
+    yield _counter("pychain_peer_connections_refused", "Connections closed because no slot was free.", refused)
     yield _gauge("pychain_known_addresses", "Known addresses of nodes.", queries.known_addresses())
     yield _gauge("pychain_banned_networks", "Current bans.", len(queries.bans(context.clock.now())))
 
 
 def _mempool(context: Context) -> Iterator[Metric]:
+    """Yield the metrics for the mempool."""
     mempool, events = context.queries.mempool, context.events
     yield _gauge("pychain_mempool_transfers", "Transfers in the mempool.", len(mempool))
-    yield _gauge("pychain_mempool_bytes", "Their bytes.", mempool.bytes)
-    yield _gauge("pychain_mempool_fees", "Their fees, in base units.", mempool.fees)
+    yield _gauge("pychain_mempool_bytes", "Total size of the transfers in the mempool.", mempool.bytes)
+    yield _gauge("pychain_mempool_fees", "Total fees of the transfers in the mempool, in base units.", mempool.fees)
     yield _gauge("pychain_mempool_limit_bytes", "Bytes that the mempool may hold.", mempool.limits.max_bytes)
     yield _counter("pychain_transfers_accepted", "Transfers that entered the mempool.", events.accepted)
     dropped = CounterMetricFamily(
@@ -112,6 +115,7 @@ def _mempool(context: Context) -> Iterator[Metric]:
 
 
 def _work(context: Context) -> Iterator[Metric]:
+    """Yield the histograms for verification, commits, turns and event loop lag."""
     meters = context.machine.meters
     checks = HistogramMetricFamily("pychain_verify_seconds", "Verification jobs on threads.", labels=["kind"])
     _observe(checks, ["blocks"], meters.block_checks, NS)
@@ -128,6 +132,7 @@ def _work(context: Context) -> Iterator[Metric]:
 
 
 def _mining(context: Context) -> Iterator[Metric]:
+    """Yield the metrics for the built-in miner and the network's hash rate."""
     miner = context.machine.miner
     yield _gauge("pychain_mining_threads", "Threads that mine.", miner.threads if miner.template is not None else 0)
     yield _gauge("pychain_mining_hashes_per_second", "This node's hash rate.", miner.hash_rate())
@@ -137,6 +142,7 @@ def _mining(context: Context) -> Iterator[Metric]:
 
 
 def _stratum(server: Stratum, now_ns: int) -> Iterator[Metric]:
+    """Yield the metrics for the Stratum server and its fastest workers."""
     total = server.registry.total
     yield _gauge("pychain_stratum_connections", "Connections of miners.", len(server.sessions))
     shares = CounterMetricFamily("pychain_stratum_shares", "Shares by result.", labels=["result"])
@@ -161,6 +167,7 @@ def _stratum(server: Stratum, now_ns: int) -> Iterator[Metric]:
 
 
 def _api(context: Context, counters: Counters) -> Iterator[Metric]:
+    """Yield the metrics for API calls, HTTP connections and event listeners."""
     calls = context.calls
     durations = HistogramMetricFamily(
         "pychain_api_request_seconds", "API calls and reads until the answer was ready.", labels=["method"]
@@ -187,10 +194,12 @@ def _counter(name: str, text: str, value: float) -> Metric:
 
 
 def _add(family: CounterMetricFamily, counts: Mapping[str, int]) -> None:
+    """Add one series to `family` for each label and its count."""
     for label, count in counts.items():
         family.add_metric([label], count)
 
 
 def _observe(family: HistogramMetricFamily, labels: list[str], distribution: Distribution, unit: int) -> None:
+    """Add a histogram to `family` as one series, dividing its bounds and sum by `unit`."""
     buckets = [("+Inf" if bound is None else str(bound / unit), count) for bound, count in distribution.cumulative()]
     family.add_metric(labels, buckets=buckets, sum_value=distribution.total / unit)

@@ -1,6 +1,6 @@
-"""Descriptions of the methods, built from their definitions: for `help` in a terminal, and as the page docs/api.md.
+"""Generates the text of `help` and the page docs/api.md from the definitions of the methods.
 
-Rewrite the page after a change with `python -m pychain.api > docs/api.md`.
+After a change, regenerate the page with `python -m pychain.api > docs/api.md`.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ _INTRODUCTION = """# The node's API
 
 <!-- Written by `python -m pychain.api > docs/api.md` from the methods' definitions; a test checks it. -->
 
-A node serves JSON-RPC over HTTP on one port, on loopback unless `api_host` says otherwise. `ready.json` in its data
-directory has the port, `.cookie` a user and password for local programs:
+A node serves JSON-RPC over HTTP on one port. It listens on loopback unless you set `api_host`. In its data directory,
+`ready.json` contains the port, and `.cookie` contains a user name and password for local programs:
 
     curl --user "$(cat DATADIR/.cookie)" --header 'content-type: application/json' \\
         --data '{"jsonrpc": "2.0", "id": 1, "method": "getblockcount"}' http://127.0.0.1:33701/rpc
 
-`pychain rpc METHOD [ARGS]` does the same and finds the port and the cookie itself.
+`pychain rpc METHOD [ARGS]` makes such a call, and finds the port and the cookie for you.
 
-- `POST /rpc`; [http.md](http.md) describes access, and what else is on the port. `POST /` is for clients of Bitcoin
-  Core, such as `bitcoin-cli`: see [the differences](#differences-from-bitcoin-core).
+- Send calls to `POST /rpc`. [http.md](http.md) describes access control and the other routes. Clients of Bitcoin Core,
+  such as `bitcoin-cli`, use `POST /` (see [the differences](#differences-from-bitcoin-core)).
 - Requests with `"jsonrpc": "2.0"` follow that specification, including batches and notifications. Any other request is
   served as Bitcoin Core serves its 1.x clients: the answer has both `result` and `error`, and the HTTP status is 500
   for an error (404 for an unknown method, 400 for an invalid request).
@@ -34,16 +34,16 @@ directory has the port, `.cookie` a user and password for local programs:
   Unix seconds.
 - Amounts are integers in base units, 100,000,000 per coin. Above 2^53 (90 million coins) they need a JSON parser with
   64-bit integers: JavaScript's `JSON.parse` and others that read numbers as floating-point lose the last digits.
-- A batch has at most 1,000 calls; they are executed one after the other. Each call of a longer one gets an error.
-  A batch of over 4,000 gets a single error."""
+- A batch can have up to 1,000 calls, which are executed in order. In a longer batch, every call gets an error.
+  A batch of more than 4,000 calls gets a single error."""
 
 
 _CORE = """## Differences from Bitcoin Core
 
-`POST /` serves the same methods as `POST /rpc`, in Core's form where that differs. A wrong number of parameters is
-answered with -1 and the method's help, `help` for an unknown method is a result, and a batch without calls gets an
-empty list. The `version` of `getnetworkinfo` is that of Core 27, whose `warnings` are one text, as here. These fields
-exist only at `/`:
+`POST /` serves the same methods as `POST /rpc`, but follows Bitcoin Core's format more closely. A wrong number of
+parameters returns error -1 with the method's help. `help` for an unknown method returns a result instead of an error,
+and an empty batch returns an empty list. `getnetworkinfo` reports the `version` of Core 27, because that is the last
+version in which `warnings` is a single string, as it is here. These fields exist only at `/`:
 
 - `getblockchaininfo`: `size_on_disk`, the bytes of the block files.
 - `getblockheader`: `nTx`, which is 0 if the block is not stored.
@@ -104,7 +104,7 @@ program that was written for Core.
 
 
 def overview_text(groups: Iterable[Group], methods: Mapping[str, Method]) -> str:
-    """All methods by group, one line each."""
+    """Returns the output of `help`: the signature of each available method, listed by group."""
     blocks = []
     for group in groups:
         lines = [method.signature for method in group.methods if method.name in methods]
@@ -114,7 +114,7 @@ def overview_text(groups: Iterable[Group], methods: Mapping[str, Method]) -> str
 
 
 def method_text(method: Method) -> str:
-    """One method, as text for a terminal."""
+    """Returns the plain-text help for one method, with its parameters, result, errors and an example."""
     parts = [method.signature, _joined(method)]
     if method.parameters:
         parts.append("\n".join(["Parameters", *(f"  {_parameter(each)}" for each in method.parameters)]))
@@ -126,7 +126,7 @@ def method_text(method: Method) -> str:
 
 
 def page(groups: Iterable[Group]) -> str:
-    """The whole of docs/api.md."""
+    """Returns the Markdown text of docs/api.md."""
     parts = [_INTRODUCTION, _codes(), _CORE]
     for group in groups:
         parts.append(f"## {group.title}")
@@ -135,7 +135,7 @@ def page(groups: Iterable[Group]) -> str:
 
 
 def method_markdown(method: Method) -> str:
-    """One method as a section of the page."""
+    """Returns the Markdown section for one method in docs/api.md."""
     parts = [f"### {method.name}", f"`{method.signature}`", _joined(method)]
     if method.parameters:
         table = ["| parameter | type | default | |", "|---|---|---|---|"]
@@ -156,13 +156,13 @@ def method_markdown(method: Method) -> str:
 
 
 def _codes() -> str:
-    """The table of error codes."""
+    """Returns the Markdown table of the errors that any call may return."""
     meanings = {
         Code.PARSE_ERROR: "the body is not JSON",
-        Code.INVALID_REQUEST: "JSON, but not a request",
+        Code.INVALID_REQUEST: "the body is JSON, but not a JSON-RPC request",
         Code.METHOD_NOT_FOUND: "the method is unknown",
-        Code.INVALID_PARAMS: "parameters are missing, or too many",
-        Code.INTERNAL_ERROR: "a bug; the node's log has the traceback",
+        Code.INVALID_PARAMS: "required parameters are missing, or there are too many parameters",
+        Code.INTERNAL_ERROR: "the node has a bug, and its log has the traceback",
         Code.TYPE_ERROR: "a parameter has the wrong JSON type",
         Code.INVALID_PARAMETER: "a parameter is out of range, or has an unknown name",
         Code.MISC_ERROR: "anything else, such as a node that is stopping or a failing disk",
@@ -172,26 +172,31 @@ def _codes() -> str:
 
 
 def _joined(method: Method) -> str:
+    """Returns a method's summary followed by its description."""
     return f"{method.summary}\n\n{method.description}" if method.description else method.summary
 
 
 def _parameter(parameter: Parameter) -> str:
+    """Format a parameter as one line of help."""
     needed = "required" if parameter.required else f"default {_json(parameter.default)}"
     words = [f"{parameter.name}: {type_text(parameter.type)}, {needed}", meaning(parameter.type)]
     return "; ".join(word for word in words if word)
 
 
 def _result(row: Row) -> str:
+    """Format a result field as one line of help."""
     where = f"{row.path}: " if row.path else ""
     return where + row.type + (f"; {row.meaning}" if row.meaning else "")
 
 
 def _command(method: Method) -> str:
+    """Returns the `pychain rpc` command line for a method's example."""
     words = (each if isinstance(each, str) else f"'{_json(each)}'" for each in method.example)
     return " ".join(["pychain rpc", method.name, *words])
 
 
 def _cell(text: str) -> str:
+    """Escape text for a cell of a Markdown table."""
     return text.replace("|", "\\|")
 
 

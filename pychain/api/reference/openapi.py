@@ -1,4 +1,4 @@
-"""The OpenAPI 3.1 document, built from the endpoints' definitions."""
+"""Generates the OpenAPI 3.1 document from the definitions of the REST endpoints."""
 
 from __future__ import annotations
 
@@ -20,27 +20,28 @@ _PROBLEMS = {
     "400": "A parameter is out of range, malformed or unknown.",
     "401": "Reads need a password (`api_open_reads = false`), and it is missing or wrong.",
     "403": "The request's Host is not allowed.",
-    "404": "The requested thing does not exist.",
+    "404": "The requested resource does not exist.",
     "429": "Too many requests.",
-    "503": "The node is stopping, too busy, or its disk fails.",
+    "503": "The node is stopping, is too busy, or cannot read its disk.",
 }
-"""Answers of any endpoint besides its result; 401, 403 and 429 are a line of text."""
+"""The error responses that any endpoint can return. The bodies of 401, 403 and 429 are plain text."""
 _TEXT_PROBLEMS = ("401", "403", "429")
 
 
 def examples(spec: ChainSpec) -> dict[str, str]:
-    """Example parameters by name that work on any node of a network: those of genesis."""
+    """Returns example values by parameter name. They refer to genesis, so they work on every node of the network."""
     genesis = spec.genesis.transactions[0]
     key = spec.allocations[0][0] if spec.allocations else genesis.recipient
     return {"block": "tip", "txid": hash_hex(genesis.txid), "address": encode_address(spec.hrp, key), "q": "0"}
 
 
 def document(resources: Iterable[Resources], given: Mapping[str, str]) -> dict[str, Any]:
-    """The description of the endpoints; `given` has example values by parameter name."""
+    """Build the OpenAPI document for these resources. `given` maps parameter names to example values."""
     sections = tuple(resources)
     endpoints = [(section, endpoint) for section in sections for endpoint in section.endpoints]
     types = [endpoint.method.result for _, endpoint in endpoints]
     parameters = [each.type for _, endpoint in endpoints for each in endpoint.method.parameters]
+    # All schemas are generated in one call, so that they share their components. The list is then split up again.
     (*described, problem), components = schemas_of([*types, *parameters, *VIEWS, ResetEvent, ProblemView])
     results, by_parameter, events = described[: len(types)], iter(described[len(types) :]), described[-len(VIEWS) - 1 :]
     paths: dict[str, dict[str, Any]] = {
@@ -82,6 +83,7 @@ def document(resources: Iterable[Resources], given: Mapping[str, str]) -> dict[s
 def _parameter(
     endpoint: Endpoint, parameter: Parameter, schema: dict[str, Any], given: Mapping[str, str]
 ) -> dict[str, Any]:
+    """Build the OpenAPI object for one parameter, with its example from `given` if there is one."""
     return {
         "name": parameter.name,
         "in": "path" if parameter.name == endpoint.in_path else "query",
@@ -92,10 +94,12 @@ def _parameter(
 
 
 def _answer(description: str, schema: dict[str, Any], content_type: str = JSON_MEDIA) -> dict[str, Any]:
+    """Build an OpenAPI response object."""
     return {"description": description, "content": {content_type: {"schema": schema}}}
 
 
 def _problems(problem: dict[str, Any]) -> dict[str, Any]:
+    """Build the error responses that all endpoints share. `problem` is the schema of a JSON error."""
     return {
         status: _answer(text, {"type": "string"}, "text/plain") if status in _TEXT_PROBLEMS else _answer(text, problem)
         for status, text in _PROBLEMS.items()
@@ -103,19 +107,20 @@ def _problems(problem: dict[str, Any]) -> dict[str, Any]:
 
 
 def _events(event: dict[str, Any], problem: dict[str, Any]) -> dict[str, Any]:
+    """Build the OpenAPI operation for the event stream."""
     return {
         "operationId": "events",
         "tags": ["Events"],
-        "summary": "The node's events, as server-sent events.",
+        "summary": "Streams the node's events as server-sent events.",
         "description": "Each event has an `id`, its kind in `event`, and one JSON document in `data`. A listener that "
-        "reconnects with the id of its last event gets those since then; if they are no longer kept, an event "
-        "`reset` comes first, and the state must be read again. The stream begins with an id, which the response also "
-        "has as its header Last-Event-ID. Comments keep the connection alive.",
+        "reconnects with the id of its last event receives the events that it missed. If they are no longer kept, it "
+        "receives a `reset` event and must read the state again. The stream begins with an id, which is also in the "
+        "response header Last-Event-ID. Comment lines keep the connection alive.",
         "parameters": [
             {
                 "name": "types",
                 "in": "query",
-                "description": "Kinds, separated by commas; default: all.",
+                "description": "The kinds of event to receive, separated by commas. The default is all kinds.",
                 "style": "form",
                 "explode": False,
                 "schema": {"type": "array", "items": {"enum": list(KINDS)}, "minItems": 1},
@@ -123,7 +128,7 @@ def _events(event: dict[str, Any], problem: dict[str, Any]) -> dict[str, Any]:
             {
                 "name": "last_event_id",
                 "in": "query",
-                "description": "Like the header Last-Event-ID, which has precedence.",
+                "description": "Resume after this event. The header Last-Event-ID takes precedence.",
                 "schema": {"type": "string"},
             },
         ],
@@ -135,7 +140,7 @@ def _events(event: dict[str, Any], problem: dict[str, Any]) -> dict[str, Any]:
 
 
 def _sent(event: dict[str, Any]) -> dict[str, Any]:
-    """An event with its fields, as OpenAPI 3.2 describes those of a stream."""
+    """Build the schema of one server-sent event whose data has the schema `event`, in the style of OpenAPI 3.2."""
     return {
         "type": "object",
         "properties": {

@@ -14,7 +14,7 @@ OPENRPC_VERSION = "1.3.2"
 
 
 def document(methods: Mapping[str, Method]) -> dict[str, Any]:
-    """The description of a table of methods."""
+    """Build the OpenRPC document for a table of methods."""
     listed = list(methods.values())
     types = [method.result for method in listed]
     types += [parameter.type for method in listed for parameter in method.parameters]
@@ -36,6 +36,7 @@ def document(methods: Mapping[str, Method]) -> dict[str, Any]:
 
 
 def _method(method: Method, result: Schema, parameters: Iterator[Schema]) -> dict[str, Any]:
+    """Build the OpenRPC object for one method. Consumes one schema from `parameters` for each of its parameters."""
     described: dict[str, Any] = {
         "name": method.name,
         "tags": [{"name": method.group}],
@@ -51,6 +52,7 @@ def _method(method: Method, result: Schema, parameters: Iterator[Schema]) -> dic
 
 
 def _parameter(parameter: Parameter, schema: Schema) -> dict[str, Any]:
+    """Build the OpenRPC object for one parameter."""
     return {
         "name": parameter.name,
         "required": parameter.required,

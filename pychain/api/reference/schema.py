@@ -1,4 +1,4 @@
-"""Types as text: the JSON form of a parameter or a result, and its meaning."""
+"""Describes the types of parameters and results in words, for `help` and docs/api.md."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _SIMPLE: dict[type[Info], str] = {
 
 
 class Row(NamedTuple):
-    """One value: its path in the result (`tx[].txid`; empty for the whole), its type, its meaning."""
+    """One row in the documentation of a result. `path` is like `tx[].txid`, and is empty for the result as a whole."""
 
     path: str
     type: str
@@ -27,23 +27,24 @@ class Row(NamedTuple):
 
 
 def type_text(annotation: Any) -> str:
-    """A type in a few words: `integer`, `list of string`, `object or string`."""
+    """Returns the JSON type of an annotation in words, such as `integer`, `list of string` or `object or string`."""
     return _text(inspect.type_info(annotation))
 
 
 def meaning(annotation: Any) -> str:
-    """The description in a type, and its bounds."""
+    """Returns the description and the range that are attached to an annotation."""
     return _meaning(inspect.type_info(annotation))
 
 
 def rows(annotation: Any) -> Iterator[Row]:
-    """The values of a result, objects field by field."""
+    """Yield a row for the result as a whole, and then a row for each nested field."""
     info = inspect.type_info(annotation)
     yield Row("", _text(info), _meaning(info))
     yield from dict.fromkeys(_fields(info, ""))  # fields that two kinds of object share are listed once
 
 
 def _fields(info: Info, path: str) -> Iterator[Row]:
+    """Yield a row for each field nested in a type, with `path` as the prefix of its path."""
     info = _plain(info)
     if isinstance(info, inspect.UnionType):
         for option in info.types:
@@ -63,6 +64,7 @@ def _fields(info: Info, path: str) -> Iterator[Row]:
 
 
 def _text(info: Info) -> str:
+    """Returns the JSON type in words."""
     info = _plain(info)
     match info:
         case inspect.UnionType():
@@ -80,6 +82,7 @@ def _text(info: Info) -> str:
 
 
 def _meaning(info: Info) -> str:
+    """Join a type's description, its docstring and its integer range with semicolons."""
     parts = []
     if isinstance(info, inspect.Metadata):
         parts.append(str((info.extra_json_schema or {}).get("description", "")))
@@ -95,8 +98,10 @@ def _meaning(info: Info) -> str:
 
 
 def _doc(info: inspect.StructType) -> str:
+    """Returns a Struct's docstring as one line."""
     return " ".join((info.cls.__doc__ or "").split())
 
 
 def _plain(info: Info) -> Info:
+    """Returns the type without its `Annotated` metadata."""
     return info.type if isinstance(info, inspect.Metadata) else info

@@ -1,4 +1,4 @@
-"""JSON Schemas of typed definitions, for both machine-readable descriptions (OpenAPI, OpenRPC)."""
+"""Generates the JSON Schemas for the OpenAPI and OpenRPC documents."""
 
 from __future__ import annotations
 
@@ -13,14 +13,16 @@ Schema = dict[str, Any]
 
 
 def schemas_of(types: Sequence[Any]) -> tuple[list[Schema], dict[str, Schema]]:
-    """The schema of each type, and the components that they refer to."""
+    """Returns the JSON Schema of each type, and the shared components that the schemas refer to."""
     schemas, components = msgspec.json.schema_components(types, ref_template="#/components/schemas/{name}")
     return list(schemas), components
 
 
 def parameter_schema(parameter: Parameter, schema: Schema) -> Schema:
-    """The schema of a given parameter: an optional one has its default, and does not allow null, which means "not
-    given"."""
+    """Returns a parameter's schema.
+
+    For an optional parameter, adds the default and removes null, which means absent.
+    """
     described = dict(schema)
     if not parameter.required and parameter.default is not None:
         described["default"] = parameter.default

@@ -1,5 +1,5 @@
-"""REST: read-only resources under /api/v1, from typed functions like the methods of JSON-RPC.
+"""The read-only REST resources under /api/v1, defined by typed functions like the JSON-RPC methods.
 
-`endpoint` turns functions into endpoints and serves them, `chain`, `ledger` and `network` are those functions,
-`openapi` describes them.
+Each module holds the resources of one topic. `api.endpoint` serves them, `api.site` lists them, and
+`api.reference.openapi` documents them.
 """

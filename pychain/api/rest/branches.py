@@ -1,4 +1,4 @@
-"""The branches of the chain as resources: the block tree, its tips, reorganisations."""
+"""REST resources for the block tree, its tips and past reorganisations."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ from pychain.node.queries import BranchStatus, Queries
 branches = Resources("Branches")
 
 MAX_TREE_BLOCKS = 2_000
-"""Blocks in a tree; beyond it the oldest are left out."""
+"""The number of blocks at which no more side-branch blocks are added to a tree."""
 LATEST = 3
-"""Heights below the tip that every tree shows."""
+"""The number of heights below the tip that every tree shows."""
 TIPS_A_HEIGHT = 16
-"""The search for older forks looks at this many tips for each height that is wanted."""
+"""The search for older forks examines this many tips for each requested height."""
 
 
 class TreeBlock(Struct, kw_only=True):
-    """A block of the tree. `status` is that of the block itself, in the words for tips (see `getchaintips`)."""
+    """A block in the tree. `status` describes this block, with the values that `getchaintips` uses for tips."""
 
     hash: HashHex
     previousblockhash: HashHex | UnsetType = UNSET
@@ -40,39 +40,40 @@ class TreeBlock(Struct, kw_only=True):
 
 
 class TreeView(Struct, kw_only=True):
-    """The upper part of the block tree, all branches, from the lowest height up."""
+    """The most recent part of the block tree with all its branches, lowest height first."""
 
     tip: HashHex
     blocks: list[TreeBlock]
 
 
 class PastReorg(ReorgEvent, kw_only=True):
-    """A reorganisation, as in the event `reorg`, and when the node told of it."""
+    """A past reorganisation, with the fields of the `reorg` event and the time at which it happened."""
 
     time: UnixTime
 
 
 @branches.get("/tips")
 def tips(context: Context) -> list[ChainTipView]:
-    """The ends of all branches, the active one first."""
+    """Returns the tips of all branches, starting with the active chain."""
     return blockchain.getchaintips(context)
 
 
 @branches.get("/tree")
 def tree(
     context: Context,
-    depth: Annotated[int, Meta(ge=1, le=500, description="heights below the tip")] = 50,
+    depth: Annotated[int, Meta(ge=1, le=500, description="how many heights below the tip to include")] = 50,
     forks: Annotated[
-        bool, Meta(description="leave out the heights without branches, so that older forks are among them")
+        bool, Meta(description="skip heights without side branches, to make room for older forks")
     ] = False,
 ) -> TreeView:
-    """The upper part of the block tree with all its branches, for drawing it."""
+    """Returns the most recent part of the block tree with all its branches, for drawing."""
     queries = context.queries
     tip = queries.tip
     heights = _forked(queries, depth) if forks else range(max(0, tip.height - depth), tip.height + 1)
     floor = heights[0]
     active = [queries.at(height) for height in heights]
     found = {each.hash: each for each in active if each is not None}
+    # Walk down each side branch until it reaches its fork point, the lowest height or a block that we already have.
     for end in islice(queries.other_tips(floor), MAX_TREE_BLOCKS):
         entry, lowest = end.entry, max(floor, end.entry.height - end.branch_length + 1)
         above = range(entry.height, tip.height, -1)
@@ -99,8 +100,10 @@ def _block(queries: Queries, entry: Entry) -> TreeBlock:
 
 
 def _forked(queries: Queries, count: int) -> list[int]:
-    """About so many heights: the latest, and those of the highest branches, each with the block where it begins and the
-    height after its end."""
+    """Choose about `count` heights to draw: the newest heights, and those that the highest side branches span.
+
+    Each branch includes its fork point and one height beyond its tip.
+    """
     tip = queries.tip
     wanted = set(range(max(0, tip.height - LATEST), tip.height + 1))
     for end in islice(queries.other_tips(), count * TIPS_A_HEIGHT):
@@ -114,7 +117,7 @@ def _forked(queries: Queries, count: int) -> list[int]:
 
 @branches.get("/reorgs")
 def reorgs(context: Context) -> list[PastReorg]:
-    """The last reorganisations since the node started, newest first, at most a hundred."""
+    """Returns up to 100 recent reorganisations since the node started, newest first."""
     return [
         PastReorg(**structs.asdict(reorg_view(change, fork)), time=time)
         for time, change, fork in reversed(context.records.reorganisations)

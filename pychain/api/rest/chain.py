@@ -1,4 +1,4 @@
-"""The chain as resources: blocks, and data for charts."""
+"""REST resources for blocks, headers and chart data."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ chain = Resources("Chain")
 BlockName = Annotated[
     str, Meta(pattern="^([0-9]{1,10}|[0-9A-Fa-f]{64}|tip)$", description="a height, a hash, or `tip`")
 ]
-Offset = Annotated[int, Meta(ge=0, le=10_000_000, description="how many to skip")]
+Offset = Annotated[int, Meta(ge=0, le=10_000_000, description="the number of transactions to skip")]
 Reward = Annotated[int, Meta(ge=0, description="base units that the coinbase claims, fees included")]
 
 
@@ -58,7 +58,10 @@ class BlockSummary(Struct, kw_only=True):
 
 
 class BlockPage(Struct, kw_only=True):
-    """Blocks of the active chain, newest first. `next` is the `before` of the page after it, null on the last."""
+    """A page of the active chain, newest first.
+
+    Pass `next` as `before` for the next page. It is null on the last page.
+    """
 
     blocks: list[BlockSummary]
     next: Height | None
@@ -67,24 +70,27 @@ class BlockPage(Struct, kw_only=True):
 class HeaderDetail(HeaderView, kw_only=True):
     """A header. `interval` is missing for genesis."""
 
-    interval: Annotated[int, Meta(description="seconds since its parent, by their own times")] | UnsetType = UNSET
+    interval: Annotated[int, Meta(description="its timestamp minus its parent's, in seconds")] | UnsetType = UNSET
 
 
 class BlockDetail(HeaderDetail, kw_only=True):
-    """A block with a page of its transactions. `next` is the `offset` of the page after it, null on the last."""
+    """A block with a page of transactions. Pass `next` as `offset` for the next page. It is null on the last page."""
 
     size: Bytes
     miner: Address
     reward: Reward
-    fees: Annotated[int, Meta(ge=0, description="base units that its transfers pay together")]
+    fees: Annotated[int, Meta(ge=0, description="the total fees of its transfers, in base units")]
     transactions: Count
     tx: list[TransferView | CoinbaseView]
     next: Offset | None
 
 
 class Sample(Struct, kw_only=True):
-    """One point: the block at a height, and the mean over the blocks since the point before it. Transactions, size and
-    fees are the block's own, and missing if it is not stored."""
+    """One point of a chart.
+
+    `interval` and `hashrate` are averages since the previous point. The other fields describe the block at `height`.
+    `transactions`, `size` and `fees` need `contents` and a stored block.
+    """
 
     height: Height
     time: UnixTime
@@ -108,7 +114,7 @@ async def blocks(
     before: Annotated[int, Meta(ge=0, description="only blocks below this height")] | None = None,
     limit: Annotated[int, Meta(ge=1, le=50)] = 20,
 ) -> BlockPage:
-    """Blocks of the active chain, newest first."""
+    """Returns a page of blocks from the active chain, newest first."""
     queries = context.queries
     tip = queries.tip
     top = tip.height if before is None else min(tip.height, before - 1)
@@ -124,9 +130,9 @@ async def block(
     context: Context,
     block: BlockName,
     offset: Offset = 0,
-    limit: Annotated[int, Meta(ge=0, le=1_000, description="transactions in the answer")] = 100,
+    limit: Annotated[int, Meta(ge=0, le=1_000, description="the maximum number of transactions to return")] = 100,
 ) -> BlockDetail:
-    """A block of any branch, by hash or by its height in the active chain, with its transactions."""
+    """Returns a block with a page of its transactions. Give a hash on any branch, or a height in the active chain."""
     entry = entry_of(context, block)
     raw = await body(context, entry)
     header, hrp = _header(context, entry), context.spec.hrp
@@ -135,13 +141,13 @@ async def block(
 
 @chain.get("/block/{block}/raw", media=BYTES_MEDIA, errors=BLOCK_UNKNOWN, example=("0",))
 async def raw_block(context: Context, block: BlockName) -> bytes:
-    """A block's bytes, as nodes send them."""
+    """Returns a serialised block."""
     return await body(context, entry_of(context, block))
 
 
 @chain.get("/header/{block}", errors=BLOCK_UNKNOWN, example=("0",))
 def header(context: Context, block: BlockName) -> HeaderDetail:
-    """A block's header and its position in the chain; known before the block's body arrives."""
+    """Returns a block's header and its position in the chain, even if the block has not been downloaded."""
     return _header(context, entry_of(context, block))
 
 
@@ -149,14 +155,14 @@ def header(context: Context, block: BlockName) -> HeaderDetail:
 async def series(
     context: Context,
     points: Annotated[int, Meta(ge=2, le=300)] = 100,
-    blocks: Annotated[int, Meta(ge=1, description="only this many of the last blocks; default: all")] | None = None,
-    contents: Annotated[bool, Meta(description="with transactions, sizes and fees")] = False,
+    blocks: Annotated[int, Meta(ge=1, description="the number of recent blocks to cover, by default all")]
+    | None = None,
+    contents: Annotated[bool, Meta(description="include transaction counts, sizes and fees")] = False,
 ) -> Series:
-    """Difficulty, block interval and hash rate over time, for charts."""
+    """Returns the difficulty, block interval and hash rate at evenly spaced heights, for charts."""
     tip = context.queries.tip
-    first = (
-        1 if blocks is None else max(1, tip.height - blocks)
-    )  # the time of genesis does not tell how long block 1 took
+    # Start at block 1 at the earliest, because the genesis timestamp does not show when mining began.
+    first = 1 if blocks is None else max(1, tip.height - blocks)
     count = min(points, tip.height - first + 1)
     heights = dict.fromkeys(first + (tip.height - first) * each // max(1, count - 1) for each in range(count))
     entries = [tip.ancestor(height) for height in heights]
@@ -171,7 +177,7 @@ async def series(
 
 
 def entry_of(context: Context, name: BlockName) -> Entry:
-    """The block in a path."""
+    """Returns the block tree entry for a height, a hash or `tip`. Raises RpcError if the block is unknown."""
     queries = context.queries
     if name == "tip":
         return queries.tip
@@ -182,6 +188,7 @@ def entry_of(context: Context, name: BlockName) -> Entry:
 
 
 async def _summary(context: Context, entry: Entry) -> BlockSummary:
+    """Build a block's row in a list. Fields that need the body are left out if it is not stored."""
     content = await context.contents.of(entry)
     summary = BlockSummary(
         hash=hash_hex(entry.hash),
@@ -198,6 +205,7 @@ async def _summary(context: Context, entry: Entry) -> BlockSummary:
 
 
 def _header(context: Context, entry: Entry) -> HeaderDetail:
+    """Build a header's view, including the seconds since its parent."""
     view = HeaderDetail(**structs.asdict(header_view(context.queries, entry)))
     if entry.parent is not None:
         view.interval = entry.header.time - entry.parent.header.time
@@ -205,7 +213,7 @@ def _header(context: Context, entry: Entry) -> HeaderDetail:
 
 
 def _detail(hrp: str, header: HeaderDetail, raw: bytes, offset: int, limit: int) -> BlockDetail:
-    """Reads nothing of the node: it may run on a thread."""
+    """Decode a block and build its view with one page of transactions. Safe to run on a worker thread."""
     block = decode_block(raw)
     shown = [block.transaction(position) for position in range(block.count)[offset : offset + limit]]
     end = offset + len(shown)
@@ -224,6 +232,7 @@ def _detail(hrp: str, header: HeaderDetail, raw: bytes, offset: int, limit: int)
 
 
 def _sample(entry: Entry, before: Entry) -> Sample:
+    """Build the chart point for `entry`, with the averages since its ancestor `before`."""
     blocks = entry.height - before.height
     elapsed = max(entry.header.time - before.header.time, 0)
     return Sample(

@@ -1,4 +1,4 @@
-"""Search for pasted text: a height, a hash, a transaction's id, an address, or a part of one."""
+"""The REST search, which accepts a height, or a whole or abbreviated block hash, txid or address."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ find = Resources("Search")
 
 MAX_HEIGHT_DIGITS = 10
 _HEIGHT = re.compile(r"#?([0-9]+|[0-9]{1,3}(?:[,.'_\u2019][0-9]{3})+)")
-"""As people write and programs show them: 12345, 12,345, 12.345, 12'345, #12345."""
+"""Matches heights in common notations: 12345, 12,345, 12.345, 12'345 and #12345."""
 _HEX = re.compile(r"[0-9a-f]*")
 _GAP = re.compile(r"\u2026|\.{2,3}")
-"""What stands for the middle of a shortened name."""
+"""Matches the ellipsis in an abbreviated hash or address."""
 
 
 class Match(Struct, kw_only=True):
@@ -38,23 +38,23 @@ class Match(Struct, kw_only=True):
 
 
 class Found(Struct, kw_only=True):
-    """The result: the only match and its fields, `several` for a part of many names, or `nothing`."""
+    """A search result. `kind` is the type of the single match, `several` if there are more, or `nothing`."""
 
     kind: Literal["block", "transaction", "account", "several", "nothing"]
     hash: HashHex | UnsetType = UNSET
     height: Height | UnsetType = UNSET
     txid: HashHex | UnsetType = UNSET
     address: Address | UnsetType = UNSET
-    matches: Annotated[list[Match], Meta(description="some of them, if there are several")] | UnsetType = UNSET
+    matches: Annotated[list[Match], Meta(description="up to 8 matches, if there are several")] | UnsetType = UNSET
 
 
 @find.get("/search", settled=True, example=("0",))
 async def search(context: Context, q: Annotated[str, Meta(max_length=256, description="the text to find")]) -> Found:
-    """Find the block, transaction or account of a height, a hash, a transaction's id, an address, or a part of one.
+    """Finds a block, transaction or account by its height, hash, txid or address.
 
-    Spaces, quotes, `0x` and separators of thousands are ignored. Parts are at least four characters from the beginning
-    of a name, or a name without its middle (`3f9a...07c2`). Among transactions, parts find those of the mempool and of
-    the last thousand blocks.
+    Spaces, quotes, `0x` and thousands separators are ignored. You can abbreviate a hash or address to its first four or
+    more characters, or leave out its middle (`3f9a...07c2`). An abbreviated txid is searched only in the mempool and
+    the last 1,000 blocks.
     """
     text = pasted(q)
     height = _HEIGHT.fullmatch(text)
@@ -71,10 +71,12 @@ async def search(context: Context, q: Annotated[str, Meta(max_length=256, descri
 
 
 def _at(context: Context, digits: str) -> Entry | None:
+    """Returns the active block at the height written in `digits`, or None if there is no such block."""
     return context.queries.at(int(digits)) if len(digits) <= MAX_HEIGHT_DIGITS else None
 
 
 def _by_hash(context: Context, wanted: bytes) -> list[Match]:
+    """Returns the block or transaction with exactly this hash, as a list of at most one match."""
     queries = context.queries
     entry = queries.entry(wanted)
     if entry is not None:
@@ -84,6 +86,7 @@ def _by_hash(context: Context, wanted: bytes) -> list[Match]:
 
 
 async def _by_part(context: Context, name: str) -> list[Match]:
+    """Returns the blocks, transactions or accounts that match an abbreviated hash or address."""
     beginning, *ends = _GAP.split(name, maxsplit=1)
     part = Part(beginning, "".join(ends))
     if _HEX.fullmatch(part.beginning + part.end):
@@ -95,6 +98,7 @@ async def _by_part(context: Context, name: str) -> list[Match]:
 
 
 def _found(matches: list[Match]) -> Found:
+    """Build the search result for zero, one or several matches."""
     if not matches:
         return Found(kind="nothing")
     if len(matches) > 1:

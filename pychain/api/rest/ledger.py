@@ -1,4 +1,4 @@
-"""Transactions and accounts as resources: in blocks, in the mempool, and by address."""
+"""REST resources for transactions, accounts and the mempool."""
 
 from __future__ import annotations
 
@@ -31,12 +31,15 @@ ledger = Resources("Transactions and accounts")
 NO_TRANSACTION = {Code.INVALID_ADDRESS_OR_KEY: "no such transaction"}
 SVG_MEDIA = "image/svg+xml"
 MAX_PENDING_SHOWN = 10_000
-"""How far pages go into the mempool; nobody reads further, and selecting the best of many costs time."""
+"""The highest offset into the mempool. Deeper pages are rarely wanted and are expensive to select."""
 
 
 class HistoryPage(Struct, kw_only=True):
-    """Transactions of an account, newest first. `next` is the `before` of the page after it, null on the last. `pruned`
-    are left out, since their blocks are no longer stored here."""
+    """A page of an account's transactions, newest first.
+
+    Pass `next` as `before` for the next page. It is null on the last page. `pruned` counts the transactions that are
+    left out because their blocks are pruned.
+    """
 
     transactions: list[HistoryView]
     pruned: Count
@@ -71,14 +74,14 @@ class RichList(Struct, kw_only=True):
 
 
 class ProjectedBlock(Struct, kw_only=True):
-    """A block to come, as a miner would select it from this mempool now."""
+    """A future block, as a miner would select it from the current mempool."""
 
     transfers: Count
     bytes: Bytes
     fees: Amount
     minfeerate: FeeRate
     maxfeerate: FeeRate
-    seconds: Annotated[float, Meta(ge=0, description="mean time until it comes, if blocks come as they did recently")]
+    seconds: Annotated[float, Meta(ge=0, description="expected seconds until this block, at the recent block rate")]
 
 
 class FeeBand(Struct, kw_only=True):
@@ -98,15 +101,20 @@ class PendingTransfer(PendingView, kw_only=True):
 
 
 class WaitingTransfer(PendingTransfer, kw_only=True):
-    """A transfer in the mempool, and when it may be mined if blocks come as they did recently."""
+    """A transfer in the mempool, with an estimate of when it will be mined."""
 
-    projectedblock: Annotated[int | None, Meta(description="1 for the next block, null if it is none of the next ones")]
-    seconds: Annotated[float | None, Meta(description="mean time until that block")]
+    projectedblock: Annotated[
+        int | None, Meta(description="1 for the next block, or null if it is not in the next eight")
+    ]
+    seconds: Annotated[float | None, Meta(description="expected seconds until that block")]
 
 
 class MempoolView(MempoolInfo, kw_only=True):
-    """The mempool, highest fee rates first. `bands` have doubling fee rates, the lowest first; `projected` are the next
-    blocks, at most eight."""
+    """The mempool, with its transfers ordered by fee rate, highest first.
+
+    `bands` is a histogram whose fee rates double from band to band, lowest first. `projected` lists up to eight future
+    blocks.
+    """
 
     bands: list[FeeBand]
     projected: list[ProjectedBlock]
@@ -117,10 +125,10 @@ class MempoolView(MempoolInfo, kw_only=True):
 async def tx(
     context: Context, txid: HashHex, include_dropped: bool = False
 ) -> TransferView | DroppedTransfer | CoinbaseView:
-    """A transaction of the mempool (`confirmations` 0) or of the active chain, with its position there.
+    """Returns a transaction from the mempool (with 0 `confirmations`) or the active chain, and its position.
 
-    A transfer that left the mempool without being mined is remembered for a while: `include_dropped` shows it, with
-    `confirmations` -1, and in `dropped` the reason.
+    With `include_dropped`, it also finds a transfer that recently left the mempool without being mined. Such a transfer
+    has -1 `confirmations` and the reason in `dropped`.
     """
     wanted = parse_hash_hex(txid)
     dropped = context.records.find_dropped(wanted) if include_dropped else None
@@ -133,7 +141,7 @@ async def tx(
 
 @ledger.get("/tx/{txid}/raw", media=BYTES_MEDIA, errors=NO_TRANSACTION, settled=True, example=("00" * 32,))
 async def raw_tx(context: Context, txid: HashHex) -> bytes:
-    """A transaction's bytes, as nodes send them."""
+    """Returns a serialised transaction."""
     dropped = context.records.find_dropped(parse_hash_hex(txid))
     if dropped is not None:
         return dropped.transfer.raw
@@ -144,7 +152,7 @@ async def raw_tx(context: Context, txid: HashHex) -> bytes:
 
 @ledger.get("/account/{address}", errors=NO_ADDRESS, settled=True, example=("dpyc1...",))
 def account(context: Context, address: Address) -> AccountView:
-    """An account's balance, and the sequence (nonce) of its next transfer. An address that was never paid has zeros."""
+    """Returns an account's balance and next sequence (nonce). An address that has never been paid has zeros."""
     return accounts.getaccount(context, address)
 
 
@@ -156,10 +164,10 @@ async def history(
     limit: Annotated[int, Meta(ge=1, le=MAX_HISTORY)] = 25,
     include_pending: bool = False,
 ) -> HistoryPage:
-    """An account's transactions in the active chain, newest first: sent, received and mined.
+    """Returns an account's sent, received and mined transactions in the active chain, newest first.
 
-    `include_pending` puts pending transfers in front of the first page, beyond `limit`: all that the account sends, and
-    the last thousand that it receives. They have 0 confirmations, and may never be mined.
+    With `include_pending`, the first page starts with all pending transfers from the account and the newest 1,000 to
+    it. They do not count against `limit`. They have 0 confirmations and may never be mined.
     """
 
     def page(views: list[HistoryView], pruned: int) -> HistoryPage:
@@ -172,14 +180,17 @@ async def history(
 
 @ledger.get("/account/{address}/qr", media=SVG_MEDIA, errors=NO_ADDRESS, example=("dpyc1...",))
 async def address_code(context: Context, address: Address) -> bytes:
-    """An address as a QR code, in SVG: black on white, in capitals, which take less room in the code."""
+    """Returns an address as a black-on-white QR code in SVG.
+
+    It is encoded in upper case, which makes the code smaller.
+    """
     text = encode_address(context.spec.hrp, key_of(context, address)).upper()
     return await context.backend.aside(lambda: qr_code(text))
 
 
 @ledger.get("/accounts")
 async def richest(context: Context, limit: Annotated[int, Meta(ge=1, le=MAX_RICHEST)] = 100) -> RichList:
-    """The richest accounts. The list is made when it is requested and kept for a while, longer on large chains."""
+    """Returns the accounts with the highest balances. The list is cached, and for longer on large chains."""
     found = await context.richest.ranking()
     hrp = context.spec.hrp
     return RichList(
@@ -195,7 +206,7 @@ async def mempool_view(
     offset: Annotated[int, Meta(ge=0, le=MAX_PENDING_SHOWN)] = 0,
     limit: Annotated[int, Meta(ge=0, le=500)] = 100,
 ) -> MempoolView:
-    """The transfers in the mempool, highest fee rates first, and their sizes by fee rate."""
+    """Returns a page of the mempool, highest fee rate first, with a fee histogram and the projected blocks."""
     info = mempool.getmempoolinfo(context)
     projected = _projected(await context.projection.blocks(), context.projection.interval_s())
     entries = list(context.queries.mempool.entries())
@@ -204,7 +215,7 @@ async def mempool_view(
 
 @ledger.get("/mempool/{txid}", errors=NOT_PENDING, settled=True, example=("00" * 32,))
 async def waiting(context: Context, txid: HashHex) -> WaitingTransfer:
-    """A transfer in the mempool, and when it may be mined."""
+    """Returns a transfer in the mempool, with an estimate of when it will be mined."""
     pending = context.queries.pending.get(parse_hash_hex(txid))
     if pending is None:
         raise not_found("Transaction not in mempool")
@@ -217,6 +228,7 @@ async def waiting(context: Context, txid: HashHex) -> WaitingTransfer:
 
 
 def _projected(blocks: Sequence[Projected], interval_s: float) -> list[ProjectedBlock]:
+    """Convert projected blocks into views, expecting one block every `interval_s` seconds."""
     return [
         ProjectedBlock(
             transfers=block.transfers,
@@ -238,7 +250,7 @@ def _mempool(
     offset: int,
     limit: int,
 ) -> MempoolView:
-    """Reads nothing that the node changes: it may run on a thread."""
+    """Build the mempool's view with its fee histogram and one page of transfers. Safe to run on a worker thread."""
     best = heapq.nlargest(offset + limit, entries, key=lambda each: each.rate)[offset:]
     bands: dict[int, FeeBand] = {}
     for pending in entries:
@@ -258,6 +270,7 @@ def _mempool(
 
 
 async def _dropped(context: Context, dropped: Dropped) -> DroppedTransfer:
+    """Build the view of a dropped transfer, including the txid of its replacement if there is one."""
     view = transaction_view(context.spec.hrp, dropped.transfer)
     found = DroppedTransfer(**structs.asdict(view), dropped=dropped.reason, droppedtime=dropped.time)
     found.confirmations = -1

@@ -1,4 +1,4 @@
-"""The node and the network as resources: status, peers, mining."""
+"""REST resources for the node's status, peers and mining."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ surroundings = Resources("Node and network")
 
 
 class SyncView(Struct, kw_only=True):
-    """The node's sync. While it is `behind`, transfers are not accepted and nothing is mined."""
+    """The node's sync progress. While `behind` is true, the node accepts no transfers and does not mine."""
 
     behind: bool
     progress: Share
-    seconds_left: Annotated[int | None, Meta(description="seconds until the best header, at the last minute's speed")]
+    seconds_left: Annotated[int | None, Meta(description="estimated seconds until the node is synced, null if unknown")]
     headers: Height
     blocks: Height
     in_flight: Count
@@ -39,23 +39,23 @@ class SyncView(Struct, kw_only=True):
 
 
 class Connections(Struct, kw_only=True):
-    """Peers whose handshake is complete."""
+    """The number of peers that have completed the handshake."""
 
     inbound: Count
     outbound: Count
 
 
 class Development(Struct, kw_only=True):
-    """Facts that only development networks have. time: the node's clock, which may be shifted."""
+    """Status fields that only development networks have. `time` is the node's clock, which may be shifted or frozen."""
 
-    name: Annotated[str, Meta(description="tells the nodes of one machine apart: the name of the data directory")]
+    name: Annotated[str, Meta(description="the name of the data directory, which identifies the node locally")]
     time: UnixTime
     automine: AutomineView
-    payee: Annotated[Address, Meta(description="who is paid by blocks that name nobody")]
+    payee: Annotated[Address, Meta(description="the default recipient of block rewards")]
 
 
 class Status(Struct, kw_only=True):
-    """A node at a glance."""
+    """A summary of the node's state."""
 
     version: str
     network: str
@@ -76,13 +76,13 @@ class Status(Struct, kw_only=True):
     mempool: MempoolInfo
     mining: bool
     hashespersec: float
-    warnings: Annotated[list[str], Meta(description="what the operator should look at")]
+    warnings: Annotated[list[str], Meta(description="problems that need the operator's attention")]
     development: Development | UnsetType = UNSET
 
 
 @surroundings.get("/status")
 def status(context: Context) -> Status:
-    """The node at a glance: tip, sync, peers, mempool, mining."""
+    """Returns a summary of the node's tip, sync progress, peers, mempool and mining."""
     queries, spec = context.queries, context.spec
     tip, sync = queries.tip, queries.sync()
     network_info, mining_info = network.getnetworkinfo(context), mining.getmininginfo(context)
@@ -131,23 +131,23 @@ def _development(context: Context) -> Development:
 
 @surroundings.get("/peers")
 def peers(context: Context) -> list[PeerView]:
-    """All connections: direction, traffic, latency."""
+    """Returns the state, traffic and latency of every peer connection."""
     return network.getpeerinfo(context)
 
 
 @surroundings.get("/network")
 def network_view(context: Context) -> NetworkInfo:
-    """This node in the network."""
+    """Returns the node's version, addresses and connection counts."""
     return network.getnetworkinfo(context)
 
 
 @surroundings.get("/mining/stratum")
 def stratum(context: Context) -> StratumInfo:
-    """The Stratum miners and their shares."""
+    """Returns the Stratum miners and their shares."""
     return context.stratum_info()
 
 
 @surroundings.get("/mining")
 def mining_view(context: Context) -> MiningInfo:
-    """The node's own mining, and the network's."""
+    """Returns the difficulty, the estimated network hash rate and the state of this node's miner."""
     return mining.getmininginfo(context)

@@ -15,7 +15,7 @@ RESOURCES = (surroundings, chain, branches, ledger, find)
 
 
 def by_prefix(resources: Iterable[Resources]) -> dict[str, list[Endpoint]]:
-    """Endpoints by the beginning of their paths, the most specific first."""
+    """Group endpoints by path prefix. Within a group, the endpoint with the longest suffix comes first."""
     found: dict[str, list[Endpoint]] = {}
     for section in resources:
         for endpoint in section.endpoints:

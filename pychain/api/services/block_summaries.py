@@ -1,4 +1,4 @@
-"""A cache of block summaries, since lists of recent blocks are requested again and again."""
+"""Caches block summaries, because lists of recent blocks are requested repeatedly."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from pychain.api.views.blocks import BlockContent, block_content
 from pychain.ledger.tree import Entry
 
 MAX_CONTENTS = 4_096
-"""Summaries in the cache, a megabyte or two."""
+"""The maximum number of cached summaries, a megabyte or two."""
 
 
 class BlockContents:
-    """One per node."""
+    """An LRU cache of block summaries, keyed by block hash."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._known: OrderedDict[bytes, BlockContent] = OrderedDict()
 
     async def of(self, entry: Entry) -> BlockContent | None:
-        """A block's summary; None if its body is not stored."""
+        """Returns a block's summary, reading the block on a cache miss. Returns None if its body is not stored."""
         known = self._known.get(entry.hash)
         if known is not None:
             self._known.move_to_end(entry.hash)

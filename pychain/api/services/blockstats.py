@@ -1,4 +1,4 @@
-"""Statistics of one block: its transfers' fees, amounts and sizes."""
+"""Computes the fee, amount and size statistics for `getblockstats`."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ _PERCENTILES = (10, 25, 50, 75, 90)
 
 
 class BlockStats(Struct, kw_only=True):
-    """Like Core's getblockstats: the requested statistics. Sizes and fees cover the transfers without the coinbase,
-    zero if there are none; `feerate_percentiles` are at 10, 25, 50, 75 and 90 % of their bytes."""
+    """The requested statistics, as in Bitcoin Core.
+
+    Sizes and fees exclude the coinbase, and are zero for a block without transfers. `feerate_percentiles` are the 10th,
+    25th, 50th, 75th and 90th percentiles, weighted by size.
+    """
 
     blockhash: HashHex | UnsetType = UNSET
     height: Height | UnsetType = UNSET
@@ -45,7 +48,7 @@ class BlockStats(Struct, kw_only=True):
 
 
 def block_stats(spec: ChainSpec, raw: bytes, height: int, median_time: int) -> BlockStats:
-    """All statistics of a valid block."""
+    """Compute all statistics of a valid serialised block."""
     block = decode_block(raw)
     transfers = [each for each in block.transactions if isinstance(each, Transfer)]
     fees = sorted(transfer.fee for transfer in transfers)
@@ -78,7 +81,7 @@ def block_stats(spec: ChainSpec, raw: bytes, height: int, median_time: int) -> B
 
 
 def _median(ordered: Sequence[int]) -> int:
-    """The middle, or the rounded-down mean of the two middles (as Core)."""
+    """Returns the median of sorted values, rounded down as in Bitcoin Core, or 0 if there are no values."""
     if not ordered:
         return 0
     half = len(ordered) // 2
@@ -86,7 +89,7 @@ def _median(ordered: Sequence[int]) -> int:
 
 
 def _percentiles(rates: Sequence[tuple[int, int]], total_size: int) -> list[int]:
-    """The rate (first of each pair, ascending) of the transfer in which each share of the bytes is reached."""
+    """Returns the size-weighted fee rate percentiles. `rates` holds (fee rate, size) pairs in ascending order."""
     found: list[int] = []
     size = 0
     for rate, bytes_ in rates:

@@ -1,4 +1,4 @@
-"""`maxfeerate`: the caller's own limit, so that a slip of the fee does not cost a fortune."""
+"""The `maxfeerate` parameter, which protects callers from paying a huge fee by mistake."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from pychain.ledger.pending import fee_rate
 MaxFeeRate = Annotated[
     float | str | bool | None,
     Meta(
-        description="the highest fee rate to accept, in coins per kilobyte as in Core; 0 and null for no limit. True, "
-        "which old clients send here to allow high fees, means null, and false the default"
+        description="the highest fee rate to accept, in coins per kilobyte as in Bitcoin Core, or 0 or null for no "
+        "limit. For old clients that send `allowhighfees` here, true means no limit and false means the default"
     ),
 ]
 DEFAULT_MAX_FEE_RATE = 0.1
-"""Coins per kilobyte, as in Core: some thousand times what an ordinary transfer pays."""
+"""In coins per kilobyte, as in Bitcoin Core. It is thousands of times the rate of an ordinary transfer."""
 EXCEEDED = "max-fee-exceeded"
 
 
 def check_fee_rate(transfer: Transfer, limit: MaxFeeRate) -> None:
-    """Raise an error if a transfer pays more than its sender wants."""
+    """Raise RpcError if the transfer's fee rate exceeds `limit`, or if the limit is invalid."""
     highest = _base_units(limit)
     rate = fee_rate(transfer)
     if highest and rate > highest:
@@ -39,7 +39,7 @@ def check_fee_rate(transfer: Transfer, limit: MaxFeeRate) -> None:
 
 @lru_cache(64, typed=True)  # nearly all calls have the same limit, and 1.0 is not True
 def _base_units(limit: MaxFeeRate) -> int:
-    """The limit in base units per kilobyte, 0 for none."""
+    """Convert `maxfeerate` to base units per kilobyte, where 0 means no limit. Raises RpcError if it is invalid."""
     if limit is None or limit is True:
         return 0
     if limit is False:
@@ -49,5 +49,5 @@ def _base_units(limit: MaxFeeRate) -> int:
     except DecodeError as error:
         raise out_of_range(f"maxfeerate: {error}") from None
     if rate >= COIN:
-        raise out_of_range("maxfeerate is below 1 coin per kilobyte: it is in coins, not in base units")
+        raise out_of_range("maxfeerate must be below 1 coin per kilobyte: it is in coins, not in base units")
     return rate

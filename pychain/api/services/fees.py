@@ -1,8 +1,8 @@
-"""Fee suggestions of a running node, from its recent blocks and its mempool.
+"""Estimates fee rates from recent blocks and the mempool.
 
-Rates are base units per 1,000 bytes. The estimate for a target of N blocks is the higher of two: the rate that would
-have been mined within N blocks, whenever in the recent past it was sent; and the rate that has less than N blocks of
-the mempool ahead of it. This is arithmetic on the past, not a forecast.
+Rates are in base units per 1,000 bytes. The estimate for a target of N blocks is the higher of two rates. The first
+would have been mined within N blocks at any point in the recent past. The second leaves less than N blocks of the
+mempool ahead of the transfer. Neither predicts future demand.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from pychain.consensus.upgrades import rules_at
 from pychain.ledger.pending import Pending, fee_rate
 
 FRESH_NS = seconds(2)
-"""How long one scan of the mempool is used: sorting a full one takes a while on a thread."""
+"""How long a scan of the mempool is reused, because sorting a full mempool is slow."""
 WINDOW = 24
-"""Recent blocks that count."""
+"""The number of recent blocks that an estimate considers."""
 FULL_PERCENT = 90
 """A block less full than this had room for everyone who paid the relay fee."""
 CHEAPEST_PERCENT = 5
-"""The cheapest part of a full block is skipped: those transfers may be the miner's own."""
+"""The cheapest part of a full block is ignored, because these transfers may be the miner's own."""
 
 
 class Offer(NamedTuple):
@@ -35,7 +35,7 @@ class Offer(NamedTuple):
 
 
 def block_floor(block: Block, max_block_bytes: int, relay_fee: int) -> int:
-    """The lowest rate that got a transfer into a block."""
+    """Returns the fee rate that was needed to get into a block, which is `relay_fee` if the block was not full."""
     offers = sorted(Offer(fee_rate(each), len(each.raw)) for each in block.transactions if isinstance(each, Transfer))
     if len(block.raw) * 100 < max_block_bytes * FULL_PERCENT:
         return relay_fee
@@ -48,18 +48,21 @@ def block_floor(block: Block, max_block_bytes: int, relay_fee: int) -> int:
 
 
 def recent_rate(floors: Sequence[int], target: int, relay_fee: int) -> int:
-    """The lowest rate that was always mined within `target` blocks; `floors` are those of consecutive blocks."""
+    """Returns the lowest fee rate that would have been mined in every run of `target` consecutive blocks.
+
+    floors: the fee rate that each recent block required, in chain order.
+    """
     runs = range(max(1, len(floors) - target + 1)) if floors else ()
     return max((min(floors[start : start + target]) for start in runs), default=relay_fee)
 
 
 def offers_of(pending: Sequence[Pending]) -> list[Offer]:
-    """The pending transfers, highest rate first."""
+    """Returns the fee rate and size of each pending transfer, highest rate first."""
     return sorted((Offer(each.rate, len(each.transfer.raw)) for each in pending), reverse=True)
 
 
 def overtaking_rate(offers: Sequence[Offer], room: int, relay_fee: int) -> int:
-    """The rate at which less than `room` bytes are ahead; `offers` are sorted, highest rate first."""
+    """Returns the fee rate needed to have at most `room` bytes of `offers` ahead. `offers` is sorted highest first."""
     for offer in offers:
         room -= offer.size
         if room < 0:
@@ -68,21 +71,22 @@ def overtaking_rate(offers: Sequence[Offer], room: int, relay_fee: int) -> int:
 
 
 class FeeEstimator:
-    """Caches its results for each block, and its last scan of the mempool."""
+    """Estimates fee rates for one node. It caches each block's minimum rate and the last scan of the mempool."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._floors: dict[bytes, int] = {}
-        """The rates of the last answer's blocks."""
+        """The minimum fee rate of each block in the last estimate, by block hash."""
         self._offers: list[Offer] = []
         self._looked_at: tuple[int, int] | None = None
         """The mempool's revision at the last scan, and the time (monotonic ns)."""
 
     async def rate(self, target: int) -> int:
-        """Base units per 1,000 bytes that a transfer should pay to be mined within `target` blocks."""
+        """Returns the base units per 1,000 bytes that a transfer should pay to be mined within `target` blocks."""
         queries = self._backend.queries
         limits = queries.mempool.limits
         floors = await self._recent_floors()
+        # The mempool may be smaller than `target` blocks, and the transfer has to fit into it as well.
         room = min(target * queries.next_rules.max_block_bytes, limits.max_bytes - TRANSFER_BYTES - MAX_MEMO_BYTES)
         offers = await self._pending()
         return max(
@@ -92,7 +96,7 @@ class FeeEstimator:
         )
 
     async def _recent_floors(self) -> list[int]:
-        """The rates of the last blocks; blocks whose body is no longer stored are skipped."""
+        """Returns the minimum fee rate of each recent block, oldest first. Blocks that are not stored are skipped."""
         queries = self._backend.queries
         tip = queries.tip.height
         entries = [queries.at(height) for height in range(max(1, tip - WINDOW + 1), tip + 1)]
@@ -111,11 +115,13 @@ class FeeEstimator:
         return list(known.values())
 
     async def _floor(self, raw: bytes, height: int) -> int:
+        """Compute the minimum fee rate of a serialised block on a worker thread."""
         queries = self._backend.queries
         max_bytes, relay_fee = rules_at(queries.spec, height).max_block_bytes, queries.mempool.limits.relay_fee
         return await self._backend.aside(lambda: block_floor(decode_block(raw), max_bytes, relay_fee))
 
     async def _pending(self) -> list[Offer]:
+        """Returns the mempool's offers, highest rate first. Rescans if the mempool has changed and the scan is old."""
         mempool, now_ns = self._backend.queries.mempool, self._backend.clock.mono_ns()
         if self._looked_at is not None:
             revision, at_ns = self._looked_at

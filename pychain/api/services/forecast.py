@@ -1,4 +1,4 @@
-"""The remaining time of a sync, estimated from its recent speed."""
+"""Estimates the remaining time of a sync from its recent speed."""
 
 from __future__ import annotations
 
@@ -10,16 +10,18 @@ from pychain.node.events import Event, NewTip
 from pychain.node.queries import SyncState
 
 SAMPLE_NS = NS // 2
-"""Between two samples."""
+"""The minimum time between two samples."""
 SAMPLES = 120
-"""One minute of samples: older speed says little about the rest."""
+"""About one minute of samples. Older speeds are a poor guide to the rest of the sync."""
 MIN_SPAN_NS = 2 * NS
-"""A shorter span is not a useful measure."""
+"""The minimum time that the samples must cover to give an estimate."""
 
 
 class SyncForecast:
-    """Samples the progress at each new tip. Progress is a share of the work, so the estimate assumes that blocks with
-    more work take no longer than others."""
+    """Estimates when the sync will finish, from samples of its progress at new tips.
+
+    Progress is a fraction of the total work, so the estimate assumes that work is connected at a constant rate.
+    """
 
     def __init__(self, state: Callable[[], SyncState], mono_ns: Callable[[], int]) -> None:
         self._state = state
@@ -27,7 +29,7 @@ class SyncForecast:
         self._samples: deque[tuple[int, float]] = deque(maxlen=SAMPLES)
 
     def note(self, event: Event) -> None:
-        """Handle an event of the node."""
+        """Sample the sync progress if the event is a new tip and the last sample is old enough."""
         if not isinstance(event, NewTip):
             return
         now_ns = self._mono_ns()
@@ -35,13 +37,15 @@ class SyncForecast:
             self._samples.append((now_ns, self._state().progress))
 
     def seconds_left(self) -> int | None:
-        """The estimated time until the tip is at the best header; 0 if it is near, None while it is unknown."""
+        """Returns the estimated seconds until the node is synced, 0 if it is synced, or None if there is no
+        estimate.
+        """
         state = self._state()
         if not state.behind:
             return 0
         now_ns = self._mono_ns()
         while self._samples and self._samples[0][1] > state.progress:
-            self._samples.popleft()  # a longer chain became known: the samples were shares of less work
+            self._samples.popleft()  # A longer chain was found, so these fractions refer to a smaller total.
         if not self._samples:
             return None
         since_ns, before = self._samples[0]

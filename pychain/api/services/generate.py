@@ -1,4 +1,4 @@
-"""Blocks on demand: the native search on a thread, which ends if its caller goes away."""
+"""Mines blocks on demand, with a nonce search on a worker thread that stops if its caller is cancelled."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ class Search(NamedTuple):
 
 
 async def search_block(backend: Backend, template: BlockTemplate, recipient: bytes, max_tries: int) -> Search:
-    """Solve a template that pays to a 32-byte key, in the most to return hashes. Cancelling ends the search."""
+    """Mine a template on a worker thread, trying at most `max_tries` hashes. Cancelling the call stops the search.
+
+    recipient: the 32-byte key that the coinbase pays.
+    """
     stop = native.StopFlag()
     try:
         return await backend.aside(lambda: search(backend.entropy, template, recipient, max_tries, stop))
@@ -33,9 +36,10 @@ async def search_block(backend: Backend, template: BlockTemplate, recipient: byt
 def search(
     entropy: Entropy, template: BlockTemplate, recipient: bytes, max_tries: int, stop: native.StopFlag
 ) -> Search:
-    """The search itself, until it finishes or the flag is set."""
+    """Search for a valid nonce until a block is found, `max_tries` hashes are used up, or `stop` is set."""
     tries = 0
     while tries < max_tries and not stop.is_set():
+        # A new random extra changes the merkle root, so each round has a fresh range of nonces.
         coinbase = template.coinbase(recipient, entropy.bytes(MIN_EXTRA_BYTES))
         header = template.header_prefix(coinbase, template.time)
         nonce, done = native.search(header, template.target, 0, min(NONCES, max_tries - tries), stop)

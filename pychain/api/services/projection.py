@@ -1,4 +1,4 @@
-"""The next blocks as miners would make them now, from the mempool alone."""
+"""Projects the next blocks that miners would build from the current mempool."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from pychain.ledger.template import Selection
 
 MAX_BLOCKS = 8
 FRESH_NS = seconds(2)
-"""How long one projection is used: selecting from a full mempool takes a while on a thread."""
+"""How long a projection is reused, because selecting from a full mempool is slow."""
 RECENT_BLOCKS = 24
-"""Blocks whose mean interval tells when the next ones may come."""
+"""The number of recent blocks from which the mean block interval is computed."""
 _SLICE = 2_500
 
 
 class Projected(NamedTuple):
-    """One block to come. Rates are base units per 1,000 bytes."""
+    """One projected block. Rates are in base units per 1,000 bytes."""
 
     transfers: int
     size: int
@@ -29,7 +29,7 @@ class Projected(NamedTuple):
 
 
 class Projection:
-    """One per node; it keeps the last result."""
+    """Computes and caches the projected blocks for one node."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -39,21 +39,21 @@ class Projection:
         """The mempool's revision at the last selection, and its time (monotonic ns)."""
 
     def interval_s(self) -> float:
-        """Mean seconds between the last blocks by their own times; the network's target while there are too few."""
+        """Returns the mean seconds between recent blocks, or the target spacing if the chain is too short."""
         queries = self._backend.queries
         tip = queries.tip
-        blocks = min(RECENT_BLOCKS, tip.height - 1)  # the time of genesis does not tell how long block 1 took
+        blocks = min(RECENT_BLOCKS, tip.height - 1)  # The genesis timestamp does not show when mining began.
         if blocks < 1:
             return float(queries.spec.spacing_s)
         return max(0, tip.header.time - tip.ancestor(tip.height - blocks).header.time) / blocks
 
     async def place(self, txid: bytes) -> int | None:
-        """The number of the block that will have a pending transfer, 1 for the next; None if it is none of them."""
+        """Returns which projected block contains a transfer (1 for the next block), or None if none contains it."""
         await self.blocks()
         return self._places.get(txid)
 
     async def blocks(self) -> list[Projected]:
-        """Up to `MAX_BLOCKS` blocks, the next one first."""
+        """Returns up to `MAX_BLOCKS` projected blocks, the next one first. The result can be `FRESH_NS` out of date."""
         mempool, now_ns = self._backend.queries.mempool, self._backend.clock.mono_ns()
         if self._made is not None:
             revision, at_ns = self._made
@@ -66,7 +66,10 @@ class Projection:
 
 
 def project(entries: Iterable[Pending], max_block_bytes: int) -> tuple[list[Projected], dict[bytes, int]]:
-    """The next blocks by the selection that templates use, and the block's number (from 1) by txid."""
+    """Fill up to `MAX_BLOCKS` blocks with pending transfers, selecting them as block templates do.
+
+    Returns the blocks, and a map from each selected txid to its block's number, starting at 1.
+    """
     queues: dict[bytes, list[Pending]] = {}
     for pending in entries:
         queues.setdefault(pending.transfer.sender, []).append(pending)
@@ -85,6 +88,7 @@ def project(entries: Iterable[Pending], max_block_bytes: int) -> tuple[list[Proj
         size = sum(len(transfer.raw) for transfer in transfers)
         blocks.append(Projected(len(transfers), size, selection.fees, min(rates), max(rates)))
         places.update(dict.fromkeys([transfer.txid for transfer in transfers], len(blocks)))
+        # A selection contains a prefix of each sender's queue, so counting is enough to remove its transfers.
         taken: dict[bytes, int] = {}
         for transfer in transfers:
             taken[transfer.sender] = taken.get(transfer.sender, 0) + 1

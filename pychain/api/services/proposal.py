@@ -1,4 +1,4 @@
-"""Proposals (BIP 23): whether a block would be valid on the tip, apart from its proof of work."""
+"""Checks block proposals (BIP 23): whether a block would be valid on the tip, except for its proof of work."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ from pychain.ledger.tree import Entry
 
 NOT_ON_TIP = "inconclusive-not-best-prevblk"
 _SLICE = 500
-"""Accounts read or transfers applied between two yields: a millisecond or two."""
+"""The number of accounts or transfers processed between two yields, a millisecond or two of work."""
 
 
 async def judge_proposal(backend: Backend, raw: bytes) -> str | None:
-    """None for a valid block, or the reason as in BIP 22: a rule's code, `duplicate...` for a known block, or that it
-    does not follow the tip. Nothing changes."""
+    """Validate a proposed block on the tip without its proof of work, and without changing any state.
+
+    Returns None if it is valid. Otherwise returns a BIP 22 reason: the code of a broken rule, `duplicate...` for a
+    known block, or `NOT_ON_TIP`.
+    """
     try:
         block = await backend.aside(lambda: _verified(backend, raw))
         known = backend.queries.entry(block.hash)
@@ -31,13 +34,17 @@ async def judge_proposal(backend: Backend, raw: bytes) -> str | None:
 
 
 def _known(entry: Entry) -> str:
+    """Returns the BIP 22 reason for a block that the node already knows."""
     if entry.invalid:
         return "duplicate-invalid"
     return "duplicate" if Status.CONNECTED in entry.status else "duplicate-inconclusive"
 
 
 def _verified(backend: Backend, raw: bytes) -> Block:
-    """Levels 1 and 2 without the proof of work, as the next block. It runs on a thread."""
+    """Parse a block for the next height, and check its signatures and other stateless rules, but not its work.
+
+    Runs on a worker thread. Raises RuleError if the block is invalid.
+    """
     spec, height = backend.queries.spec, backend.queries.tip.height + 1
     block = parse_block(spec, raw, height)
     check_body(block)
@@ -49,7 +56,10 @@ def _verified(backend: Backend, raw: bytes) -> Block:
 
 
 async def _judge_on_tip(backend: Backend, block: Block) -> str | None:
-    """Level 3, on the durable state, in slices."""
+    """Check a block against the tip and the committed state, yielding between slices of work.
+
+    Returns None if it is valid, and `NOT_ON_TIP` if its parent is not the tip. Raises RuleError if it is invalid.
+    """
     queries = backend.queries
     tip, rulebook = queries.tip, queries.rulebook
     if block.header.prev_hash != tip.hash:
@@ -63,6 +73,7 @@ async def _judge_on_tip(backend: Backend, block: Block) -> str | None:
     connection = BlockConnection(queries.spec, block, height, AccountLayer(backend.store), matured)
     while not connection.advance(_SLICE):
         await backend.clock.sleep(0)
+        # The store holds the state of one tip only. If the tip moved while we yielded, we would mix two states.
         if queries.tip is not tip:
             return NOT_ON_TIP
     return None

@@ -1,7 +1,7 @@
-"""Past events that the API remembers: reorganisations, and transfers that left the mempool without being mined.
+"""Remembers recent reorganisations, and transfers that left the mempool without being mined.
 
-Both records are bounded, and begin with the process. The node itself stores why it dropped transfers that were
-submitted to it.
+Both records are bounded and are lost at a restart. For transfers that were submitted to this node, the node itself also
+stores why it dropped them.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from pychain.node.events import Event, NewTip, TransferAccepted, TransferDropped
 
 MAX_REORGS = 100
 MAX_DROPPED = 5_000
-"""Transfers, a few megabytes."""
+"""The maximum number of remembered dropped transfers, a few megabytes."""
 MAX_SUCCESSORS = 1_000
-"""Steps from a transfer to the one that took its place in the end: a wallet may raise a fee again and again."""
+"""The maximum length of a chain of replacements to follow. A wallet can bump a fee many times."""
 HISTORY_PAGE = 100
-"""Transactions of an account that are read at a time to find the one with a sequence."""
+"""The page size for searching an account's history for the transfer with a given sequence."""
 
 
 class Reorganisation(NamedTuple):
-    """A change of branch, the wall time at which the node told of it, and the hash of the block where they part."""
+    """A past reorganisation, with its Unix time and the hash of its fork point."""
 
     time: int
     change: NewTip
@@ -40,7 +40,12 @@ class Reorganisation(NamedTuple):
 
 
 class Dropped(Struct):
-    """A transfer that left the mempool: why (a code of `Policy`), when, and the txid that took its place if known."""
+    """A transfer that left the mempool without being mined.
+
+    reason: a `Policy` code.
+    time: the Unix time at which it was dropped.
+    replaced_by: the txid of its replacement, if known.
+    """
 
     transfer: Transfer
     reason: str
@@ -49,17 +54,18 @@ class Dropped(Struct):
 
 
 class Records:
-    """One per node; it listens to the node's events."""
+    """Records the recent reorganisations and dropped transfers of one node from its events."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self.reorganisations: deque[Reorganisation] = deque(maxlen=MAX_REORGS)
-        """Oldest first."""
+        """The recent reorganisations, oldest first."""
         self.dropped: OrderedDict[bytes, Dropped] = OrderedDict()
-        """By txid, oldest first."""
+        """The recently dropped transfers by txid, oldest first."""
         backend.listen(self._note)
 
     def _note(self, event: Event) -> None:
+        """Record a reorganisation or a dropped transfer. Forget a dropped transfer if it returns to the mempool."""
         if isinstance(event, NewTip) and event.disconnected:
             fork = fork_of(event, self._backend.queries)
             self.reorganisations.append(Reorganisation(self._backend.clock.now().wall_s, event, fork))
@@ -74,11 +80,15 @@ class Records:
         self.dropped = OrderedDict((each.transfer.txid, each) for each in dropped)
 
     def find_dropped(self, txid: bytes) -> Dropped | None:
-        """The record of a dropped transfer. One that was submitted here is also found after a restart."""
+        """Returns the record of a dropped transfer, or None.
+
+        Transfers submitted here are found even after a restart.
+        """
         own = self._backend.queries.dropped(txid)
         return self.dropped.get(txid) or (None if own is None else Dropped(own.transfer, own.reason, own.time))
 
     def _drop(self, transfer: Transfer, reason: str) -> None:
+        """Record a dropped transfer, and evict the oldest record if there are too many."""
         dropped = Dropped(transfer, reason, self._backend.clock.now().wall_s)
         if reason == Policy.REPLACED.value:
             dropped.replaced_by = self._pending_at(transfer.sender, transfer.sequence)
@@ -87,14 +97,14 @@ class Records:
             self.dropped.popitem(last=False)
 
     def _pending_at(self, sender: bytes, sequence: int) -> bytes | None:
-        """The pending transfer of an account with a sequence."""
+        """Returns the txid of the sender's pending transfer with this sequence, or None."""
         for pending in self._backend.queries.pending.queue(sender):
             if pending.transfer.sequence == sequence:
                 return pending.transfer.txid
         return None
 
     async def successor(self, txid: bytes) -> bytes | None:
-        """The transfer with the same sender and sequence that is pending or mined in place of a dropped one."""
+        """Returns the txid that finally replaced a dropped transfer, or None if no replacement is known."""
         dropped = self.find_dropped(txid)
         if dropped is None:
             return None
@@ -108,6 +118,7 @@ class Records:
         return dropped.replaced_by
 
     async def _successor_of(self, transfer: Transfer) -> bytes | None:
+        """Returns the txid of the pending or mined transfer with the same sender and sequence, or None."""
         sender, sequence = transfer.sender, transfer.sequence
         queries, read = self._backend.queries, self._backend.read_body
         if sequence >= queries.account(sender).sequence:
@@ -126,7 +137,7 @@ class Records:
 
 
 def _transactions_at(read: Callable[[bytes], bytes | None], places: list[TransactionPlace]) -> list[Transaction]:
-    """Read transactions from their blocks, up to the first block that is pruned. It runs on a thread."""
+    """Read transactions from their blocks, stopping at the first pruned block. Runs on a worker thread."""
     transactions: list[Transaction] = []
     for block_hash, in_block in groupby(places, lambda place: place.block_hash):
         raw = read(block_hash)

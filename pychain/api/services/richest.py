@@ -1,7 +1,7 @@
-"""The richest accounts: a scan of all accounts in small pieces on other threads, kept for a while.
+"""Ranks the richest accounts by scanning the state in small batches on worker threads, and caches the result.
 
-There is no index by balance, which every block would have to update. A scan of five million accounts takes some seconds
-of one thread; the next one begins only after fifty times as long, so that it costs a node two percent at the most.
+There is no index by balance, because every block would have to update it. Scanning five million accounts takes a few
+seconds. The next scan waits fifty times as long, so scans use at most two percent of one core.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from pychain.consensus.state import Account
 
 MAX_RICHEST = 500
 _KEPT = 2 * MAX_RICHEST
-"""Accounts kept during a scan: some of them may have spent their coins at its end."""
+"""A scan keeps extra candidates, because some accounts may spend their coins before it ends."""
 REST = 50
 """The pause after a scan, as a multiple of its duration."""
 MIN_REST_NS = NS
 PAUSE_S = 0.001
-"""Between two pieces: the interpreter runs one thread at a time, and the node comes first."""
+"""The pause between two batches, which leaves the GIL to the node's thread."""
 
 Rich = tuple[int, bytes]
 """A balance and its key."""
@@ -36,7 +36,7 @@ class Ranking(NamedTuple):
 
 
 class Richest:
-    """One per node; it works only when it is asked."""
+    """Computes the ranking of the richest accounts on request, and caches it."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -47,8 +47,10 @@ class Richest:
         self._ended = backend.signal()
 
     async def ranking(self) -> Ranking:
-        """The ranking, scanned again if the tip has moved and the last scan is long ago. Callers during a scan get the
-        last ranking, or wait for the first."""
+        """Returns the ranking. Rescans the state if the tip has moved and the pause after the last scan is over.
+
+        During a scan, other callers get the previous ranking, or wait if there is no ranking yet.
+        """
         while self._is_scanning:
             if self._found is not None:
                 return self._found
@@ -65,11 +67,13 @@ class Richest:
         return self._found
 
     async def _scan(self) -> Ranking:
+        """Scan all accounts, set the earliest time for the next scan, and return the ranking."""
         backend = self._backend
         began_ns, scan = backend.clock.mono_ns(), _Scan(backend.store.scan_accounts())
         while await backend.aside(scan.advance):
             await backend.clock.sleep(PAUSE_S)
         queries = backend.queries
+        # Blocks may have arrived during the scan, so read the candidates' balances again at the current tip.
         keys = [key for _, key in scan.best]
         now = [(account.balance, key) for account, key in zip(backend.store.accounts(keys), keys, strict=True)]
         ended_ns = backend.clock.mono_ns()
@@ -79,7 +83,7 @@ class Richest:
 
 
 class _Scan:
-    """The richest of the accounts seen so far, highest balance first, and their number."""
+    """A scan in progress. `best` holds the richest accounts so far, and `accounts` counts all scanned accounts."""
 
     def __init__(self, pieces: Iterator[Mapping[bytes, Account]]) -> None:
         self._pieces = pieces
@@ -87,7 +91,7 @@ class _Scan:
         self.accounts = 0
 
     def advance(self) -> bool:
-        """Look at the next piece; False at the end. It runs on a thread."""
+        """Scan the next batch of accounts. Returns False if none is left. Runs on a worker thread."""
         piece = next(self._pieces, None)
         if piece is None:
             return False

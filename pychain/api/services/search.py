@@ -1,10 +1,10 @@
-"""Finding blocks, transactions and accounts by a part of their names, with bounded work.
+"""Finds blocks, transactions and accounts by an abbreviated hash or address, with bounded work.
 
-A part is the beginning of a hash or an address, and optionally its end: `3f9a…07c2`, as programs shorten them.
+An abbreviation is a prefix with an optional suffix, such as `3f9a…07c2`.
 
-- Blocks: all headers, in slices between which the node works on.
-- Transactions: those of the mempool, and of the last blocks. The index of older ones is by whole ids.
-- Accounts: those with an entry in the state. Its order is that of the keys, and so of the addresses.
+- Blocks: all headers are searched, in slices so that the node keeps running.
+- Transactions: only the mempool and recent blocks are searched, because the index supports only whole txids.
+- Accounts: the state is ordered by key, so an address prefix selects a range of it.
 """
 
 from __future__ import annotations
@@ -23,46 +23,47 @@ from pychain.ledger.tree import Entry
 
 MIN_HEX_DIGITS = 4
 MIN_ADDRESS_CHARACTERS = 4
-"""After the network's prefix and the 1."""
+"""The minimum length of an address prefix, not counting the network's prefix and the separator 1."""
 MAX_MATCHES = 8
 HEADERS_A_SLICE = 100_000
-"""A millisecond or two."""
+"""The number of headers searched between two yields, a millisecond or two of work."""
 RECENT_BLOCKS = 1_000
 RECENT_TRANSACTIONS = 100_000
-"""In the last blocks together: 3 MB of ids."""
+"""The approximate limit on cached txids of recent blocks, about 3 MB."""
 BLOCKS_A_READ = 32
 MAX_CANDIDATES = 64
-"""Hashes that are compared as text, since only whole bytes are searched for."""
+"""The maximum number of byte-level matches that are then compared as hex, which checks any odd digit."""
 
 
 class Part(NamedTuple):
-    """The beginning and the end of a name in lower case; the end may be empty."""
+    """An abbreviated hash or address, as a lower-case prefix and a suffix that may be empty."""
 
     beginning: str
     end: str
 
     def fits(self, name: str) -> bool:
+        """Returns True if `name` has this prefix and suffix."""
         return name.startswith(self.beginning) and name.endswith(self.end)
 
     @property
     def whole_bytes(self) -> tuple[bytes, int]:
-        """Raw bytes that every hash has which fits, and their offset. Hex shows a hash reversed."""
-        if len(self.end) >= MIN_HEX_DIGITS:  # proof of work makes all beginnings alike
+        """The bytes that every matching hash contains, and their offset in it. Hex shows hashes in reverse order."""
+        if len(self.end) >= MIN_HEX_DIGITS:  # Prefer the suffix, because block hashes all start with zeros.
             return bytes.fromhex(self.end[len(self.end) % 2 :])[::-1], 0
         begins = bytes.fromhex(self.beginning[: len(self.beginning) // 2 * 2])[::-1]
         return begins, HASH_BYTES - len(begins)
 
 
 class Finder:
-    """One per node; it keeps the ids of the last blocks' transactions."""
+    """Searches one node by abbreviated hashes and addresses. It caches the txids of recent blocks."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._recent: dict[bytes, bytes] = {}
-        """Block hash -> joined txids, newest block first."""
+        """Maps the hashes of recent blocks to their concatenated txids, newest block first."""
 
     async def blocks(self, part: Part) -> list[Entry]:
-        """Up to `MAX_MATCHES` blocks of any branch."""
+        """Returns up to `MAX_MATCHES` blocks on any branch whose hashes match."""
         queries, clock = self._backend.queries, self._backend.clock
         found: list[Entry] = []
         for stop in range(queries.known_headers, 0, -HEADERS_A_SLICE):
@@ -75,8 +76,8 @@ class Finder:
         return found[:MAX_MATCHES]
 
     async def transactions(self, part: Part) -> list[bytes]:
-        """Up to `MAX_MATCHES` txids."""
-        await settled(self._backend)  # here, since the caller may have waited for something else since its beginning
+        """Returns up to `MAX_MATCHES` matching txids from the mempool and recent blocks."""
+        await settled(self._backend)  # The caller may have awaited something since its own check.
         pending = list(self._backend.queries.mempool.entries())
         await self._follow_tip()
         mined = list(self._recent.values())
@@ -90,7 +91,7 @@ class Finder:
         return await self._backend.aside(search)
 
     async def accounts(self, part: Part) -> list[str]:
-        """Up to `MAX_MATCHES` addresses."""
+        """Returns up to `MAX_MATCHES` matching addresses of accounts in the state."""
         hrp = self._backend.queries.spec.hrp
         if len(part.beginning) < len(hrp) + 1 + MIN_ADDRESS_CHARACTERS:
             return []
@@ -107,7 +108,7 @@ class Finder:
         return await self._backend.aside(search)
 
     async def _follow_tip(self) -> None:
-        """Read the ids of the last blocks that are new here, some blocks at a time."""
+        """Update the cache of recent txids to the current tip, reading uncached blocks in batches."""
         entry: Entry | None = self._backend.queries.tip
         recent: dict[bytes, bytes] = {}
         size = 0
@@ -124,6 +125,6 @@ class Finder:
         self._recent = recent
 
     def _txids(self, hashes: list[bytes]) -> dict[bytes, bytes]:
-        """The joined txids of stored blocks. It runs on a thread."""
+        """Returns the concatenated txids of each stored block, by block hash. Runs on a worker thread."""
         raws = {block_hash: self._backend.read_body(block_hash) for block_hash in hashes}
         return {block_hash: decode_block(raw).txids for block_hash, raw in raws.items() if raw is not None}

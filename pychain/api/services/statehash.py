@@ -1,7 +1,7 @@
-"""The state as one hash: over all accounts, so the same on every node with the same tip.
+"""Hashes the whole account state. All nodes with the same tip get the same hash.
 
-SHA-256 over the accounts in the order of their keys, each as `32 key | u64 balance | u64 sequence`, little-endian:
-what Bitcoin Core's `gettxoutsetinfo` does for unspent outputs. The coins are added up on the way.
+The hash is SHA-256 over the accounts in key order, each encoded as `32 key | u64 balance | u64 sequence` in
+little-endian. The balances are summed in the same pass. Bitcoin Core's `gettxoutsetinfo` does this for its UTXO set.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from pychain.ledger.store import Store
 
 _ACCOUNT = struct.Struct("<32sQQ")
 _PREFIXES = 256
-"""The accounts are read by the first byte of their keys: a part of them at a time is sorted in memory."""
+"""Accounts are read in groups by the first byte of their key, so that only one group is sorted in memory at a time."""
 _PREFIXES_A_PIECE = 8
 PAUSE_S = 0.0
-"""Between two pieces: the node comes first."""
+"""The pause between two batches. 0 only yields to the node."""
 MAX_SCANS = 20
-"""A chain that moves during each of so many scans is not at rest."""
+"""The number of scans to attempt before giving up because the tip keeps moving."""
 
 
 class MovingError(PychainError):
-    """New blocks keep coming."""
+    """The tip changed during every attempt to scan the state."""
 
 
 class StateHash(NamedTuple):
@@ -38,7 +38,7 @@ class StateHash(NamedTuple):
 
 
 async def state_hash(backend: Backend) -> StateHash:
-    """Scan the state, again if the tip has moved meanwhile. MovingError if it always does."""
+    """Hash the state at the tip, starting again if the tip moves. Raises TipMovingError after `MAX_SCANS` attempts."""
     for _ in range(MAX_SCANS):
         tip, scan = backend.queries.tip, _Scan(backend.store)
         while await backend.aside(scan.advance):
@@ -49,7 +49,7 @@ async def state_hash(backend: Backend) -> StateHash:
 
 
 class _Scan:
-    """All accounts, some prefixes at a time."""
+    """A scan in progress that hashes, counts and sums all accounts in key order."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -58,7 +58,7 @@ class _Scan:
         self.accounts = self.balance = 0
 
     def advance(self) -> bool:
-        """Read the next piece; False at the end. It runs on a thread."""
+        """Hash the accounts of the next few key prefixes. Returns False after the last. Runs on a worker thread."""
         for prefix in range(self._prefix, self._prefix + _PREFIXES_A_PIECE):
             found = {
                 key: account for piece in self._store.scan_accounts(bytes((prefix,))) for key, account in piece.items()

@@ -1,5 +1,4 @@
-"""How many transactions the active chain has up to each height: counted from the bodies when first asked for, and
-remembered."""
+"""Counts the transactions of the active chain up to each height, for `getchaintxstats`."""
 
 from __future__ import annotations
 
@@ -12,22 +11,24 @@ from pychain.chain.header import HEADER_BYTES
 from pychain.ledger.tree import Entry
 
 SLICE = 500
-"""Blocks read between two looks at the chain: some tens of milliseconds on a thread."""
+"""The number of blocks read in one job on a worker thread, which takes some tens of milliseconds."""
 
 
 class TransactionCounts:
-    """One per node; eight bytes per block."""
+    """A cache of cumulative transaction counts by height. It is filled on demand and uses eight bytes per block."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._totals = array("Q", (1,))
-        """Transactions up to each height; genesis has its coinbase."""
+        """The cumulative count at each height. Genesis has one transaction, its coinbase."""
         self._last = backend.queries.tip.ancestor(0).hash
-        """Hash of the last block that is counted; a development network may have forgotten it since."""
+        """The hash of the last counted block. After a `dev_revert` the node may no longer know it."""
 
     async def up_to(self, entry: Entry) -> int | None:
-        """The transactions from genesis to a block of the active chain, inclusive; None where bodies are missing. Takes
-        some seconds per 100,000 blocks that were not counted before."""
+        """Returns the number of transactions from genesis up to and including an active block.
+
+        Returns None if a required block is not stored. Takes a few seconds per 100,000 blocks that are not cached yet.
+        """
         while True:
             counted = self._counted(entry)
             if counted == entry.height:
@@ -38,20 +39,21 @@ class TransactionCounts:
             if len(counts) < len(hashes):
                 return None
             if self._counted(last) == counted:  # nobody else has counted them meanwhile
+                # Counts above the fork point belong to a branch that is no longer active.
                 del self._totals[counted + 1 :]
                 for count in counts:
                     self._totals.append(self._totals[-1] + count)
                 self._last = last.hash
 
     def _counted(self, entry: Entry) -> int:
-        """The height up to which the blocks before an entry are counted."""
+        """Returns the height up to which the cached counts are valid for the chain that ends at `entry`."""
         queries = self._backend.queries
         last = queries.entry(self._last)
         return 0 if last is None else queries.fork_point(last, entry).height
 
 
 def _counts(backend: Backend, hashes: list[bytes]) -> list[int]:
-    """The number of transactions of each block, up to the first whose body is missing. It runs on a thread."""
+    """Returns each block's transaction count, stopping at the first missing body. Runs on a worker thread."""
     counts = []
     for block_hash in hashes:
         raw = backend.read_body(block_hash)

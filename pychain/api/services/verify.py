@@ -1,7 +1,8 @@
-"""Checking the disk: the last blocks are read, verified, disconnected and connected again, all in memory.
+"""Implements `verifychain`: reads recent blocks from disk, verifies them, and disconnects and reconnects them in
+memory.
 
-Bodies are read and verified on threads. The state is processed in slices on the node's own thread, where the store is
-read; if the tip changes meanwhile, the check ends, since its layers would no longer fit.
+Blocks are read and verified on worker threads. The state is processed in slices on the node's thread, which reads the
+store. The in-memory changes are layered on the store's state, so the check has to start again if the tip moves.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ _log = logging.getLogger(__name__)
 
 MAX_LEVEL = 4
 MAX_ATTEMPTS = 10
-"""For chains with a block a second; a check that takes longer than the time between blocks never ends."""
+"""Allows for chains with a block every second. A check that takes longer than the block interval never succeeds."""
 _SLICE = 500
-"""Accounts or transfers processed between two yields: a millisecond or two."""
+"""The number of accounts or transfers processed between two yields, a millisecond or two of work."""
 
 
 class DamageError(PychainError):
@@ -35,14 +36,17 @@ class DamageError(PychainError):
 
 
 class TipChangedError(RpcError):
-    """The check began on a tip that is none any more."""
+    """The tip moved during a check, so the store no longer holds the state that the check started from."""
 
     def __init__(self) -> None:
         super().__init__(Code.MISC_ERROR, "the tip changed during the check: try again, or with level 2")
 
 
 async def check_chain(backend: Backend, level: int, blocks: int) -> bool:
-    """`ChainCheck.run` from the current tip, or from the next ones if blocks come meanwhile."""
+    """Verify the last `blocks` blocks at a check level. Returns False if one is damaged.
+
+    Starts again if the tip moves, and raises TipChangedError after `MAX_ATTEMPTS` attempts.
+    """
     for _ in range(MAX_ATTEMPTS - 1):
         with suppress(TipChangedError):
             return await ChainCheck(backend, level).run(blocks)
@@ -60,8 +64,10 @@ class ChainCheck:
         self._state = AccountLayer(backend.store)
 
     async def run(self, blocks: int) -> bool:
-        """Check that many blocks, all that have not been pruned for 0. False, and a line in the log, at the first bad
-        one."""
+        """Check the last `blocks` blocks, or all unpruned blocks if it is 0.
+
+        Logs the first failure and returns False.
+        """
         entry = self._tip
         lowest = max(1, entry.height - blocks + 1) if blocks else 1
         lowest = max(lowest, self._backend.machine.prune_height() or 0)
@@ -76,6 +82,7 @@ class ChainCheck:
         return True
 
     async def _check(self, entry: Entry) -> None:
+        """Check one block at the configured level. Raises DamageError or RuleError if it fails."""
         raw = await self._backend.body(entry.hash)
         if raw is None:
             raise DamageError("its body is missing")
@@ -92,6 +99,7 @@ class ChainCheck:
             await self._take_back(entry, block, undo)
 
     async def _undo(self, entry: Entry) -> Undo:
+        """Read and decode a block's undo record. Raises DamageError if it is missing or corrupt."""
         encoded = self._backend.store.undo(entry.hash)
         if encoded is None:
             raise DamageError("its undo record is missing")
@@ -101,8 +109,12 @@ class ChainCheck:
             raise DamageError(str(error)) from None
 
     async def _take_back(self, entry: Entry, block: Block, undo: Undo) -> None:
-        """Disconnect the block in memory; at level 4, connect it again and compare."""
+        """Disconnect a block in memory and, at level 4, reconnect it.
+
+        Raises DamageError if the results do not match.
+        """
         matured = self._matured(entry)
+        # The undo record must list exactly the accounts that the block changes, in the order of their first change.
         touched: dict[bytes, None] = {}
         for transaction in block.transactions:
             if isinstance(transaction, Transfer):
@@ -127,6 +139,10 @@ class ChainCheck:
         await self._turn()
 
     def _matured(self, entry: Entry) -> Reward | None:
+        """Returns the reward that matures in this block, or None.
+
+        Raises DamageError if it is missing from the store.
+        """
         height = maturing_height(self._spec, entry.height)
         if height is None:
             return None
@@ -136,11 +152,13 @@ class ChainCheck:
         return reward
 
     async def _turn(self) -> None:
-        """Yield to everything else."""
+        """Yield to other tasks. Raises TipChangedError if the tip moved in the meantime."""
         await self._backend.clock.sleep(0)
         self._require_same_tip()
 
     def _require_same_tip(self) -> None:
-        """The store has the state of one tip, and the blocks were disconnected from that state."""
+        """Raise TipChangedError if the tip has moved, because our in-memory changes apply only to the old tip's
+        state.
+        """
         if self._backend.queries.tip is not self._tip:
             raise TipChangedError

@@ -1,4 +1,4 @@
-"""Waiting for the chain: calls that return when the tip meets a condition, or when their time is up."""
+"""Long polling: waits until the tip meets a condition, or until a new block template is available."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ from pychain.ledger.tree import Entry
 from pychain.node.events import NewTip
 
 SAME_TIP_S = 60.0
-"""How long a long poll waits only for a new tip, before better paying transfers count, as in Core."""
+"""For this long a long poll returns only for a new tip, as in Bitcoin Core. After that, mempool changes count too."""
 TRANSFERS_S = 10.0
-"""How often to look for them from then on."""
+"""How often a long poll checks the mempool after `SAME_TIP_S`."""
 
 
 async def wait_for_tip(backend: Backend, is_it: Callable[[Entry], bool], timeout_s: float | None) -> None:
-    """Return when the durable tip satisfies `is_it`, or after the timeout. RpcError when the node stops meanwhile."""
+    """Wait until the committed tip satisfies `condition`, or until the timeout expires.
+
+    Raises RpcError if the node stops, or if this subscriber falls too far behind its events.
+    """
     clock = backend.clock
     until_ns = None if timeout_s is None else clock.mono_ns() + seconds(timeout_s)
     with backend.subscribe(NewTip) as events:
@@ -32,16 +35,16 @@ async def wait_for_tip(backend: Backend, is_it: Callable[[Entry], bool], timeout
             except TimeoutError:
                 return
             if event is None:
-                raise RpcError(Code.MISC_ERROR, "the node is stopping, or too busy to wait on")
+                raise RpcError(Code.MISC_ERROR, "the wait ended because the node is stopping or too busy")
 
 
 def long_poll_id(backend: Backend, prev_hash: bytes) -> str:
-    """An id of a template's inputs: its previous block, and the state of the mempool."""
+    """Returns a template's `longpollid`, which is its parent's hash followed by the mempool's revision."""
     return f"{hash_hex(prev_hash)}{backend.queries.mempool.revision}"
 
 
 async def wait_for_template(backend: Backend, poll_id: str) -> None:
-    """Return when there is a better template than the one with that id; at once if the id is unknown."""
+    """Wait until the template with this `longpollid` is outdated. Returns at once if the id is unknown."""
     queries = backend.queries
     revision = poll_id[2 * HASH_BYTES :]
     try:
@@ -52,7 +55,11 @@ async def wait_for_template(backend: Backend, poll_id: str) -> None:
         return
 
     def moved(tip: Entry) -> bool:
-        """A template may be a step ahead of the durable tip; with nothing to settle, the tip went back."""
+        """Returns True if the template's parent is not the tip and is not about to become it.
+
+        A template can build on a block that is still being committed. If no commit is pending, a tip below the
+        template's parent means that the chain was rolled back.
+        """
         return tip is not built_on and not (queries.is_settling and built_on.descends_from(tip))
 
     patience = SAME_TIP_S

@@ -1,1 +1,1 @@
-"""Views: the API's results as typed data, built from the node's own objects."""
+"""The typed results of the API, and the functions that build them from the node's objects."""

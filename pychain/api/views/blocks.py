@@ -1,4 +1,4 @@
-"""Headers and blocks in the API, with Core's field names."""
+"""The API's views of headers and blocks, with Bitcoin Core's field names."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pychain.chain.transaction import decode_transaction, transaction_end
 from pychain.ledger.tree import Entry
 from pychain.node.queries import Queries
 
-Confirmations = Annotated[int, Meta(description="1 for the tip, -1 for a block off the active chain")]
+Confirmations = Annotated[int, Meta(description="the block's depth: 1 for the tip, -1 if not in the active chain")]
 
 
 class HeaderView(Struct, kw_only=True):
@@ -42,7 +42,7 @@ class HeaderView(Struct, kw_only=True):
 
 
 class BlockView(HeaderView, kw_only=True):
-    """A block. `tx` holds txids at verbosity 1, whole transactions at 2."""
+    """A block. `tx` holds txids at verbosity 1, and decoded transactions at verbosity 2 or 3."""
 
     size: Bytes
     tx_count: Count = field(name="nTx")
@@ -59,6 +59,7 @@ class BlockContent(NamedTuple):
 
 
 def header_view(queries: Queries, entry: Entry) -> HeaderView:
+    """Build the API's view of a header, including its position in the chain."""
     header = entry.header
     following = queries.at(entry.height + 1) if queries.is_active(entry) else None
     return HeaderView(
@@ -81,12 +82,15 @@ def header_view(queries: Queries, entry: Entry) -> HeaderView:
 
 
 def previous(entry: Entry) -> HashHex | UnsetType:
-    """The parent's hash; genesis has none."""
+    """Returns the parent's hash in hex, or UNSET for genesis."""
     return hash_hex(entry.prev_hash) if entry.height else UNSET
 
 
 def block_view(hrp: str, header: HeaderView, block: Block, *, whole: bool) -> BlockView:
-    """`whole` for transactions instead of txids. Reads nothing of the node: it may run on a thread."""
+    """Build a block's view, with decoded transactions if `whole` is set and txids otherwise.
+
+    Safe on a worker thread.
+    """
     shown: list[HashHex | TransferView | CoinbaseView] = [
         transaction_view(hrp, each) if whole else hash_hex(each.txid) for each in block.transactions
     ]
@@ -94,7 +98,7 @@ def block_view(hrp: str, header: HeaderView, block: Block, *, whole: bool) -> Bl
 
 
 def block_content(hrp: str, raw: bytes) -> BlockContent:
-    """The summary of a stored block; of its transactions, only the coinbase is decoded."""
+    """Summarise a serialised block. Only its coinbase is decoded."""
     reader = Reader(raw, HEADER_BYTES)
     count = reader.compact_size()
     coinbase = decode_transaction(raw[reader.position : transaction_end(raw, reader.position)])

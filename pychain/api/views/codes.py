@@ -5,13 +5,12 @@ from __future__ import annotations
 import io
 
 BORDER = 4
-"""Modules of white around the code, as the standard demands."""
+"""The width of the white border in QR modules, as the standard requires."""
 
 
 def qr_code(text: str) -> bytes:
-    """A text as a QR code, in SVG that fills its frame. It takes some milliseconds, and loads its library: call it on a
-    thread."""
-    import segno  # a node that is never asked for a code does without it
+    """Render text as a scalable QR code in SVG. Call it on a worker thread, because it takes a few milliseconds."""
+    import segno  # Imported late, because most nodes never need it.
 
     out = io.BytesIO()
     segno.make_qr(text, error="m").save(out, kind="svg", border=BORDER, omitsize=True, light="#fff", xmldecl=False)

@@ -1,4 +1,4 @@
-"""An account's transactions from the account's side."""
+"""The API's view of a transaction in an account's history."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ Direction = Annotated[
 
 
 class HistoryView(Struct, kw_only=True):
-    """One transaction of an account. `counterparty` is the other account of a transfer, `fee` what its sender paid.
+    """One transaction of an account. `counterparty` is the other account, and `fee` is the fee that the sender paid.
 
-    A pending transfer has no block: `height` and `blockhash` are null, and `time` is its arrival.
+    For a pending transfer, `height` and `blockhash` are null and `time` is its arrival time.
     """
 
     txid: HashHex
@@ -37,7 +37,7 @@ class HistoryView(Struct, kw_only=True):
 
 
 class Confirmed(NamedTuple):
-    """The block of an entry of the history."""
+    """The block that contains a transaction of the history."""
 
     hash: bytes
     height: int
@@ -46,12 +46,12 @@ class Confirmed(NamedTuple):
 
 
 def pending_history_view(hrp: str, key: bytes, pending: Pending) -> HistoryView:
-    """A pending transfer from or to `key`."""
+    """Build the history entry of the account `key` for a pending transfer."""
     return _view(hrp, key, pending.transfer, height=None, blockhash=None, time=pending.since, confirmations=0)
 
 
 def history_view(hrp: str, key: bytes, transaction: Transaction, block: Confirmed) -> HistoryView:
-    """A mined transaction from or to `key`."""
+    """Build the history entry of the account `key` for a mined transaction."""
     return _view(
         hrp,
         key,
@@ -64,6 +64,7 @@ def history_view(hrp: str, key: bytes, transaction: Transaction, block: Confirme
 
 
 def _view(hrp: str, key: bytes, transaction: Transaction, **place: Any) -> HistoryView:
+    """Build a history entry, with the direction and counterparty as seen from the account `key`."""
     direction: Direction = "mined"
     counterparty, fee, memo = None, 0, b""
     if isinstance(transaction, Transfer):

@@ -1,4 +1,4 @@
-"""Peers in the API, with Core's field names if the meaning is Core's."""
+"""The API's view of a peer. It uses Bitcoin Core's field names if the meaning is the same."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LastTime = Annotated[int, Meta(ge=0, description="Unix time in seconds, 0 for ne
 
 
 class PeerView(Struct, kw_only=True):
-    """One connection. Fields from the peer's `hello` are missing until it has arrived."""
+    """One peer connection. The fields from the peer's `hello` message are missing until it has arrived."""
 
     id: PeerId
     addr: str
@@ -31,14 +31,14 @@ class PeerView(Struct, kw_only=True):
     conntime: UnixTime
     lastsend: LastTime
     lastrecv: LastTime
-    last_block: Annotated[LastTime, Meta(description="when it last brought a new valid block, 0 for never")]
-    last_transaction: Annotated[LastTime, Meta(description="when it last brought a new transaction, 0 for never")]
+    last_block: Annotated[LastTime, Meta(description="when it last sent a new valid block, 0 for never")]
+    last_transaction: Annotated[LastTime, Meta(description="when it last sent a new transaction, 0 for never")]
     relaytxes: Annotated[bool, Meta(description="whether transactions are exchanged")]
     bytessent: Bytes
     bytesrecv: Bytes
     messagessent: dict[str, Count]
     messagesrecv: dict[str, Count]
-    misbehaviour: Annotated[int, Meta(ge=0, description="points; at 100 the peer is disconnected")]
+    misbehaviour: Annotated[int, Meta(ge=0, description="the ban score. At 100 the peer is disconnected")]
     pingtime: Seconds | UnsetType = UNSET
     minping: Seconds | UnsetType = UNSET
     version: int | UnsetType = UNSET
@@ -48,26 +48,28 @@ class PeerView(Struct, kw_only=True):
     timeoffset: int | UnsetType = UNSET
     listens_on: str | UnsetType = UNSET
     multiaddr: str
-    peerid: Annotated[str, Meta(description="the identity that the peer has proved")] | UnsetType = UNSET
-    transport: Annotated[str, Meta(description="how the connection is secured: noise, libp2p, or plain for not at all")]
-    protocols: (
-        Annotated[list[str], Meta(description="what a libp2p peer says that it speaks on the connection")] | UnsetType
-    ) = UNSET
+    peerid: Annotated[str, Meta(description="the peer's authenticated libp2p id")] | UnsetType = UNSET
+    transport: Annotated[str, Meta(description="the encryption: noise, libp2p, or plain if there is none")]
+    protocols: Annotated[list[str], Meta(description="the protocols that a libp2p peer advertises")] | UnsetType = UNSET
 
 
 def network_of(address: NetAddress) -> AddressNetwork:
+    """Classify an address as ipv4, ipv6, onion or dns."""
     if address.ip is None:
         return "onion" if address.is_onion else "dns"
     return "ipv4" if address.ip.version == 4 else "ipv6"
 
 
 def time_offset(peer: Peer) -> int | None:
-    """How far the peer's clock is ahead of ours, in seconds; None before its hello."""
+    """Returns the seconds by which the peer's clock is ahead of ours, or None before its `hello`."""
     return None if peer.hello is None else peer.hello.time - peer.opened_at.wall_s
 
 
 def peer_view(peer: Peer, queries: Queries, now: Now) -> PeerView:
+    """Build a peer's entry for `getpeerinfo`."""
+
     def wall_s(mono_ns: int | None) -> int:
+        """Convert a monotonic time to a Unix time, and None to 0."""
         return 0 if mono_ns is None else now.wall_s - (now.mono_ns - mono_ns) // NS
 
     view = PeerView(
@@ -109,4 +111,5 @@ def peer_view(peer: Peer, queries: Queries, now: Now) -> PeerView:
 
 
 def _by_message(traffic: Traffic) -> dict[str, int]:
+    """Returns the message counts keyed by the name of the message type."""
     return {type_name(kind): count for kind, count in traffic.messages.items()}

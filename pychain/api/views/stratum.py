@@ -1,6 +1,6 @@
 """A typed snapshot of the Stratum server, for the API, the explorer and the metrics.
 
-The names of miners and workers are untrusted text: printable and bounded.
+The names of miners and workers are untrusted text, although they are printable and of bounded length.
 """
 
 from __future__ import annotations
@@ -31,8 +31,10 @@ class RejectedShares(Struct, kw_only=True):
 
 
 class Shares(Struct, kw_only=True):
-    """Share counts. `hashespersec` is estimated over some minutes; `blocks` are those that became the tip;
-    `lastshare` is the time of the last accepted share."""
+    """Share counts. `hashespersec` is estimated over the last few minutes.
+
+    `blocks` counts the found blocks that became the tip. `lastshare` is the time of the last accepted share.
+    """
 
     accepted: Count
     rejected: RejectedShares
@@ -42,7 +44,7 @@ class Shares(Struct, kw_only=True):
 
 
 class StratumWorker(Struct, kw_only=True):
-    """A worker, connected or gone: `user` as it logs in, which is `address` or `address.name`."""
+    """A worker, which may have disconnected. `user` is its login name, either `address` or `address.name`."""
 
     user: str
     address: Address
@@ -51,8 +53,11 @@ class StratumWorker(Struct, kw_only=True):
 
 
 class StratumConnection(Struct, kw_only=True):
-    """A connection. `agent` is the miner's name for itself, `difficulty` its share difficulty; it is `ready` once it
-    has subscribed and authorized."""
+    """A miner's connection.
+
+    `agent` is its user agent, and `difficulty` is its share difficulty. `ready` is true once it has subscribed and
+    authorized.
+    """
 
     addr: str
     agent: str
@@ -73,7 +78,7 @@ class StratumInfo(Struct, kw_only=True):
 
 
 def stratum_info(server: Stratum | None, now: Now) -> StratumInfo:
-    """The snapshot of a server, empty if there is none. Its hash rate is the sum of its workers'."""
+    """Build a snapshot of the Stratum server, which is empty if `server` is None. Its hash rate is its workers' sum."""
     if server is None:
         nothing = _shares(Tally(ShareMeter(now.mono_ns)), now)
         return StratumInfo(listening=None, shares=nothing, workers=[], connections=[])
@@ -110,6 +115,7 @@ def _connection(session: Session, now: Now) -> StratumConnection:
 
 
 def _shares(tally: Tally, now: Now) -> Shares:
+    """Convert a tally of shares into its API view, with the hash rate at `now`."""
     count = tally.rejected.get
     rejected = RejectedShares(
         stale=count(ErrorCode.STALE, 0),

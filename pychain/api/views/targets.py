@@ -1,4 +1,4 @@
-"""Targets in readable forms."""
+"""Formats targets, difficulty and chain work for the API."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pychain.chain.target import DIFFICULTY_1_TARGET, target_from_bits
 
 
 def difficulty(bits: int) -> float:
-    """The difficulty relative to Bitcoin's easiest target."""
+    """Returns the difficulty of a compact target, relative to Bitcoin's easiest target."""
     return DIFFICULTY_1_TARGET / target_from_bits(bits)
 
 
@@ -15,6 +15,7 @@ def bits_hex(bits: int) -> str:
 
 
 def target_hex(bits: int) -> str:
+    """Expand a compact target into 64 hex digits."""
     return f"{target_from_bits(bits):064x}"
 
 

@@ -1,4 +1,7 @@
-"""Block templates for external miners: BIP 22, with a whole coinbase, since its format is not Bitcoin's."""
+"""BIP 22 block templates for external miners.
+
+They include the complete coinbase, because it is not in Bitcoin's format.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +26,14 @@ class TemplateTransaction(Struct, kw_only=True):
 
 
 class TemplateCoinbase(Struct, kw_only=True):
-    """The coinbase: opaque, at least 78 bytes, ending in 32 that a miner may change."""
+    """The serialised coinbase, at least 78 bytes long. A miner may change only its last 32 bytes."""
 
     data: Hex
     txid: HashHex
 
 
 class TemplateView(Struct, kw_only=True):
-    """A block without its nonce. Give `longpollid` to the next call to wait for a better template."""
+    """A block template. Pass `longpollid` to the next call to wait for a newer template."""
 
     version: int
     previousblockhash: HashHex
@@ -52,7 +55,7 @@ class TemplateView(Struct, kw_only=True):
 
 
 def template_view(template: BlockTemplate, coinbase: Coinbase, long_poll_id: str, max_block_bytes: int) -> TemplateView:
-    """Reads nothing of the node: it may run on a thread."""
+    """Build the result of `getblocktemplate`. Safe to run on a worker thread."""
     return TemplateView(
         version=BLOCK_VERSION,
         previousblockhash=hash_hex(template.prev_hash),

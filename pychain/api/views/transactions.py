@@ -1,4 +1,4 @@
-"""Transactions in the API."""
+"""The API's views of transactions."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ from pychain.ledger.pending import Pending
 from pychain.ledger.tree import Entry
 from pychain.node.queries import Queries
 
-Confirmations = Annotated[int, Meta(description="1 in the tip, -1 off the active chain, 0 in the mempool")]
+Confirmations = Annotated[int, Meta(description="1 in the tip, 0 in the mempool, -1 in a block off the active chain")]
 
 
 class _Transaction(Struct, kw_only=True):
-    """The fields of both kinds. The last five are the position in the chain; only getrawtransaction returns them."""
+    """The fields that transfers and coinbases share.
+
+    The last five are set only if the transaction was looked up by txid.
+    """
 
     txid: HashHex
     size: Bytes
@@ -34,8 +37,11 @@ class _Transaction(Struct, kw_only=True):
 
 
 class WayView(Struct, kw_only=True, omit_defaults=True):
-    """One way to pay from a shared account: `needed` of the members sign, from a height or a time on, with the secret
-    whose SHA-256 is `hash`."""
+    """One spending path of a multisig account.
+
+    It requires `needed` signatures from `members`. `from_height` and `from_time` are timelocks, and `hash` is a hash
+    lock that requires its SHA-256 preimage.
+    """
 
     needed: int
     members: list[Address]
@@ -45,7 +51,11 @@ class WayView(Struct, kw_only=True, omit_defaults=True):
 
 
 class SharedView(Struct, kw_only=True, omit_defaults=True):
-    """The condition of a shared account that has paid, and how it was met. `way` counts from 1."""
+    """The spending condition of a multisig account, and how this transfer met it.
+
+    `ways` lists the spending paths, and `way` is the number of the path used, starting at 1. `secret` is the preimage
+    for a hash lock.
+    """
 
     condition: Hex
     ways: list[WayView]
@@ -55,7 +65,9 @@ class SharedView(Struct, kw_only=True, omit_defaults=True):
 
 
 class TransferView(_Transaction, kw_only=True, tag_field="type", tag="transfer"):
-    """A transfer. `shared`: where a shared account has paid; its signatures are back to back then."""
+    """A transfer. If the sender is a multisig account, `shared` is present and `signature` holds all signatures,
+    concatenated.
+    """
 
     sender: Address
     sequence: int
@@ -73,7 +85,7 @@ class CoinbaseView(_Transaction, kw_only=True, tag_field="type", tag="coinbase")
 
 
 class PendingPaymentView(Struct, kw_only=True):
-    """A transfer in the mempool, listed for its sender. `time` is its arrival."""
+    """A pending transfer, as listed for its sender. `time` is its arrival time."""
 
     txid: HashHex
     time: UnixTime
@@ -88,13 +100,13 @@ TransactionView = TransferView | CoinbaseView
 
 
 class PendingFees(Struct, kw_only=True, gc=False):
-    """The fee where clients of Bitcoin Core look for it."""
+    """The fee, in the object in which Bitcoin Core's clients expect it."""
 
     base: Amount
 
 
 class PendingView(Struct, kw_only=True, gc=False):
-    """A transfer in the mempool. `time` is its arrival."""
+    """A transfer in the mempool. `time` is its arrival time."""
 
     size: Bytes
     vsize: Annotated[int, Meta(ge=0, description="the same as size")]
@@ -107,6 +119,7 @@ class PendingView(Struct, kw_only=True, gc=False):
 
 
 def _shared(hrp: str, transfer: SharedTransfer) -> SharedView:
+    """Build the view of a multisig transfer's spending condition, chosen path and signers."""
     ways = [
         WayView(
             needed=way.needed,
@@ -127,6 +140,7 @@ def _shared(hrp: str, transfer: SharedTransfer) -> SharedView:
 
 
 def transaction_view(hrp: str, transaction: Transaction) -> TransactionView:
+    """Build the API's view of a transfer or coinbase, without its position in the chain."""
     if isinstance(transaction, Transfer):
         return TransferView(
             txid=hash_hex(transaction.txid),
@@ -153,7 +167,7 @@ def transaction_view(hrp: str, transaction: Transaction) -> TransactionView:
 
 
 def located(view: TransactionView, queries: Queries, place: tuple[Entry, int] | None) -> TransactionView:
-    """The view with its position: in a block, or (None) in the mempool."""
+    """Returns a copy of `view` with its position. `place` is (block, index), or None for a pending transfer."""
     if place is None:
         return structs.replace(view, confirmations=0)
     entry, position = place
