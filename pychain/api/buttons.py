@@ -25,7 +25,7 @@ HEADER = b"x-pychain-page"
 MAX_BODY_BYTES = 4096
 """Enough for any one of these calls."""
 KEY_BYTES = 16
-HERE = re.compile(rb"(localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.IGNORECASE)
+LOCAL_HOST = re.compile(rb"(localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.IGNORECASE)
 """The Host of a local browser.
 
 A remote browser behind a local proxy also connects from loopback, but has another Host.
@@ -43,18 +43,18 @@ class Buttons:
 
     def routes(self) -> Iterator[RouteDef]:
         """Yield the route that issues the key and the route that accepts calls."""
-        yield RouteDef("GET", "/dev/key", self._tell)
-        yield RouteDef("POST", "/dev/rpc", self._serve, body_limit=MAX_BODY_BYTES)
+        yield RouteDef("GET", "/dev/key", self._serve_key)
+        yield RouteDef("POST", "/dev/rpc", self._serve_call, body_limit=MAX_BODY_BYTES)
 
-    def _tell(self, request: Request) -> Response:
+    def _serve_key(self, request: Request) -> Response:
         """Return the key to a same-origin request from a local browser, and 403 to any other request."""
-        is_here = not request.remote and HERE.fullmatch(request.headers.get(b"host", b""))
-        if not is_here or request.headers.get(b"sec-fetch-site") != b"same-origin":
+        is_local = not request.remote and LOCAL_HOST.fullmatch(request.headers.get(b"host", b""))
+        if not is_local or request.headers.get(b"sec-fetch-site") != b"same-origin":
             return line(HTTPStatus.FORBIDDEN, "only the explorer in a browser on the node's machine can get the key")
         self._key = self._key or self._entropy.bytes(KEY_BYTES).hex()
         return Response(HTTPStatus.OK, msgspec.json.encode({"key": self._key}), (JSON, SNIFF_NOT))
 
-    def _serve(self, request: Request) -> Outcome | Awaitable[Outcome]:
+    def _serve_call(self, request: Request) -> Outcome | Awaitable[Outcome]:
         """Execute a JSON-RPC call if it has the key in its header, and return 403 otherwise."""
         given = request.headers.get(HEADER, b"")
         if not self._key or not hmac.compare_digest(given, self._key.encode()):

@@ -130,21 +130,23 @@ class Rest:
             method = endpoint.method
             result = method.function(self._context, *method.convert(given, strict=False))
             if inspect.isawaitable(result):
-                return self._await(endpoint, request, result, began_ns)
+                return self._await_result(endpoint, request, result, began_ns)
             response = _respond(endpoint, request, result)
         except Exception as error:
             response = problem(told(path, error))
-        return self._counted(endpoint, response, began_ns)
+        return self._record_call(endpoint, response, began_ns)
 
-    async def _await(self, endpoint: Endpoint, request: Request, result: Awaitable[Any], began_ns: int) -> Response:
+    async def _await_result(
+        self, endpoint: Endpoint, request: Request, result: Awaitable[Any], began_ns: int
+    ) -> Response:
         """Wait for the result of an async endpoint, and return it or its error as a response."""
         try:
             response = _respond(endpoint, request, await result)
         except Exception as error:
             response = problem(told(endpoint.path, error))
-        return self._counted(endpoint, response, began_ns)
+        return self._record_call(endpoint, response, began_ns)
 
-    def _counted(self, endpoint: Endpoint, response: Response, began_ns: int) -> Response:
+    def _record_call(self, endpoint: Endpoint, response: Response, began_ns: int) -> Response:
         """Record the request's duration and outcome in the metrics, and return `response` unchanged."""
         failed = response.status >= HTTPStatus.BAD_REQUEST
         self._meter.done(f"GET {endpoint.path}", self._mono_ns() - began_ns, failed=failed)

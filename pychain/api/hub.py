@@ -20,11 +20,11 @@ class Subscription:
     Events that are already queued are still delivered.
     """
 
-    def __init__(self, hub: EventHub, kinds: tuple[type[Event], ...], news: Signal) -> None:
+    def __init__(self, hub: EventHub, kinds: tuple[type[Event], ...], wakeup: Signal) -> None:
         self._hub = hub
         self._kinds = kinds
         self._queue: deque[Event] = deque()
-        self._news = news
+        self._wakeup = wakeup
         self._ended = False
         self.lagged = False
 
@@ -42,8 +42,8 @@ class Subscription:
         while not self._queue:
             if self._ended:
                 return None
-            self._news.clear()
-            if not await self._news.wait(timeout_s):
+            self._wakeup.clear()
+            if not await self._wakeup.wait(timeout_s):
                 raise TimeoutError
         return self._queue.popleft()
 
@@ -59,7 +59,7 @@ class Subscription:
         """Receive no more events."""
         self._hub.forget(self)
         self._ended = True
-        self._news.set()
+        self._wakeup.set()
 
     def push(self, event: Event) -> None:
         """Queue an event if it is of a subscribed kind. Closes the subscription if its queue is full."""
@@ -67,7 +67,7 @@ class Subscription:
             return
         if len(self._queue) < SUBSCRIPTION_EVENTS:
             self._queue.append(event)
-            self._news.set()
+            self._wakeup.set()
         else:
             self.lagged = True
             self.close()

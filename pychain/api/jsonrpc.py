@@ -43,7 +43,7 @@ version 28. So their batches get 1.x responses.
 """
 OPERATOR = b"x-pychain-operator"
 """The header that pychain's own commands send. Its value is their version."""
-OF_0_2 = b"1"
+OPERATOR_0_2 = b"1"
 """The value that the commands of version 0.2 sent in the `OPERATOR` header."""
 _SLICE_NS = NS // 200
 """After 5 ms of work on a batch, the server yields to other tasks."""
@@ -91,7 +91,7 @@ class _Answer1(msgspec.Struct):
     id: Any
 
 
-class _Done(msgspec.Struct, gc=False):
+class _CallResult(msgspec.Struct, gc=False):
     """The encoded response to one call. `status` is the HTTP status to use if the call is not part of a batch."""
 
     status: HTTPStatus
@@ -143,31 +143,31 @@ class JsonRpc:
         try:
             request = _request_decoder.decode(http.body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-            return self._serve_other(http)
-        if http.headers.get(OPERATOR) == OF_0_2:
-            _complete(request)
-        outcome = self._begin(request, http.caller)
-        return _respond(request, outcome) if isinstance(outcome, _Done) else self._finish(request, outcome)
+            return self._serve_batch(http)
+        if http.headers.get(OPERATOR) == OPERATOR_0_2:
+            _add_include_pending(request)
+        outcome = self._start_call(request, http.caller)
+        return _respond(request, outcome) if isinstance(outcome, _CallResult) else self._finish(request, outcome)
 
-    async def _finish(self, request: _Request, outcome: Awaitable[_Done]) -> Response:
+    async def _finish(self, request: _Request, outcome: Awaitable[_CallResult]) -> Response:
         return _respond(request, await outcome)
 
-    async def _serve_other(self, http: HttpRequest) -> Response:
+    async def _serve_batch(self, http: HttpRequest) -> Response:
         """Serve a body that is not a single request object. Executes a batch in order, and rejects anything else."""
         wants_error = http.headers.get(b"user-agent", b"").startswith(NEEDS_ERROR)
         try:
             document = _body_decoder.decode(http.body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-            return _refusal(Code.PARSE_ERROR, "the body is not JSON")
+            return _reject_body(Code.PARSE_ERROR, "the body is not JSON")
         if not isinstance(document, list):
-            return _refusal(Code.INVALID_REQUEST, "a request is an object, a batch is a list of them")
+            return _reject_body(Code.INVALID_REQUEST, "a request is an object, a batch is a list of them")
         if not document and self._core_help is None:
-            return _refusal(Code.INVALID_REQUEST, "the batch is empty")
+            return _reject_body(Code.INVALID_REQUEST, "the batch is empty")
         refused: RpcError | None = None
         if len(document) > MAX_BATCH_CALLS:
             text = f"a batch has at most {MAX_BATCH_CALLS} calls: none of these {len(document)} was executed"
             if len(document) > MAX_REFUSED_CALLS or not any(isinstance(part, dict) for part in document):
-                return _refusal(Code.INVALID_REQUEST, text)
+                return _reject_body(Code.INVALID_REQUEST, text)
             refused = RpcError(Code.INVALID_REQUEST, text)
         answers: list[bytes] = []
         room = MAX_BATCH_ANSWER_BYTES
@@ -183,10 +183,10 @@ class JsonRpc:
             if room <= 0:
                 refused = RpcError(Code.MISC_ERROR, "not executed: earlier answers reached the batch's size limit")
             if refused is not None:
-                done = _failed(request, refused)
+                done = _encode_failure(request, refused)
             else:
-                outcome = self._begin(request, http.caller)
-                done = outcome if isinstance(outcome, _Done) else await outcome
+                outcome = self._start_call(request, http.caller)
+                done = outcome if isinstance(outcome, _CallResult) else await outcome
             if not request.is_notification:
                 answers.append(done.body)
                 room -= len(done.body)
@@ -197,53 +197,53 @@ class JsonRpc:
             return _NOTHING
         return Response(HTTPStatus.OK, b"[" + b",".join(answers) + b"]", HEADERS)
 
-    def _begin(self, request: _Request, caller: Caller) -> _Done | Awaitable[_Done]:
+    def _start_call(self, request: _Request, caller: Caller) -> _CallResult | Awaitable[_CallResult]:
         """Call a method and encode its result or error. Returns an awaitable if the method is async."""
         name = UNKNOWN
         began_ns = self._mono_ns()
         try:
-            method = self._method(request.method)
+            method = self._find_method(request.method)
             name = method.name
             result = method.function(self._context, *method.bind(request.params))
             if isinstance(result, CoroutineType):
-                return self._await(request, method, result, caller, began_ns)
-            done = _succeeded(request, result)
+                return self._await_call(request, method, result, caller, began_ns)
+            done = _encode_success(request, result)
         except Exception as error:
             refusal = told(name, error)
             if refusal.code is Code.INVALID_PARAMS and self._core_help is not None:
                 refusal = RpcError(Code.MISC_ERROR, self._core_help(name))
-            done = _failed(request, refusal)
+            done = _encode_failure(request, refusal)
         self._meter.done(name, self._mono_ns() - began_ns, failed=done.failed)
         return done
 
-    async def _await(
+    async def _await_call(
         self, request: _Request, method: Method, result: Awaitable[Any], caller: Caller, began_ns: int
-    ) -> _Done:
+    ) -> _CallResult:
         """Wait for an async method, encode its result or error, and record the call in the metrics."""
         failed = True  # A call that is cancelled by a disconnect counts as failed.
         self._meter.waits(result, method.name, began_ns)
         try:
-            done = _succeeded(request, await (_while_there(result, caller) if method.waits else result))
+            done = _encode_success(request, await (_await_cancellable(result, caller) if method.waits else result))
             failed = False
         except Exception as error:
-            done = _failed(request, told(method.name, error))
+            done = _encode_failure(request, told(method.name, error))
         finally:
             self._meter.answered(result)
             self._meter.done(method.name, self._mono_ns() - began_ns, failed=failed)
         return done
 
-    def _method(self, name: object) -> Method:
+    def _find_method(self, name: object) -> Method:
         """Returns the method with this name. Raises RpcError with advice if there is no such method."""
         if not isinstance(name, str):
             raise RpcError(Code.INVALID_REQUEST, "method is missing or not a string")
         method = self._methods.get(name)
         if method is None:
-            instead = substitute(name, self._methods)
-            raise RpcError(Code.METHOD_NOT_FOUND, f"method '{name[:MAX_NAME]}' is unknown: {instead}")
+            advice = substitute(name, self._methods)
+            raise RpcError(Code.METHOD_NOT_FOUND, f"method '{name[:MAX_NAME]}' is unknown: {advice}")
         return method
 
 
-def _complete(request: _Request) -> None:
+def _add_include_pending(request: _Request) -> None:
     """Add `include_pending` to a `getaccounthistory` call from the commands of version 0.2.
 
     Their `wallet history` expects pending payments without asking, and users who miss a payment might pay twice.
@@ -252,7 +252,7 @@ def _complete(request: _Request) -> None:
         request.params.append(True)
 
 
-async def _while_there(result: Awaitable[Any], caller: Caller) -> Any:
+async def _await_cancellable(result: Awaitable[Any], caller: Caller) -> Any:
     """Await a method that may wait for ever, and let the server cancel it if the client disconnects."""
     caller.waits(True)
     try:
@@ -261,32 +261,32 @@ async def _while_there(result: Awaitable[Any], caller: Caller) -> Any:
         caller.waits(False)
 
 
-def _succeeded(request: _Request, result: Any) -> _Done:
+def _encode_success(request: _Request, result: Any) -> _CallResult:
     """Encode a successful response in the JSON-RPC version of the request."""
     request_id = None if request.id is msgspec.UNSET else request.id
     embedded = msgspec.Raw() if isinstance(result, msgspec.Raw) else result
     answer = _encode(_Result2(embedded, request_id) if request.is_2 else _Answer1(embedded, None, request_id))
     if embedded is not result:  # Splice in pre-encoded JSON. It can be megabytes, and the encoder would copy it often.
         answer = b"".join((_BEFORE_RESULT, result, answer[len(_BEFORE_RESULT) :]))
-    return _Done(_OK, answer, False)
+    return _CallResult(_OK, answer, False)
 
 
-def _failed(request: _Request, error: RpcError) -> _Done:
+def _encode_failure(request: _Request, error: RpcError) -> _CallResult:
     """Encode an error response in the JSON-RPC version of the request."""
     request_id = None if request.id is msgspec.UNSET else request.id
     failure = _Error(error.code, error.message)
     if request.is_2:
-        return _Done(HTTPStatus.OK, _encode(_Failure2(failure, request_id)), True)
+        return _CallResult(HTTPStatus.OK, _encode(_Failure2(failure, request_id)), True)
     status = _STATUS_1.get(error.code, HTTPStatus.INTERNAL_SERVER_ERROR)
-    return _Done(status, _encode(_Answer1(None, failure, request_id)), True)
+    return _CallResult(status, _encode(_Answer1(None, failure, request_id)), True)
 
 
-def _respond(request: _Request, done: _Done) -> Response:
+def _respond(request: _Request, done: _CallResult) -> Response:
     """Wrap a call's result in an HTTP response, which is empty for a notification."""
     return _NOTHING if request.is_notification else Response(done.status, done.body, HEADERS)
 
 
-def _refusal(code: Code, message: str) -> Response:
+def _reject_body(code: Code, message: str) -> Response:
     """Build the error response to a body that is not a valid request or batch.
 
     The client's JSON-RPC version is unknown, so it has the 2.0 format with Bitcoin Core's HTTP status.

@@ -110,9 +110,9 @@ class Method:
                 return ()
             params = {}
         if isinstance(params, list):
-            given = self._named(params)
+            given = self._name_positional(params)
         elif isinstance(params, dict):
-            given = self._merged(params) if "args" in params else params
+            given = self._merge_positional(params) if "args" in params else params
             if self.aliases:
                 given = {self.aliases.get(name, name): value for name, value in given.items()}
         else:
@@ -122,16 +122,16 @@ class Method:
             given = {name: value for name, value in given.items() if value is not None or name in kept}
         return self.convert(given) if given or self.parameters else ()
 
-    def _named(self, values: list[Any]) -> dict[str, Any]:
+    def _name_positional(self, values: list[Any]) -> dict[str, Any]:
         """Map positional values to parameter names. Raises RpcError if there are too many values."""
         if len(values) > len(self.parameters):
             raise RpcError(Code.INVALID_PARAMS, f"too many parameters: {self.signature}")
         return dict(zip(self.arguments.__struct_fields__, values, strict=False))
 
-    def _merged(self, params: dict[str, Any]) -> dict[str, Any]:
+    def _merge_positional(self, params: dict[str, Any]) -> dict[str, Any]:
         """Merge the positional values in `args` with the named ones, as `bitcoin-cli -named` sends them."""
         others = {name: value for name, value in params.items() if name != "args"}
-        first = self._named(params["args"]) if isinstance(params["args"], list) else {"args": params["args"]}
+        first = self._name_positional(params["args"]) if isinstance(params["args"], list) else {"args": params["args"]}
         for name in first.keys() & others.keys():
             raise RpcError(Code.INVALID_PARAMETER, f"Parameter {name} specified twice both as positional and named")
         return first | others
@@ -144,9 +144,9 @@ class Method:
         try:
             return msgspec.structs.astuple(msgspec.convert(given, self.arguments, strict=strict))
         except msgspec.ValidationError as error:
-            raise self._refusal(given, str(error)) from None
+            raise self._parameter_error(given, str(error)) from None
 
-    def _refusal(self, given: dict[str, Any], error: str) -> RpcError:
+    def _parameter_error(self, given: dict[str, Any], error: str) -> RpcError:
         """Translate msgspec's validation error into an RpcError that names the missing, unknown or invalid
         parameter.
         """

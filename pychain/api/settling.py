@@ -17,13 +17,13 @@ from pychain.node.queries import Queries
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
-SETTLING_S = 2.0
+MAX_WAIT_S = 2.0
 """The longest wait. If the disk is slower than this, the read goes ahead and may be inconsistent."""
-FIRST_LOOK_S = 0.001
+FIRST_POLL_S = 0.001
 """The first polling interval. It doubles each time, so that many readers on a slow disk cost little."""
 
 
-class Moment(Protocol):
+class ReadContext(Protocol):
     """The parts of a `Context` or `Backend` that this module needs."""
 
     @property
@@ -33,15 +33,15 @@ class Moment(Protocol):
     def clock(self) -> Clock: ...
 
 
-def is_settling(context: Moment) -> bool:
+def is_settling(context: ReadContext) -> bool:
     """Returns True while a block is being committed, except during a sync, when commits never stop."""
     return context.queries.is_settling and not context.queries.sync().behind
 
 
-async def settled(context: Moment) -> None:
+async def settled(context: ReadContext) -> None:
     """Wait until the chain and the mempool are consistent, but no longer than `MAX_WAIT_S`."""
-    clock, pause_s = context.clock, FIRST_LOOK_S
-    until_ns = clock.mono_ns() + seconds(SETTLING_S)
+    clock, pause_s = context.clock, FIRST_POLL_S
+    until_ns = clock.mono_ns() + seconds(MAX_WAIT_S)
     while is_settling(context) and (left_ns := until_ns - clock.mono_ns()) > 0:
         await clock.sleep(min(pause_s, left_ns / NS))
         pause_s *= 2
@@ -54,17 +54,17 @@ def when_settled(function: Function) -> Callable[..., Any]:
     """
 
     @wraps(function)
-    async def later(context: Moment, *arguments: Any) -> Any:
+    async def later(context: ReadContext, *arguments: Any) -> Any:
         await settled(context)
         return function(context, *arguments)
 
     @wraps(function)
-    async def begin(context: Moment, *arguments: Any) -> Any:
+    async def begin(context: ReadContext, *arguments: Any) -> Any:
         await settled(context)  # Check here, because a coroutine can start long after its call.
         return await function(context, *arguments)
 
     @wraps(function)
-    def call(context: Moment, *arguments: Any) -> Any:
+    def call(context: ReadContext, *arguments: Any) -> Any:
         return later(context, *arguments) if is_settling(context) else function(context, *arguments)
 
     return begin if iscoroutinefunction(function) else call

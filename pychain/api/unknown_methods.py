@@ -14,7 +14,7 @@ _FILTERS = "there are no block filters: getaccounthistory lists the transactions
 _MINING = "use setmining and getmininginfo"
 _EVENTS = "GET /api/v1/events streams new blocks and transactions"
 
-_WORDS: dict[str, str] = {
+_METHODS_BY_ADVICE: dict[str, str] = {
     _ACCOUNTS: (
         "gettxout gettxoutsetinfo scantxoutset scanblocks gettxspendingprevout listunspent lockunspent "
         "listlockunspent searchrawtransactions listaddresstransactions getaddressutxos getaddressbalance "
@@ -57,7 +57,7 @@ _WORDS: dict[str, str] = {
 def substitute(name: str, methods: Iterable[str]) -> str:
     """Returns advice for the error message about the unknown method `name`. `methods` are the names that exist."""
     asked = name[:MAX_NAME].lower()
-    for text, names in _WORDS.items():
+    for text, names in _METHODS_BY_ADVICE.items():
         if asked in names.split():
             return text
     near = closest(asked, methods)

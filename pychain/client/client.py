@@ -84,7 +84,7 @@ class Client:
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
         self._idle: list[Connection] = []
-        self._lines = Lines()
+        self._connector = Lines()
 
     async def __aenter__(self) -> Client:
         return self
@@ -118,12 +118,12 @@ class Client:
         response does not have the expected format.
         """
         [answer] = await self._exchange([Call(method, params)], timeout_s)
-        return _value(answer, result)
+        return _decode_result(answer, result)
 
     async def call_named(self, method: str, params: dict[str, Any], *, timeout_s: float | None = CALL_TIMEOUT_S) -> Any:
         """Call a JSON-RPC method with named parameters, and return its result as plain JSON values."""
         [answer] = await self._exchange([Call(method, params)], timeout_s)
-        return _value(answer, Any)
+        return _decode_result(answer, Any)
 
     async def batch(
         self, calls: Sequence[Call], *, timeout_s: float | None = CALL_TIMEOUT_S
@@ -137,7 +137,7 @@ class Client:
             return results
         for answer in await self._exchange(calls, timeout_s):
             try:
-                results.append(_value(answer, Any))
+                results.append(_decode_result(answer, Any))
             except RefusedError as error:
                 results.append(error)
         return results
@@ -194,8 +194,8 @@ class Client:
         `offset` is at most 10,000, and `limit` at most 500.
         """
         path = f"/api/v1/mempool?offset={offset}&limit={limit}"
-        text = await self._answer(lambda connection: connection.get(path), CALL_TIMEOUT_S)
-        page: MempoolPage = _value(_Answer(result=msgspec.Raw(text)), MempoolPage)
+        text = await self._request_with_timeout(lambda connection: connection.get(path), CALL_TIMEOUT_S)
+        page: MempoolPage = _decode_result(_Answer(result=msgspec.Raw(text)), MempoolPage)
         return page
 
     async def account(self, address: str) -> Account:
@@ -240,7 +240,7 @@ class Client:
         Raises UnreachableError when the connection ends, and ClientError if the node rejects the request, for example
         because a kind is unknown.
         """
-        connection = await Connection.open(self.endpoint, self._lines)
+        connection = await Connection.open(self.endpoint, self._connector)
         try:
             kind = ""
             async for line in connection.lines(EVENTS_PATH + (f"?types={','.join(kinds)}" if kinds else "")):
@@ -261,7 +261,7 @@ class Client:
         """
         requests = [_Request(number, call.method, call.params) for number, call in enumerate(calls)]
         body = msgspec.json.encode(requests[0] if len(requests) == 1 else requests)
-        text = await self._answer(lambda connection: connection.post(RPC_PATH, body), timeout_s)
+        text = await self._request_with_timeout(lambda connection: connection.post(RPC_PATH, body), timeout_s)
         try:
             if len(requests) == 1:
                 return [msgspec.json.decode(text, type=_Answer)]
@@ -271,17 +271,19 @@ class Client:
             shown = text[:MAX_ERROR_CHARACTERS].decode("utf-8", "replace").strip()
             raise ClientError(f"the answer is not JSON-RPC: {shown}") from None
 
-    async def _answer(self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None) -> bytes:
+    async def _request_with_timeout(
+        self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None
+    ) -> bytes:
         """Run one HTTP request with a timeout and return the response body. Raises ClientError if it times out."""
         try:
-            async with self._lines.within(timeout_s):
-                return await self._body(ask)
+            async with self._connector.within(timeout_s):
+                return await self._request_body(ask)
         except TimeoutError:
             raise ClientError(f"the node at {self.endpoint.host_port} did not answer within {timeout_s:g} s") from None
 
-    async def _body(self, ask: Callable[[Connection], Awaitable[Response]]) -> bytes:
+    async def _request_body(self, ask: Callable[[Connection], Awaitable[Response]]) -> bytes:
         """Run one HTTP request on a pooled connection and return the body. Raises UnauthorizedError for status 401."""
-        connection = await self._connection()
+        connection = await self._acquire_connection()
         try:
             response = await ask(connection)
         except BaseException:  # A late response to this request would be mistaken for the next call's.
@@ -295,14 +297,14 @@ class Client:
             raise UnauthorizedError(f"the node at {self.endpoint.host_port} refuses this user and password")
         return response.body
 
-    async def _connection(self) -> Connection:
+    async def _acquire_connection(self) -> Connection:
         """Returns an idle connection that is still open, or opens a new one."""
         while self._idle:
             connection = self._idle.pop()
             if connection.is_reusable:
                 return connection
             await connection.close()
-        return await Connection.open(self.endpoint, self._lines)
+        return await Connection.open(self.endpoint, self._connector)
 
 
 class BlockingClient(Client):
@@ -313,10 +315,10 @@ class BlockingClient(Client):
 
     def __init__(self, endpoint: Endpoint) -> None:
         super().__init__(endpoint)
-        self._lines = BlockingLines()
+        self._connector = BlockingLines()
 
 
-def _value(answer: _Answer, result: Any) -> Any:
+def _decode_result(answer: _Answer, result: Any) -> Any:
     """Decode an answer's result as the type `result`.
 
     Raises RefusedError for an error, UnknownFormError for a mismatch.

@@ -28,17 +28,17 @@ class Response(NamedTuple):
 class Connection:
     """An HTTP connection to a node, which carries one request at a time."""
 
-    def __init__(self, endpoint: Endpoint, line: Line) -> None:
+    def __init__(self, endpoint: Endpoint, transport: Line) -> None:
         self._endpoint = endpoint
-        self._line = line
+        self._transport = transport
         self._http = h11.Connection(h11.CLIENT)
 
     @classmethod
-    async def open(cls, endpoint: Endpoint, lines: Lines) -> Connection:
+    async def open(cls, endpoint: Endpoint, connector: Lines) -> Connection:
         """Connect to a node. Raises UnreachableError if the connection fails or times out."""
         try:
-            async with lines.within(CONNECT_TIMEOUT_S):
-                return cls(endpoint, await lines.open(endpoint))
+            async with connector.within(CONNECT_TIMEOUT_S):
+                return cls(endpoint, await connector.open(endpoint))
         except TimeoutError:
             raise UnreachableError(f"the node at {endpoint.host_port} does not answer") from None
         except OSError as error:
@@ -48,7 +48,7 @@ class Connection:
     @property
     def is_reusable(self) -> bool:
         """True if the last response was read completely and neither side has closed the connection."""
-        return self._http.our_state is h11.IDLE and self._line.is_open
+        return self._http.our_state is h11.IDLE and self._transport.is_open
 
     @property
     def _headers(self) -> list[tuple[str, str]]:
@@ -59,18 +59,18 @@ class Connection:
     async def post(self, path: str, body: bytes) -> Response:
         """POST a JSON body and return the response. Raises UnreachableError if the connection breaks."""
         headers = [*self._headers, ("Content-Type", "application/json"), ("Content-Length", str(len(body)))]
-        return await self._ask(h11.Request(method="POST", target=path, headers=headers), body)
+        return await self._send_request(h11.Request(method="POST", target=path, headers=headers), body)
 
     async def get(self, path: str) -> Response:
         """GET a resource and return the response. Raises UnreachableError if the connection breaks."""
-        return await self._ask(h11.Request(method="GET", target=path, headers=self._headers))
+        return await self._send_request(h11.Request(method="GET", target=path, headers=self._headers))
 
-    async def _ask(self, request: h11.Request, body: bytes = b"") -> Response:
+    async def _send_request(self, request: h11.Request, body: bytes = b"") -> Response:
         """Send a request, read the whole response, and prepare the connection for reuse if possible."""
         try:
             parts = (request, h11.Data(data=body), h11.EndOfMessage())
-            await self._line.write(b"".join(self._http.send(part) or b"" for part in parts))
-            response = await self._answer()
+            await self._transport.write(b"".join(self._http.send(part) or b"" for part in parts))
+            response = await self._read_response()
         except (OSError, h11.RemoteProtocolError) as error:
             if isinstance(error, TimeoutError) and error.errno is None:  # The caller's timeout, not ETIMEDOUT.
                 raise
@@ -85,17 +85,19 @@ class Connection:
         Raises ClientError if the status is not 200, and UnreachableError when the connection ends.
         """
         request = h11.Request(method="GET", target=path, headers=self._headers)
-        held = b""
+        partial_line = b""
         try:
-            await self._line.write((self._http.send(request) or b"") + (self._http.send(h11.EndOfMessage()) or b""))
+            await self._transport.write(
+                (self._http.send(request) or b"") + (self._http.send(h11.EndOfMessage()) or b"")
+            )
             while True:
                 event = self._http.next_event()
                 if event is h11.NEED_DATA:
-                    self._http.receive_data(await self._line.read())
+                    self._http.receive_data(await self._transport.read())
                 elif isinstance(event, h11.Response) and event.status_code != HTTPStatus.OK:
                     raise ClientError(f"the node refuses {path}: {event.status_code}")
                 elif isinstance(event, h11.Data):
-                    *whole, held = (held + event.data).split(b"\n")
+                    *whole, partial_line = (partial_line + event.data).split(b"\n")
                     for line in whole:
                         yield line
                 elif isinstance(event, (h11.EndOfMessage, h11.ConnectionClosed)):
@@ -103,14 +105,14 @@ class Connection:
         except (OSError, h11.RemoteProtocolError) as error:
             raise UnreachableError(f"the node at {self._endpoint.host_port} closed the connection: {error}") from None
 
-    async def _answer(self) -> Response:
+    async def _read_response(self) -> Response:
         """Read one complete response. Raises ClientError if it exceeds `MAX_ANSWER_BYTES`."""
         status = 0
         body = bytearray()
         while True:
             event = self._http.next_event()
             if event is h11.NEED_DATA:
-                self._http.receive_data(await self._line.read())
+                self._http.receive_data(await self._transport.read())
             elif isinstance(event, h11.Response):
                 status = event.status_code
             elif isinstance(event, h11.Data):
@@ -124,4 +126,4 @@ class Connection:
 
     async def close(self) -> None:
         """Close the connection."""
-        await self._line.close()
+        await self._transport.close()

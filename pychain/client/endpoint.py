@@ -86,7 +86,7 @@ def endpoint_of(datadir: Path) -> Endpoint:
 
     Raises UnreachableError if no node runs there, and ClientError if its files are unreadable or invalid.
     """
-    ready = _ready(datadir)
+    ready = _read_ready_file(datadir)
     try:
         return Endpoint.parse(ready.api, _read(datadir, COOKIE_FILE).decode("utf-8").strip())
     except (UnicodeDecodeError, DecodeError) as error:
@@ -98,7 +98,7 @@ def stratum_of(datadir: Path) -> str:
 
     Raises UnreachableError if no node runs there or its Stratum server is off.
     """
-    stratum = _ready(datadir).stratum
+    stratum = _read_ready_file(datadir).stratum
     if stratum is None:
         raise UnreachableError(f"the node in {datadir} serves no miners. Restart it with `--stratum-port`")
     return stratum
@@ -107,7 +107,7 @@ def stratum_of(datadir: Path) -> str:
 def network_of(datadir: Path) -> str | None:
     """Returns the network name of the node that runs in `datadir`, or None if no node runs there."""
     try:
-        return _ready(datadir).network
+        return _read_ready_file(datadir).network
     except ClientError:
         return None
 
@@ -118,17 +118,17 @@ def older_version(datadir: Path) -> str | None:
     An older version means that the node has not been restarted since an upgrade.
     """
     try:
-        version = _ready(datadir).version
-        return version if _numbers(version) < _numbers(__version__) else None
+        version = _read_ready_file(datadir).version
+        return version if _parse_version(version) < _parse_version(__version__) else None
     except (ClientError, ValueError):
         return None
 
 
-def _numbers(version: str) -> list[int]:
+def _parse_version(version: str) -> list[int]:
     return [int(part) for part in version.split(".")[:3]]
 
 
-def _ready(datadir: Path) -> _Ready:
+def _read_ready_file(datadir: Path) -> _Ready:
     """Read and parse the node's `ready.json`.
 
     Raises UnreachableError if it is missing, ClientError if it is invalid.

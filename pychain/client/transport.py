@@ -47,10 +47,10 @@ class Lines:
         """Open a TCP connection to the endpoint, with TLS if it requires it."""
         import asyncio
 
-        return _Streams(*await asyncio.open_connection(endpoint.host, endpoint.port, ssl=endpoint.tls or None))
+        return _StreamTransport(*await asyncio.open_connection(endpoint.host, endpoint.port, ssl=endpoint.tls or None))
 
 
-class _Streams:
+class _StreamTransport:
     """A `Transport` on asyncio streams."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -103,16 +103,16 @@ class BlockingLines(Lines):
         """Open a blocking TCP connection. Raises ConnectionError if the endpoint requires TLS."""
         if endpoint.tls:
             raise ConnectionError("a node's own API has no TLS")
-        return _Socket(socket.create_connection((endpoint.host, endpoint.port), self.left_s()), self)
+        return _SocketTransport(socket.create_connection((endpoint.host, endpoint.port), self.left_s()), self)
 
 
-class _Socket:
+class _SocketTransport:
     """A `Transport` on a blocking socket."""
 
-    def __init__(self, connected: socket.socket, lines: BlockingLines) -> None:
+    def __init__(self, connected: socket.socket, connector: BlockingLines) -> None:
         with suppress(OSError):  # macOS refuses options after a reset, which the first read then reports
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._socket, self._lines = connected, lines
+        self._socket, self._connector = connected, connector
 
     @property
     def is_open(self) -> bool:
@@ -129,11 +129,11 @@ class _Socket:
         return False
 
     async def write(self, data: bytes) -> None:
-        self._socket.settimeout(self._lines.left_s())
+        self._socket.settimeout(self._connector.left_s())
         self._socket.sendall(data)
 
     async def read(self) -> bytes:
-        self._socket.settimeout(self._lines.left_s())
+        self._socket.settimeout(self._connector.left_s())
         return self._socket.recv(_READ_BYTES)
 
     async def close(self) -> None:

@@ -31,14 +31,14 @@ class Automine:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._wanted = backend.signal()
+        self._transfer_arrived = backend.signal()
         self._task: Task | None = None
         self.mode: Mode = "off"
         self.recipient: bytes | None = None
         """The public key that receives the rewards, or None while automatic mining is off."""
         self._failure = ""
         """The last logged reason for a failure to mine."""
-        backend.listen(self._note)
+        backend.listen(self._on_event)
 
     def set(self, mode: Mode, recipient: bytes) -> None:
         """Switch to the given mode, and pay the rewards to the public key `recipient`."""
@@ -55,33 +55,35 @@ class Automine:
             self._task.cancel()
             self._task = None
 
-    def _note(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         if isinstance(event, TransferAccepted):
-            self._wanted.set()
+            self._transfer_arrived.set()
 
     async def _run(self, mode: Mode, recipient: bytes) -> None:
         """Mine in the given mode until the task is cancelled."""
         try:
-            await (self._each_transfer(recipient) if isinstance(mode, str) else self._every(mode, recipient))
+            await (
+                self._mine_on_transfers(recipient) if isinstance(mode, str) else self._mine_at_interval(mode, recipient)
+            )
         except Exception:  # The runtime logs this bug. The task is dead, so dev_automine must report "off".
             self.mode, self.recipient = "off", None
             raise
 
-    async def _every(self, seconds: float, recipient: bytes) -> None:
+    async def _mine_at_interval(self, seconds: float, recipient: bytes) -> None:
         """Mine one block after each pause of `seconds`, for ever."""
         while True:
             await self._backend.clock.sleep(seconds)
             await self._mine(recipient)
 
-    async def _each_transfer(self, recipient: bytes) -> None:
+    async def _mine_on_transfers(self, recipient: bytes) -> None:
         """Mine whenever the mempool is not empty. Transfers that arrive during a search go into the next block."""
         while True:
             while len(self._backend.queries.mempool):
-                self._wanted.clear()
+                self._transfer_arrived.clear()
                 if not await self._mine(recipient):
                     await self._backend.clock.sleep(RETRY_S)
-            await self._wanted.wait()
-            self._wanted.clear()
+            await self._transfer_arrived.wait()
+            self._transfer_arrived.clear()
 
     async def _mine(self, recipient: bytes) -> bool:
         """Mine and submit one block. Returns True if it became the tip. Failures are logged, not raised."""
@@ -91,15 +93,15 @@ class Automine:
             assert isinstance(template, BlockTemplate)
             block, _ = await search_block(self._backend, template, recipient, TRIES)
             if block is None:
-                return self._failed(f"none was found in {TRIES} hashes")
+                return self._log_failure(f"none was found in {TRIES} hashes")
             refused = await self._backend.ask(SubmitBlock(block.raw))
             granted(refused)
         except (PychainError, OSError) as error:
-            return self._failed(str(error))
+            return self._log_failure(str(error))
         self._failure = ""
         return refused is None
 
-    def _failed(self, why: str) -> bool:
+    def _log_failure(self, why: str) -> bool:
         """Log a failure to mine, unless the previous failure had the same reason. Always returns False."""
         if why != self._failure:
             _log.warning("no block was mined: %s", why)

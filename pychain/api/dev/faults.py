@@ -23,9 +23,9 @@ from pychain.base.errors import ConfigError
 
 SCALE = 1_000_000
 """Probabilities are compared in millionths."""
-MAX_OLD = 256
+MAX_STALE_RESPONSES = 256
 """The maximum number of earlier responses that are kept for replay as stale ones."""
-MAX_OLD_BYTES = 64 * 1024
+MAX_STALE_BYTES = 64 * 1024
 MAX_LATENCY_MS = 600_000
 
 MAX_PLANNED = 10_000
@@ -102,16 +102,16 @@ class ApiFaults:
     def __init__(self, backend: Backend) -> None:
         self._clock = backend.clock
         self._random = Random(int.from_bytes(backend.entropy.bytes(8), "big"))
-        self._old: OrderedDict[tuple[bytes, bytes], Response] = OrderedDict()
-        self._chosen = NONE
+        self._first_responses: OrderedDict[tuple[bytes, bytes], Response] = OrderedDict()
+        self._config = NONE
         self._planned: deque[Fate] = deque()
 
-    def choose(self, chosen: Misbehaviour) -> None:
+    def choose(self, config: Misbehaviour) -> None:
         """Use these faults from the next request on, and forget the responses that were kept for replay."""
-        self._chosen, self._planned = chosen, deque(chosen.next)
-        self._old.clear()
-        if chosen.seed is not None:
-            self._random = Random(chosen.seed)
+        self._config, self._planned = config, deque(config.next)
+        self._first_responses.clear()
+        if config.seed is not None:
+            self._random = Random(config.seed)
 
     def over(self, handler: Handler) -> Handler:
         """Returns a handler that calls `handler` and injects the faults that are configured at the time of the
@@ -119,57 +119,57 @@ class ApiFaults:
         """
 
         def serve(request: Request) -> Outcome | Awaitable[Outcome]:
-            is_spared = self._chosen == NONE or OPERATOR in request.headers or not self._concerns(request)
-            return handler(request) if is_spared else self._serve(handler, request)
+            is_exempt = self._config == NONE or OPERATOR in request.headers or not self._applies_to(request)
+            return handler(request) if is_exempt else self._serve(handler, request)
 
         return serve
 
     async def _serve(self, handler: Handler, request: Request) -> Outcome:
         """Serve a request with the next scripted fault, or with random faults if the script is used up."""
-        chosen = self._chosen
-        fates = {self._planned.popleft()} if self._planned else self._drawn(chosen)
-        if chosen.latency_ms:
-            await self._clock.sleep(chosen.latency_ms / 1000)
+        config = self._config
+        fates = {self._planned.popleft()} if self._planned else self._draw_faults(config)
+        if config.latency_ms:
+            await self._clock.sleep(config.latency_ms / 1000)
         if "error" in fates:
-            return _refusal(request)
+            return _injected_error(request)
         outcome = handler(request)
         answer = await outcome if isinstance(outcome, Awaitable) else outcome
         if not isinstance(answer, Response):
             return CutAnswer(line(HTTPStatus.OK, "")) if "drop" in fates else answer
-        first = self._first(request, answer)
+        first = self._first_response(request, answer)
         answer = first if "stale" in fates else answer
         return CutAnswer(answer) if "drop" in fates else answer
 
-    def _concerns(self, request: Request) -> bool:
+    def _applies_to(self, request: Request) -> bool:
         """Returns True if the faults apply to every method, or if the request or its batch calls the configured one."""
-        if self._chosen.method is None:
+        if self._config.method is None:
             return True
         try:
             calls = msgspec.json.decode(request.body, type=_Call | list[_Call])
         except msgspec.MsgspecError:
             return False
-        return any(call.method == self._chosen.method for call in ([calls] if isinstance(calls, _Call) else calls))
+        return any(call.method == self._config.method for call in ([calls] if isinstance(calls, _Call) else calls))
 
-    def _first(self, request: Request, answer: Response) -> Response:
+    def _first_response(self, request: Request, answer: Response) -> Response:
         """Returns the first response to an identical request since the faults were configured.
 
         Stores `answer` if it is the first. A large response is returned unchanged and not stored.
         """
-        if len(answer.body) > MAX_OLD_BYTES:
+        if len(answer.body) > MAX_STALE_BYTES:
             return answer
-        first = self._old.setdefault((request.target, request.body), answer)
-        if len(self._old) > MAX_OLD:
-            self._old.popitem(last=False)
+        first = self._first_responses.setdefault((request.target, request.body), answer)
+        if len(self._first_responses) > MAX_STALE_RESPONSES:
+            self._first_responses.popitem(last=False)
         return first
 
-    def _drawn(self, chosen: Misbehaviour) -> set[Fate]:
+    def _draw_faults(self, config: Misbehaviour) -> set[Fate]:
         """Draw the faults for one request at random, each with its configured probability."""
-        shares: dict[Fate, float] = {
-            "error": chosen.rpc_errors,
-            "drop": chosen.drop_connections,
-            "stale": chosen.stale,
+        probabilities: dict[Fate, float] = {
+            "error": config.rpc_errors,
+            "drop": config.drop_connections,
+            "stale": config.stale,
         }
-        return {fate for fate, share in shares.items() if self._random.below(SCALE) < share * SCALE}
+        return {fate for fate, probability in probabilities.items() if self._random.below(SCALE) < probability * SCALE}
 
 
 class _Call(Struct):
@@ -178,7 +178,7 @@ class _Call(Struct):
     method: str
 
 
-def _refusal(request: Request) -> Response:
+def _injected_error(request: Request) -> Response:
     """Build an injected HTTP 500 response: a JSON-RPC error for a POST request, and plain text for any other."""
     text = "internal error: the node misbehaves on purpose"
     if request.method != b"POST":

@@ -30,7 +30,7 @@ MAX_DEPTH = 1_000
 """The maximum number of blocks to replace or to add. All replaced blocks are held in memory."""
 
 
-MAX_RACE = 16
+MAX_EXTRA_BLOCKS = 16
 """The maximum number of extra blocks to mine if the old branch grows while the new one is being built."""
 
 
@@ -38,7 +38,7 @@ class ReorgError(PychainError):
     """The competing branch could not be built, or did not become the active chain."""
 
 
-class Reorganised(NamedTuple):
+class ReorgResult(NamedTuple):
     """The result of a reorganisation.
 
     blocks: the hashes of the new branch, lowest first.
@@ -60,7 +60,7 @@ class _Branch:
         self.state = AccountLayer(backend.store)
         """The account state after the block `parent`."""
 
-    def _matured(self, height: int) -> Reward | None:
+    def _maturing_reward(self, height: int) -> Reward | None:
         """Returns the earlier reward that matures at `height`, or None if no earlier reward does."""
         matures = maturing_height(self._backend.queries.spec, height)
         if matures is None or matures == height:
@@ -75,16 +75,16 @@ class _Branch:
         Raises ReorgError if no block is found or the node rejects it.
         """
         queries, height = self._backend.queries, self.parent.height + 1
-        fitting = valid_transfers(self.state, transfers)
-        fees = sum(transfer.fee for transfer in fitting)
-        template = template_on(queries.rulebook, self.parent, self._backend.clock.now().wall_s, tuple(fitting), fees)
+        valid = valid_transfers(self.state, transfers)
+        fees = sum(transfer.fee for transfer in valid)
+        template = template_on(queries.rulebook, self.parent, self._backend.clock.now().wall_s, tuple(valid), fees)
         if template.early_s:
             raise ReorgError(f"the clock is behind the chain: no block can be valid for {template.early_s} s more")
         block, _ = await search_block(self._backend, template, recipient, TRIES)
         if block is None:
             raise ReorgError(f"no block was found in {TRIES} hashes")
         # The node does not connect this branch until it has the most work, so we track its state ourselves.
-        connection = connect_block(queries.spec, block, height, self.state, self._matured(height))
+        connection = connect_block(queries.spec, block, height, self.state, self._maturing_reward(height))
         self.state.changes.update(connection.changes)
         self._rewards.append(reward_of(connection.coinbase))
         answer = await self._backend.ask(SubmitBlock(block.raw))
@@ -98,7 +98,7 @@ class _Branch:
 
 def valid_transfers(state: AccountLayer, transfers: Sequence[Transfer]) -> list[Transfer]:
     """Returns the transfers whose sequence and funds are valid when applied in order. Does not change `state`."""
-    trial, fitting = AccountLayer(state), []
+    trial, valid = AccountLayer(state), []
     for transfer in transfers:
         sender = trial.account(transfer.sender)
         cost = transfer.amount + transfer.fee
@@ -107,13 +107,13 @@ def valid_transfers(state: AccountLayer, transfers: Sequence[Transfer]) -> list[
         trial.changes[transfer.sender] = Account(sender.balance - cost, sender.sequence + 1)
         recipient = trial.account(transfer.recipient)
         trial.changes[transfer.recipient] = Account(recipient.balance + transfer.amount, recipient.sequence)
-        fitting.append(transfer)
-    return fitting
+        valid.append(transfer)
+    return valid
 
 
 async def reorganise(
     backend: Backend, depth: int, add: int, drop: Collection[bytes] = (), replace: Sequence[Transfer] = ()
-) -> Reorganised:
+) -> ReorgResult:
     """Replace the last `depth` blocks with at least `depth + add` newly mined ones.
 
     drop: txids to leave out of the new branch.
@@ -126,29 +126,29 @@ async def reorganise(
     if not 1 <= depth <= min(tip.height, MAX_DEPTH):
         raise ReorgError(f"depth {depth} is out of range: the chain has {tip.height} blocks, the limit is {MAX_DEPTH}")
     branch = _Branch(backend, tip.ancestor(tip.height - depth))
-    old = await _leave(backend, tip, depth, branch.state)
-    instead = {(transfer.sender, transfer.sequence): transfer for transfer in replace}
+    old = await _undo_blocks(backend, tip, depth, branch.state)
+    replacements = {(transfer.sender, transfer.sequence): transfer for transfer in replace}
     blocks: list[Block] = []
     for number in range(depth + add):
         replaced = old[min(number, depth - 1)]
         transfers = [
-            instead.get((transfer.sender, transfer.sequence), transfer)
+            replacements.get((transfer.sender, transfer.sequence), transfer)
             for transfer in (_transfers(replaced) if number < depth else [])
             if transfer.txid not in drop
         ]
         blocks.append(await branch.mine(transfers, coinbase_of(replaced).recipient))
-    for _ in range(MAX_RACE):
+    for _ in range(MAX_EXTRA_BLOCKS):
         if queries.tip is branch.parent:
             break
         blocks.append(await branch.mine((), coinbase_of(old[-1]).recipient))  # the old branch has grown meanwhile
     else:
         raise ReorgError("the new branch did not become active: other blocks keep coming")
-    there = {transfer.txid: None for block in blocks for transfer in _transfers(block)}
-    left_out = [each.txid for block in old for each in _transfers(block) if each.txid not in there]
-    return Reorganised([block.hash for block in blocks], left_out)
+    mined_txids = {transfer.txid: None for block in blocks for transfer in _transfers(block)}
+    left_out = [each.txid for block in old for each in _transfers(block) if each.txid not in mined_txids]
+    return ReorgResult([block.hash for block in blocks], left_out)
 
 
-async def _leave(backend: Backend, tip: Entry, depth: int, state: AccountLayer) -> list[Block]:
+async def _undo_blocks(backend: Backend, tip: Entry, depth: int, state: AccountLayer) -> list[Block]:
     """Undo the last `depth` blocks in `state` and return them, lowest first. Raises ReorgError if one is not stored."""
     blocks, entry = [], tip
     for _ in range(depth):

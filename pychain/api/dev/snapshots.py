@@ -30,10 +30,10 @@ _FIRST_NUMBERS = 1 << 30
 restart does not name another snapshot. The numbers still fit a signed 32-bit integer."""
 MAX_STEPS = 10_000
 """The maximum number of branches that a revert invalidates. Without it, a running miner could prolong it for ever."""
-_ACCOUNTS_A_TURN = 500
-PARTING_S = 10.0
+_ACCOUNTS_PER_TURN = 500
+DISCONNECT_TIMEOUT_S = 10.0
 """How long a revert waits for peer connections to close. A peer that has stopped reading can take this long."""
-_FIRST_LOOK_S = 0.0005
+_FIRST_POLL_S = 0.0005
 
 
 class RevertError(PychainError):
@@ -66,7 +66,7 @@ class Snapshots:
         self._backend = backend
         self._ask = backend.ask
         self._queries = backend.queries
-        self._kept: dict[int, Snapshot] = {}
+        self._snapshots: dict[int, Snapshot] = {}
         self._last = 0 if self._queries.is_first_run else None
         self._reverting = False
         self._free = backend.signal()
@@ -77,7 +77,7 @@ class Snapshots:
         if self._last is None:
             self._last = int.from_bytes(self._backend.entropy.bytes(4), "big") % _FIRST_NUMBERS
         self._last += 1
-        self._kept[self._last] = Snapshot(
+        self._snapshots[self._last] = Snapshot(
             self._queries.tip,
             self._queries.known_headers,
             pending,
@@ -86,8 +86,8 @@ class Snapshots:
             tuple(self._records.reorganisations),
             tuple(self._records.dropped.values()),
         )
-        if len(self._kept) > MAX_SNAPSHOTS:
-            del self._kept[next(iter(self._kept))]
+        if len(self._snapshots) > MAX_SNAPSHOTS:
+            del self._snapshots[next(iter(self._snapshots))]
         return self._last
 
     async def revert(self, number: int) -> bool:
@@ -108,34 +108,34 @@ class Snapshots:
 
     async def _revert(self, number: int) -> bool:
         """Restore the chain, mempool, clock and records of a snapshot. Returns False if the number is unknown."""
-        snapshot = self._kept.get(number)
+        snapshot = self._snapshots.get(number)
         if snapshot is None:
             return False
         is_networking = self._queries.networking
         await self._ask(SetNetworking(False))
         invalidated: list[bytes] = []
         try:
-            await self._go_back(snapshot.tip, invalidated)
+            await self._rewind_to(snapshot.tip, invalidated)
         except RevertError:
             # Undo the partial revert, so that the node is left as it was.
             for block_hash in reversed(invalidated):
                 await self._ask(ReconsiderBlock(block_hash))
             await self._ask(SetNetworking(is_networking))
             raise
-        await self._forget(snapshot, invalidated)
+        await self._forget_later_blocks(snapshot, invalidated)
         # Empty the mempool in batches, so that no single turn of the node takes long.
-        await self._ask(DropTransfers(_ACCOUNTS_A_TURN))
+        await self._ask(DropTransfers(_ACCOUNTS_PER_TURN))
         while len(self._queries.mempool):
-            await self._ask(DropTransfers(_ACCOUNTS_A_TURN))
+            await self._ask(DropTransfers(_ACCOUNTS_PER_TURN))
         self._backend.mock_time(snapshot.mocked_s)
         self._backend.shift_time(snapshot.offset_s)
         for raw in snapshot.pending:
             await self._ask(SubmitTransfer(raw))
         self._records.restore(snapshot.reorganisations, snapshot.dropped)
-        self._kept = {each: kept for each, kept in self._kept.items() if each < number}
+        self._snapshots = {each: kept for each, kept in self._snapshots.items() if each < number}
         return True
 
-    async def _go_back(self, goal: Entry, invalidated: list[bytes]) -> None:
+    async def _rewind_to(self, goal: Entry, invalidated: list[bytes]) -> None:
         """Invalidate branches until `goal` is the tip, and append the first block of each to `invalidated`.
 
         Raises RevertError if `goal` cannot be reached.
@@ -156,14 +156,14 @@ class Snapshots:
             invalidated.append(first)
         raise RevertError("new blocks keep coming: stop mining first")
 
-    async def _forget(self, snapshot: Snapshot, invalidated: list[bytes]) -> None:
+    async def _forget_later_blocks(self, snapshot: Snapshot, invalidated: list[bytes]) -> None:
         """Make the node forget the blocks that arrived after the snapshot, retrying until its peers have disconnected.
 
         Invalidated blocks that were known before the snapshot become valid again, unless that would move the tip. That
         happens if a late block body has given their branch more work.
         """
-        clock, pause_s = self._backend.clock, _FIRST_LOOK_S
-        give_up_ns = clock.mono_ns() + seconds(PARTING_S)
+        clock, pause_s = self._backend.clock, _FIRST_POLL_S
+        give_up_ns = clock.mono_ns() + seconds(DISCONNECT_TIMEOUT_S)
         while isinstance(await self._ask(ForgetBlocks(snapshot.headers)), Refused):
             if clock.mono_ns() > give_up_ns:
                 raise RevertError("cannot forget the blocks after the snapshot: peers or new blocks keep coming")

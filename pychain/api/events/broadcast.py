@@ -29,7 +29,7 @@ STALL_S = 30.0
 """How long a listener may leave sent data unread."""
 _SLICE_NS = NS // 200
 """After sending for 5 ms, the broadcaster yields to other tasks."""
-_LOOKS = 16
+_LISTENERS_PER_CLOCK_READ = 16
 """The number of listeners served between two reads of the clock."""
 
 
@@ -57,9 +57,9 @@ class Broadcaster:
         self.listeners: dict[Listener, None] = {}
         self._backend = backend
         self._queries = backend.queries
-        self._news = backend.signal()
+        self._wakeup = backend.signal()
         self._task: Task | None = None
-        backend.listen(self._note)
+        backend.listen(self._on_event)
 
     @property
     def is_full(self) -> bool:
@@ -77,38 +77,38 @@ class Broadcaster:
         """Register a listener for all future events."""
         self.listeners[listener] = None
         if len(self.listeners) == 1:
-            self._news.set()
+            self._wakeup.set()
 
     def leave(self, listener: Listener) -> None:
         self.listeners.pop(listener, None)
 
-    def _note(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         """Add the public form of a node event to the ring, and wake the sending task if there are listeners."""
         for kind, make in tellings(event, self._queries):
             self.ring.add(kind, make)
         if self.listeners:
-            self._news.set()
+            self._wakeup.set()
 
     async def _run(self) -> None:
         while True:
-            await self._news.wait()
-            await self._tell_while_heard()
+            await self._wakeup.wait()
+            await self._send_while_listening()
 
-    async def _tell_while_heard(self) -> None:
+    async def _send_while_listening(self) -> None:
         """Send events and periodic keep-alives until no listener is left."""
         next_beat_ns = self.clock.mono_ns() + seconds(HEARTBEAT_S)
         while self.listeners:
             left_ns = next_beat_ns - self.clock.mono_ns()
-            if left_ns > 0 and await self._news.wait(left_ns / NS):
+            if left_ns > 0 and await self._wakeup.wait(left_ns / NS):
                 await self.clock.sleep(GATHER_S)
-                self._news.clear()
-                await self._for_all(lambda listener: listener.tell())
+                self._wakeup.clear()
+                await self._for_each_listener(lambda listener: listener.tell())
             else:
                 next_beat_ns += seconds(HEARTBEAT_S)
-                await self._for_all(lambda listener: listener.beat(self.clock.mono_ns()))
-        self._news.clear()
+                await self._for_each_listener(lambda listener: listener.beat(self.clock.mono_ns()))
+        self._wakeup.clear()
 
-    async def _for_all(self, do: Callable[[Listener], None]) -> None:
+    async def _for_each_listener(self, do: Callable[[Listener], None]) -> None:
         """Call `do` for every listener, yielding to other tasks after each time slice. Exceptions are logged."""
         until_ns = self.clock.mono_ns() + _SLICE_NS
         for count, listener in enumerate(list(self.listeners)):
@@ -116,6 +116,6 @@ class Broadcaster:
                 do(listener)
             except Exception:
                 _log.exception("internal error in sending events")
-            if count % _LOOKS == _LOOKS - 1 and self.clock.mono_ns() >= until_ns:
+            if count % _LISTENERS_PER_CLOCK_READ == _LISTENERS_PER_CLOCK_READ - 1 and self.clock.mono_ns() >= until_ns:
                 await self.clock.sleep(0)
                 until_ns = self.clock.mono_ns() + _SLICE_NS

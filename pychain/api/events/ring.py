@@ -29,7 +29,7 @@ class Chunk(NamedTuple):
     last: int
 
 
-class _Kept:
+class _BufferedEvent:
     """A buffered event. `make` builds its data when it is first sent, and `text` then caches the rendered bytes."""
 
     __slots__ = ("make", "number", "text")
@@ -50,17 +50,17 @@ class Ring:
         """
         self.name = name
         self.last = 0
-        self._kept: dict[Kind, deque[_Kept]] = {kind: deque() for kind in KINDS}
-        self._forgotten: dict[Kind, int] = dict.fromkeys(KINDS, 0)
+        self._kept: dict[Kind, deque[_BufferedEvent]] = {kind: deque() for kind in KINDS}
+        self._last_evicted: dict[Kind, int] = dict.fromkeys(KINDS, 0)
         self._chunks: dict[tuple[int, tuple[Kind, ...]], Chunk] = {}
 
     def add(self, kind: Kind, make: Callable[[], EventView]) -> None:
         """Add an event; `make` is called when it is first sent."""
         self.last += 1
         kept = self._kept[kind]
-        kept.append(_Kept(self.last, make))
+        kept.append(_BufferedEvent(self.last, make))
         if len(kept) > KEPT[kind]:
-            self._forgotten[kind] = kept.popleft().number
+            self._last_evicted[kind] = kept.popleft().number
         self._chunks.clear()
 
     def parse(self, event_id: str) -> int | None:
@@ -80,7 +80,7 @@ class Ring:
 
     def covers(self, since: int, kinds: tuple[Kind, ...]) -> bool:
         """Returns True if all events of these kinds after the number `since` are still in the ring."""
-        return all(self._forgotten[kind] <= since for kind in kinds)
+        return all(self._last_evicted[kind] <= since for kind in kinds)
 
     def chunk(self, since: int, kinds: tuple[Kind, ...]) -> Chunk:
         """Returns up to `CHUNK_EVENTS` rendered events of these kinds that follow the number `since`.
@@ -94,13 +94,13 @@ class Ring:
 
     def _render(self, since: int, kinds: tuple[Kind, ...]) -> Chunk:
         """Merge the events of these kinds after `since` in order, and render the first `CHUNK_EVENTS` of them."""
-        found = list(heapq.merge(*(self._after(since, kind) for kind in kinds)))
-        told = found[:CHUNK_EVENTS]
+        found = list(heapq.merge(*(self._events_after(since, kind) for kind in kinds)))
+        batch = found[:CHUNK_EVENTS]
         # If nothing is left over, move the listener past the events of other kinds too.
-        last = told[-1][0] if len(told) < len(found) else self.last
-        return Chunk(b"".join(self._text(kept, kind) for _, kind, kept in told), last)
+        last = batch[-1][0] if len(batch) < len(found) else self.last
+        return Chunk(b"".join(self._render_once(kept, kind) for _, kind, kept in batch), last)
 
-    def _after(self, since: int, kind: Kind) -> list[tuple[int, Kind, _Kept]]:
+    def _events_after(self, since: int, kind: Kind) -> list[tuple[int, Kind, _BufferedEvent]]:
         """Returns the buffered events of one kind after the number `since`, oldest first."""
         newest_first = []
         for kept in reversed(self._kept[kind]):
@@ -109,7 +109,7 @@ class Ring:
             newest_first.append((kept.number, kind, kept))
         return newest_first[::-1]
 
-    def _text(self, kept: _Kept, kind: Kind) -> bytes:
+    def _render_once(self, kept: _BufferedEvent, kind: Kind) -> bytes:
         """Returns an event's bytes, rendering them on first use. An event that fails to render becomes a `reset`."""
         if kept.make is not None:
             try:

@@ -46,7 +46,7 @@ class EventStream:
         ring = broadcaster.ring
         number = ring.last if last_event_id is None else ring.parse(last_event_id)
         self._has_gap = number is None or not ring.covers(number, kinds)
-        self._told = ring.last if number is None or self._has_gap else number
+        self._last_sent = ring.last if number is None or self._has_gap else number
         self._sink: Sink | None = None
         self._paused_since_ns: int | None = None
 
@@ -57,7 +57,7 @@ class EventStream:
 
     @property
     def _position(self) -> str:
-        return self._broadcaster.ring.id_of(self._told)
+        return self._broadcaster.ring.id_of(self._last_sent)
 
     # --- called by the connection
 
@@ -65,7 +65,9 @@ class EventStream:
         """Write the greeting or a reset, register with the broadcaster, and send the events that the client missed."""
         self._sink = sink
         # After a gap, send no new id before the reset. A client that reconnected in between would miss the gap.
-        sink.write(_RETRY + b"\n" + self._reset() if self._has_gap else greeting(self._position, self._needs_data))
+        sink.write(
+            _RETRY + b"\n" + self._render_reset() if self._has_gap else greeting(self._position, self._needs_data)
+        )
         self._broadcaster.join(self)
         self.tell()
 
@@ -87,18 +89,18 @@ class EventStream:
         A listener that has fallen out of the ring is disconnected if it is not reading, and gets a `reset` otherwise.
         """
         ring = self._broadcaster.ring
-        while self._sink is not None and self._told < ring.last:
-            covered = ring.covers(self._told, self._kinds)
+        while self._sink is not None and self._last_sent < ring.last:
+            covered = ring.covers(self._last_sent, self._kinds)
             if self._paused_since_ns is not None:
                 if not covered:
                     self._sink.abort()
                 return
             if not covered:  # more happened at once than the ring holds
-                self._told = ring.last
-                self._sink.write(self._reset())
+                self._last_sent = ring.last
+                self._sink.write(self._render_reset())
                 return
-            chunk = ring.chunk(self._told, self._kinds)
-            self._told = chunk.last
+            chunk = ring.chunk(self._last_sent, self._kinds)
+            self._last_sent = chunk.last
             if chunk.data:
                 self._sink.write(chunk.data)
 
@@ -111,7 +113,7 @@ class EventStream:
         elif self._paused_since_ns < now_ns - seconds(STALL_S):
             self._sink.abort()
 
-    def _reset(self) -> bytes:
+    def _render_reset(self) -> bytes:
         """Render the `reset` event for a listener that has missed events."""
         ring = self._broadcaster.ring
         return ring.reset(ring.last, "the events since then are no longer kept: read the state again")
@@ -138,7 +140,7 @@ class Events:
     def serve(self, request: Request) -> EventStream | Response:
         """Returns a new event stream, or an error response if the query is invalid or there are too many listeners."""
         try:
-            kinds, last_event_id = _parse(request)
+            kinds, last_event_id = _parse_query(request)
         except RpcError as error:
             return problem(error)
         if self._broadcaster.is_full:
@@ -152,7 +154,7 @@ class Events:
         )
 
 
-def _parse(request: Request) -> tuple[tuple[Kind, ...], str | None]:
+def _parse_query(request: Request) -> tuple[tuple[Kind, ...], str | None]:
     """Returns the event kinds and the last event id from the request's query. Raises RpcError for unknown names."""
     _, _, query = request.target.decode("ascii", "replace").partition("?")
     fields = fields_of(query)

@@ -40,7 +40,7 @@ _POLICY: tuple[Header, ...] = (
 INDEX = "index.html"
 
 
-class Place(Protocol):
+class ResourcePath(Protocol):
     """A file or directory, with the methods that `pathlib` and `importlib.resources` have in common."""
 
     @property
@@ -48,11 +48,11 @@ class Place(Protocol):
 
     def is_dir(self) -> bool: ...
 
-    def iterdir(self) -> Iterator[Place]: ...
+    def iterdir(self) -> Iterator[ResourcePath]: ...
 
     def read_bytes(self) -> bytes: ...
 
-    def __truediv__(self, name: str, /) -> Place: ...
+    def __truediv__(self, name: str, /) -> ResourcePath: ...
 
 
 class Asset:
@@ -74,7 +74,7 @@ class Asset:
         return self._unchanged if request.has_current(self._tag) else self._whole
 
 
-def load_assets(directory: Place, at: str) -> Iterator[RouteDef]:
+def load_assets(directory: ResourcePath, at: str) -> Iterator[RouteDef]:
     """Read all files below `directory` and yield a route for each.
 
     at: the URL path of the directory, ending in a slash. `index.html` is also served at this path, with and without the
@@ -93,7 +93,7 @@ def load_assets(directory: Place, at: str) -> Iterator[RouteDef]:
                     yield RouteDef("GET", path, serve)
 
 
-def load_files(every: Iterable[Files], find: Callable[[str], Place]) -> Iterator[RouteDef]:
+def load_files(every: Iterable[Files], find: Callable[[str], ResourcePath]) -> Iterator[RouteDef]:
     """Yield the routes for a site's static files. `find` returns the directory of a package, given its name."""
     for each in every:
         yield from load_assets(find(each.package) / each.folder, each.at)

@@ -31,7 +31,7 @@ _log = logging.getLogger(__name__)
 
 MAX_HEAD_BYTES = 64 * 1024
 """The limit for the request line and headers, which one read can overshoot. Real clients send less than 8 KiB."""
-MAX_AHEAD = 64
+MAX_PIPELINED = 64
 """Reading pauses when more pipelined requests than this are queued. A single read can overshoot it."""
 WRITE_BUFFER_BYTES = 64 * 1024
 """The size of the write buffer above which a stream is paused."""
@@ -79,7 +79,7 @@ class Connection(asyncio.Protocol):
         self._caller_waits = False
         self._closing = False
         self._paused_reading = False
-        self._choked = False
+        self._write_paused = False
         self.owes_since: int | None = None
         self.idle_since: int | None = None
         self.is_half_closed = False
@@ -125,7 +125,7 @@ class Connection(asyncio.Protocol):
             self._refuse(line(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, "the request headers are too long"))
         elif not is_http:
             self._refuse(line(HTTPStatus.BAD_REQUEST, "this is not an HTTP/1.1 request"))
-        elif len(self._queue) > MAX_AHEAD:
+        elif len(self._queue) > MAX_PIPELINED:
             self._pause_reading()
 
     def _parse(self, data: bytes) -> bool:
@@ -187,7 +187,7 @@ class Connection(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         """Apply backpressure when the write buffer is full: pause the stream, or stop reading requests."""
-        self._choked = True
+        self._write_paused = True
         if self._stream is not None:
             self._stream.paused(True)
         else:
@@ -195,7 +195,7 @@ class Connection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         """Resume the stream or the queued requests after the write buffer has drained."""
-        self._choked = False
+        self._write_paused = False
         if self._stream is not None:
             self._stream.paused(False)
         else:
@@ -254,7 +254,7 @@ class Connection(asyncio.Protocol):
             self._enqueue(request)
             return
         if int(self._headers.get(b"content-length", 0)) > limit:
-            self._too_large(request, limit)
+            self._reject_too_large(request, limit)
             return
         self._incoming = request
         self._limit = limit
@@ -278,7 +278,7 @@ class Connection(asyncio.Protocol):
             self._incoming = None
             self._pieces.clear()
             request.body = b""
-            self._too_large(request, self._limit)
+            self._reject_too_large(request, self._limit)
 
     def on_message_complete(self) -> None:
         """Queue the request now that its body is complete."""
@@ -295,7 +295,7 @@ class Connection(asyncio.Protocol):
                 self._pieces.clear()
             self._enqueue(request)
         if self._current is None and not self._queue:
-            self._at_rest()
+            self._close_or_idle()
 
     # --- serving requests in order
 
@@ -303,7 +303,7 @@ class Connection(asyncio.Protocol):
         """Serve a request now if the connection is free, and queue it otherwise."""
         if self._closing:
             return
-        if self._current is None and not self._queue and not self._choked:
+        if self._current is None and not self._queue and not self._write_paused:
             self._serve(request)
         else:
             self._queue.append(request)
@@ -315,24 +315,24 @@ class Connection(asyncio.Protocol):
             assert request.route is not None
             outcome = request.route.serve(request)
             if not isinstance(outcome, Response) and isinstance(outcome, (CoroutineType, Awaitable)):
-                self._task = asyncio.get_running_loop().create_task(self._await(outcome, request))
+                self._task = asyncio.get_running_loop().create_task(self._await_handler(outcome, request))
                 return
         except Exception as error:
-            outcome = _bug(error)
-        self._answer(request, outcome)
+            outcome = _internal_error(error)
+        self._write_response(request, outcome)
 
-    async def _await(self, awaited: Awaitable[Outcome], request: Request) -> None:
+    async def _await_handler(self, awaited: Awaitable[Outcome], request: Request) -> None:
         """Wait for an async handler, write its response, and continue with the queued requests."""
         try:
             outcome = await awaited
         except Exception as error:
-            outcome = _bug(error)
+            outcome = _internal_error(error)
         self._task = None
         if not self._transport.is_closing():
-            self._answer(request, outcome)
+            self._write_response(request, outcome)
             self._serve_queue()
 
-    def _answer(self, request: Request, outcome: Outcome) -> None:
+    def _write_response(self, request: Request, outcome: Outcome) -> None:
         """Write a complete response, or write the head of a stream and hand the connection over to it."""
         with_body = request.method != b"HEAD"
         responses = self._owner.responses
@@ -340,9 +340,11 @@ class Connection(asyncio.Protocol):
             responses[outcome.status] = responses.get(outcome.status, 0) + 1
             keep_alive = request.keep_alive and not self._closing
             connection = b"" if keep_alive and b"connection" not in request.headers else KEEP_ALIVE
-            apart = with_body and len(outcome.body) > JOINED_BYTES
-            self._transport.write(render(outcome, connection if keep_alive else CLOSE, body=with_body and not apart))
-            if apart:
+            separately = with_body and len(outcome.body) > JOINED_BYTES
+            self._transport.write(
+                render(outcome, connection if keep_alive else CLOSE, body=with_body and not separately)
+            )
+            if separately:
                 self._transport.write(outcome.body)
             self._current = None
             if not keep_alive:
@@ -363,28 +365,28 @@ class Connection(asyncio.Protocol):
 
     def _serve_queue(self) -> None:
         """Serve queued requests until one has to wait. Resume reading once the queue is empty."""
-        while self._current is None and self._queue and not self._choked:
+        while self._current is None and self._queue and not self._write_paused:
             self._serve(self._queue.popleft())
         if self._current is None and not self._queue:
-            if self._paused_reading and not self._choked and not self._transport.is_closing():
+            if self._paused_reading and not self._write_paused and not self._transport.is_closing():
                 self._paused_reading = False
                 self._transport.resume_reading()
             if not self._reading:
-                self._at_rest()
+                self._close_or_idle()
 
     def _pause_reading(self) -> None:
         if not self._paused_reading and not self._transport.is_closing():
             self._paused_reading = True
             self._transport.pause_reading()
 
-    def _at_rest(self) -> None:
+    def _close_or_idle(self) -> None:
         """Close the connection if it is ending, or start its idle timeout. Called when no request is outstanding."""
         if self._closing or self.is_half_closed:
             self._transport.close()
         else:
             self.idle_since = self._owner.tick
 
-    def _too_large(self, request: Request, limit: int) -> None:
+    def _reject_too_large(self, request: Request, limit: int) -> None:
         """Queue a 413 response for the request instead of its handler."""
         request.route = Route(lambda _: too_large(limit))
         self._enqueue(request)
@@ -435,7 +437,7 @@ class Connection(asyncio.Protocol):
         return self._task
 
 
-def _bug(error: Exception) -> Response:
+def _internal_error(error: Exception) -> Response:
     """Log a handler's unexpected exception and return a 500 response."""
     _log.error("internal error in the HTTP server", exc_info=error)
     return line(HTTPStatus.INTERNAL_SERVER_ERROR, "internal error (see the node's log)")

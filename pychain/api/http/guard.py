@@ -35,21 +35,21 @@ class HostGuard:
 
         A URL stands for its host, and `*.example` matches every name below `example`.
         """
-        self._allowed = frozenset(map(_host_in, allowed))
-        self._below = tuple(each.removeprefix("*") for each in self._allowed if each.startswith("*."))
+        self._allowed = frozenset(map(_extract_host, allowed))
+        self._wildcard_suffixes = tuple(each.removeprefix("*") for each in self._allowed if each.startswith("*."))
         self._known: dict[bytes, None] = {}
 
     def allows(self, host: bytes) -> bool:
         """Returns True if the Host header, a name or address with an optional port (RFC 9110, 7.2), is allowed."""
         if host in self._known:
             return True
-        if len(host) > MAX_HOST_BYTES or not self._judge(host):
+        if len(host) > MAX_HOST_BYTES or not self._check_uncached(host):
             return False
         if len(self._known) < 64:  # Clients repeat a few names, so a small cache is enough.
             self._known[host] = None
         return True
 
-    def _judge(self, host: bytes) -> bool:
+    def _check_uncached(self, host: bytes) -> bool:
         """Parse a Host header. Returns True if it is well-formed and names loopback or an allowed host."""
         try:
             text = host.decode("ascii").lower()
@@ -66,7 +66,7 @@ class HostGuard:
         if not all(character in "0123456789:" for character in port):
             return False
         name = name.rstrip(".")
-        if name in self._allowed or name in _LOOPBACK_NAMES or name.endswith(self._below):
+        if name in self._allowed or name in _LOOPBACK_NAMES or name.endswith(self._wildcard_suffixes):
             return True
         try:
             return ip_address(name).is_loopback
@@ -74,7 +74,7 @@ class HostGuard:
             return False
 
 
-def _host_in(text: str) -> str:
+def _extract_host(text: str) -> str:
     """Extract the normalised host from a name, an IP address, host:port or a URL."""
     plain = text.strip().lower()
     with suppress(ValueError):
@@ -131,14 +131,14 @@ class BasicAuth:
             return False
         if authorization in self._accepted:
             return True
-        if not self._judge(authorization):
+        if not self._check_uncached(authorization):
             return False
         if len(self._accepted) >= MAX_ACCEPTED:
             self._accepted.clear()
         self._accepted[authorization] = None
         return True
 
-    def _judge(self, authorization: bytes) -> bool:
+    def _check_uncached(self, authorization: bytes) -> bool:
         """Decode a Basic Authorization header and verify its password, without using the cache."""
         scheme, _, encoded = authorization.partition(b" ")
         if scheme.lower() != b"basic":

@@ -19,22 +19,22 @@ class RateLimiter:
     def __init__(self, per_second: int) -> None:
         """Allow each address `per_second` requests per second on average. 0 disables the limit."""
         self._gap_ns = NS // per_second if per_second else 0
-        self._until: dict[str, int] = {}
+        self._full_at_ns: dict[str, int] = {}
 
     def allows(self, remote: str) -> bool:
         """Count a request from the address `remote`. Returns True if it is within the limit."""
-        return not self._gap_ns or self._take(remote, time.monotonic_ns())
+        return not self._gap_ns or self._consume_token(remote, time.monotonic_ns())
 
-    def _take(self, remote: str, now_ns: int) -> bool:
+    def _consume_token(self, remote: str, now_ns: int) -> bool:
         """Consume a token from the address's bucket. Returns False if the bucket is empty.
 
         A bucket is stored as the time at which it will be full again.
         """
         key = subscriber(remote)
         # Popping and reinserting the key keeps the dict in order of last use.
-        until = max(self._until.pop(key, 0), now_ns) + self._gap_ns
+        until = max(self._full_at_ns.pop(key, 0), now_ns) + self._gap_ns
         allowed = until <= now_ns + BURST_S * NS
-        self._until[key] = until if allowed else until - self._gap_ns
-        if len(self._until) > MAX_ADDRESSES:
-            del self._until[next(iter(self._until))]
+        self._full_at_ns[key] = until if allowed else until - self._gap_ns
+        if len(self._full_at_ns) > MAX_ADDRESSES:
+            del self._full_at_ns[next(iter(self._full_at_ns))]
         return allowed

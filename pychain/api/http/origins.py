@@ -17,13 +17,13 @@ from pychain.api.http.message import App, Handler, Header, Outcome, Request, Res
 from pychain.base.errors import ConfigError
 
 _ORIGIN = re.compile(r"https?://(\[[0-9a-f:.]+\]|[a-z0-9._-]+)(:[0-9]{1,5})?")
-_OWN_PORTS = {"http": 80, "https": 443}
-_PERMISSION: tuple[Header, ...] = (
+_DEFAULT_PORTS = {"http": 80, "https": 443}
+_PREFLIGHT_HEADERS: tuple[Header, ...] = (
     (b"access-control-allow-methods", b"GET, POST"),
     (b"access-control-allow-headers", b"authorization, content-type, last-event-id"),
     (b"access-control-max-age", b"600"),
 )
-_SHOWN: Header = (b"access-control-expose-headers", b"last-event-id")
+_EXPOSED_HEADERS: Header = (b"access-control-expose-headers", b"last-event-id")
 """Lets pages that parse the event stream themselves read the id at which it starts."""
 
 
@@ -36,7 +36,7 @@ def parse_origin(text: str) -> str:
     if not _ORIGIN.fullmatch(plain):
         raise ConfigError(f"'{text}' is not an origin such as http://localhost:5173")
     parts = urlsplit(plain)
-    return plain.removesuffix(f":{_OWN_PORTS[parts.scheme]}")
+    return plain.removesuffix(f":{_DEFAULT_PORTS[parts.scheme]}")
 
 
 class Origins:
@@ -53,35 +53,35 @@ class Origins:
             return self._app.route(request)
         headers = ((b"access-control-allow-origin", origin), (b"vary", b"origin"))
         if request.method == b"OPTIONS" and b"access-control-request-method" in request.headers:
-            permission = Response(HTTPStatus.NO_CONTENT.value, b"", (*headers, *_PERMISSION))
-            return Route(lambda _: permission)
+            preflight = Response(HTTPStatus.NO_CONTENT.value, b"", (*headers, *_PREFLIGHT_HEADERS))
+            return Route(lambda _: preflight)
         route = self._app.route(request)
-        return Route(_readable(route.serve, headers), route.body_limit)
+        return Route(_with_cors_headers(route.serve, headers), route.body_limit)
 
 
-def _readable(serve: Handler, headers: tuple[Header, ...]) -> Handler:
+def _with_cors_headers(serve: Handler, headers: tuple[Header, ...]) -> Handler:
     """Returns a handler that adds `headers` to every response or stream of `serve`."""
 
-    def mark(outcome: Outcome) -> Outcome:
+    def add_headers(outcome: Outcome) -> Outcome:
         if isinstance(outcome, Response):
             return structs.replace(outcome, headers=(*outcome.headers, *headers))
-        return _ReadableStream(outcome, headers)
+        return _CorsStream(outcome, headers)
 
     async def later(outcome: Awaitable[Outcome]) -> Outcome:
-        return mark(await outcome)
+        return add_headers(await outcome)
 
     def answer(request: Request) -> Outcome | Awaitable[Outcome]:
         outcome = serve(request)
-        return later(outcome) if isinstance(outcome, Awaitable) else mark(outcome)
+        return later(outcome) if isinstance(outcome, Awaitable) else add_headers(outcome)
 
     return answer
 
 
-class _ReadableStream:
+class _CorsStream:
     """Wraps a stream and adds CORS headers to it."""
 
     def __init__(self, stream: Stream, headers: tuple[Header, ...]) -> None:
-        self.headers = (*stream.headers, *headers, _SHOWN)
+        self.headers = (*stream.headers, *headers, _EXPOSED_HEADERS)
         self.paused, self.gone = stream.paused, stream.gone
         self._stream = stream
 

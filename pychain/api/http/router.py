@@ -57,15 +57,15 @@ class Router(Routes):
         headers = request.headers
         host = headers.get(b"host", b"")
         if not self._hosts.allows(host):
-            return _route(_host_not_allowed(host) if host else _NO_HOST)
+            return _fixed_route(_host_not_allowed(host) if host else _NO_HOST)
         if request.remote and not self._limiter.allows(request.remote):
-            return _route(_TOO_MANY)
+            return _fixed_route(_TOO_MANY)
         endpoint = self.find(request)
         if isinstance(endpoint, Response):
-            return _route(endpoint)
+            return _fixed_route(endpoint)
         if (endpoint.locked or not self._open_reads) and not self._auth.allows(headers.get(b"authorization")):
             return _REFUSE_LOGIN
-        return endpoint.route if is_acceptable(request, endpoint.route) else _route(NOT_JSON)
+        return endpoint.route if is_acceptable(request, endpoint.route) else _fixed_route(NOT_JSON)
 
 
 def _host_not_allowed(host: bytes) -> Response:
@@ -96,7 +96,7 @@ async def _refuse_login(request: Request) -> Response:
 _REFUSE_LOGIN = Route(_refuse_login)
 
 
-def _route(response: Response) -> Route:
+def _fixed_route(response: Response) -> Route:
     """Returns a route that always sends `response`."""
     return Route(partial(_answer, response))
 

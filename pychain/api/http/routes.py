@@ -40,7 +40,7 @@ class Routes:
 
     def find(self, request: Request) -> Endpoint | Response:
         """Returns the endpoint for a request, or a 404 or 405 response if there is no match."""
-        endpoints = self._exact.get(request.target) or self._look_up(request)
+        endpoints = self._exact.get(request.target) or self._find_inexact(request)
         if endpoints is None:
             return line(HTTPStatus.NOT_FOUND, "there is no resource at this path. See /docs")
         endpoint = endpoints.get(request.method)
@@ -50,7 +50,7 @@ class Routes:
             )
         return endpoint
 
-    def _look_up(self, request: Request) -> Endpoints | None:
+    def _find_inexact(self, request: Request) -> Endpoints | None:
         """Returns the endpoints for a target that has no exact match, or None.
 
         Ignores the query and a trailing slash, and then tries the prefixes. Decodes needless percent-encoding in

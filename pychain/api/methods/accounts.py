@@ -212,7 +212,7 @@ async def account_history(
         if not include_pending or last not in queries.pending or queries.history(key, 1):
             raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction in the active chain: restart at page 1")
         last = None
-    waiting = _waiting(queries, key) if include_pending and before is None else []
+    waiting = _pending_transfers(queries, key) if include_pending and before is None else []
     blocks = []
     for block_hash, places in groupby(queries.history(key, count, last), lambda place: place.block_hash):
         entry = queries.entry(block_hash)
@@ -223,20 +223,20 @@ async def account_history(
     backend = context.backend
 
     def page() -> Shape:
-        views, pruned = _history(backend.read_body, hrp, key, blocks)
+        views, pruned = _read_history(backend.read_body, hrp, key, blocks)
         return shape([pending_history_view(hrp, key, each) for each in waiting] + views, pruned)
 
     return await rendered(backend, page)
 
 
-def _incoming(queries: Queries, key: bytes, limit: int) -> list[Pending]:
+def _incoming_transfers(queries: Queries, key: bytes, limit: int) -> list[Pending]:
     """Returns up to `limit` pending transfers from other accounts to the account `key`."""
     return [each for each in queries.mempool.paying(key, limit) if each.transfer.sender != key]
 
 
-def _waiting(queries: Queries, key: bytes) -> list[Pending]:
+def _pending_transfers(queries: Queries, key: bytes) -> list[Pending]:
     """Returns the pending transfers from and to an account, newest first."""
-    waiting = [*queries.pending.queue(key), *_incoming(queries, key, MAX_INCOMING_SHOWN)]
+    waiting = [*queries.pending.queue(key), *_incoming_transfers(queries, key, MAX_INCOMING_SHOWN)]
     return sorted(waiting, key=lambda each: (each.since, each.transfer.sequence, each.transfer.txid), reverse=True)
 
 
@@ -251,7 +251,7 @@ def getaccountpending(context: Context, address: Address) -> list[PendingPayment
     return [pending_payment_view(queries.spec.hrp, each) for each in queries.pending.queue(key_of(context, address))]
 
 
-def _history(
+def _read_history(
     read: Callable[[bytes], bytes | None], hrp: str, key: bytes, blocks: list[tuple[Confirmed, list[TransactionPlace]]]
 ) -> tuple[list[HistoryView], int]:
     """Read an account's transactions from their blocks. Runs on a worker thread.

@@ -165,7 +165,7 @@ def dev_automine(context: Context, mode: AutomineMode | None = None, address: Ad
     automine, queries = context.automine, context.queries
     if mode is not None:
         recipient = queries.mining_to or dev_key(0).public_key
-        automine.set(_mode(mode), recipient if address is None else payable_key(context, address))
+        automine.set(_parse_mode(mode), recipient if address is None else payable_key(context, address))
     current, paid = automine.mode, automine.recipient
     return AutomineView(
         mode=current if isinstance(current, str) else "interval",
@@ -174,7 +174,7 @@ def dev_automine(context: Context, mode: AutomineMode | None = None, address: Ad
     )
 
 
-def _mode(mode: AutomineMode) -> Literal["off", "transaction"] | float:
+def _parse_mode(mode: AutomineMode) -> Literal["off", "transaction"] | float:
     """Convert the `mode` parameter of `dev_automine` to a mode. Raises RpcError if the interval is out of range."""
     if isinstance(mode, bool):
         return "transaction" if mode else "off"
@@ -199,7 +199,7 @@ async def dev_fund(context: Context, address: Address, amount: Amount = 100 * CO
     """
     recipient, queries = payable_key(context, address), context.queries
     answer = None
-    for key in sorted(map(dev_key, range(DEV_KEYS)), key=lambda each: -_available(context, each)):
+    for key in sorted(map(dev_key, range(DEV_KEYS)), key=lambda each: -_available_balance(context, each)):
         sequence = queries.pending.next_sequence(key.public_key)
         draft = Payment(recipient, amount)
         payment = Payment(recipient, amount, fee_for(draft.size, max(FUNDING_RATE, queries.mempool.sufficient_rate())))
@@ -213,7 +213,7 @@ async def dev_fund(context: Context, address: Address, amount: Amount = 100 * CO
     raise RpcError(Code.MISC_ERROR, f"no funded key can pay {format_coins(amount)} coins: {answer.text}")
 
 
-def _available(context: Context, key: PrivateKey) -> int:
+def _available_balance(context: Context, key: PrivateKey) -> int:
     """Returns a key's balance minus the cost of its pending transfers, in base units."""
     spent = sum(pending.cost for pending in context.queries.pending.queue(key.public_key))
     return context.queries.account(key.public_key).balance - spent

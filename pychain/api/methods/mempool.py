@@ -118,7 +118,7 @@ async def getrawtransaction(
     if pending is not None:
         raw = pending.transfer.raw
     else:
-        place, raw = await _mined(context, wanted, blockhash)
+        place, raw = await _find_mined(context, wanted, blockhash)
     if not verbose:
         return raw.hex()
     return located(transaction_view(queries.spec.hrp, decode_transaction(raw)), queries, place)
@@ -147,14 +147,14 @@ async def sendrawtransaction(
     raw = from_hex(hexstring, "TX")
     with suppress(RuleError):  # The node reports a malformed transfer below.
         check_fee_rate(parse_transfer(raw, _NO_TXID), maxfeerate)
-    refused = _judge_recipient(raw)
+    refused = _check_recipient(raw)
     if refused is None:
         answer = await context.ask(SubmitTransfer(raw))
         if not isinstance(answer, Refused):
             assert isinstance(answer, bytes)
             return hash_hex(answer)
         refused = answer
-    raise _refusal(context, raw, refused)
+    raise _rejection_error(context, raw, refused)
 
 
 @group.method(settled=True, example=("00" * 32,))
@@ -203,7 +203,7 @@ async def testmempoolaccept(
 
     Each transfer is checked independently of the others, including its signature.
     """
-    return [await _try(context, from_hex(text, "TX"), maxfeerate) for text in rawtxs]
+    return [await _test_acceptance(context, from_hex(text, "TX"), maxfeerate) for text in rawtxs]
 
 
 @group.method(errors=NOT_DECODED, example=("00",))
@@ -237,7 +237,7 @@ def getmempoolinfo(context: Context) -> MempoolInfo:
 @group.method(errors=NOT_PENDING, settled=True, example=("00" * 32,))
 def getmempoolentry(context: Context, txid: HashHex) -> PendingView:
     """Returns the size, fee, sender and arrival time of a pending transfer."""
-    return pending_view(context.spec.hrp, _pending(context, txid))
+    return pending_view(context.spec.hrp, _get_pending(context, txid))
 
 
 @group.method(errors=NOT_PENDING, settled=True, example=("00" * 32,))
@@ -245,9 +245,9 @@ async def getmempoolancestors(
     context: Context, txid: HashHex, verbose: bool = False
 ) -> list[HashHex] | dict[HashHex, PendingView]:
     """Returns the sender's pending transfers with lower sequences, which must be mined before this transfer."""
-    transfer = _pending(context, txid).transfer
+    transfer = _get_pending(context, txid).transfer
     queue = context.queries.pending.queue(transfer.sender)
-    return await _listed(context, [each for each in queue if each.transfer.sequence < transfer.sequence], verbose)
+    return await _list_pending(context, [each for each in queue if each.transfer.sequence < transfer.sequence], verbose)
 
 
 @group.method(errors=NOT_PENDING, settled=True, example=("00" * 32,))
@@ -255,9 +255,9 @@ async def getmempooldescendants(
     context: Context, txid: HashHex, verbose: bool = False
 ) -> list[HashHex] | dict[HashHex, PendingView]:
     """Returns the sender's pending transfers with higher sequences, which can only be mined after this transfer."""
-    transfer = _pending(context, txid).transfer
+    transfer = _get_pending(context, txid).transfer
     queue = context.queries.pending.queue(transfer.sender)
-    return await _listed(context, [each for each in queue if each.transfer.sequence > transfer.sequence], verbose)
+    return await _list_pending(context, [each for each in queue if each.transfer.sequence > transfer.sequence], verbose)
 
 
 @group.method(
@@ -273,14 +273,14 @@ async def getrawmempool(
     """
     mempool = context.queries.mempool
     if not mempool_sequence:
-        return await _listed(context, list(mempool.entries()), verbose)
+        return await _list_pending(context, list(mempool.entries()), verbose)
     if verbose:
         raise RpcError(Code.INVALID_PARAMETER, "Verbose results cannot contain mempool sequence values.")
     revision = mempool.revision
     return {"txids": await _txids(context, list(mempool.entries())), "mempool_sequence": revision}
 
 
-async def _mined(context: Context, txid: bytes, blockhash: HashHex | None) -> tuple[tuple[Entry, int], bytes]:
+async def _find_mined(context: Context, txid: bytes, blockhash: HashHex | None) -> tuple[tuple[Entry, int], bytes]:
     """Find a transaction in the block `blockhash`, or in the active chain if that is None.
 
     Returns ((block, position), serialised transaction). Raises RpcError if it is not found.
@@ -304,7 +304,7 @@ async def _mined(context: Context, txid: bytes, blockhash: HashHex | None) -> tu
     raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction found in the provided block")
 
 
-def _judge_recipient(raw: bytes) -> Refused | None:
+def _check_recipient(raw: bytes) -> Refused | None:
     """Returns a refusal if a transfer pays a key that is not a canonical point of large order, and None otherwise."""
     recipient = recipient_of(raw)
     try:
@@ -315,7 +315,7 @@ def _judge_recipient(raw: bytes) -> Refused | None:
     return None
 
 
-def _refusal(context: Context, raw: bytes, refused: Refused) -> RpcError:
+def _rejection_error(context: Context, raw: bytes, refused: Refused) -> RpcError:
     """Convert the node's rejection of a transfer into the RpcError that Bitcoin Core would return."""
     message = f"{refused.code}: {refused.text}"
     if refused.code == Rule.TX_ENCODING.code:
@@ -327,7 +327,7 @@ def _refusal(context: Context, raw: bytes, refused: Refused) -> RpcError:
     return RpcError(Code.VERIFY_REJECTED, message)
 
 
-def _pending(context: Context, txid: HashHex) -> Pending:
+def _get_pending(context: Context, txid: HashHex) -> Pending:
     """Returns the pending transfer with this txid. Raises RpcError if it is not pending."""
     pending = context.queries.pending.get(parse_hash_hex(txid))
     if pending is None:
@@ -340,7 +340,7 @@ async def _txids(context: Context, entries: list[Pending]) -> list[HashHex]:
     return await rendered_items(context.backend, entries, lambda some: [hash_hex(each.transfer.txid) for each in some])
 
 
-async def _listed(
+async def _list_pending(
     context: Context, entries: list[Pending], verbose: bool
 ) -> list[HashHex] | dict[HashHex, PendingView]:
     """Returns pending transfers as pre-encoded JSON: a list of txids, or their details by txid if `verbose` is set."""
@@ -354,9 +354,9 @@ async def _listed(
     )
 
 
-async def _try(context: Context, raw: bytes, maxfeerate: MaxFeeRate) -> Acceptance:
+async def _test_acceptance(context: Context, raw: bytes, maxfeerate: MaxFeeRate) -> Acceptance:
     """Check one transfer for `testmempoolaccept` without submitting it. Raises RpcError if it cannot be decoded."""
-    refused: object = _judge_recipient(raw) or await context.ask(TestTransfer(raw))
+    refused: object = _check_recipient(raw) or await context.ask(TestTransfer(raw))
     try:
         transfer = parse_transfer(raw)
     except RuleError as error:
@@ -366,14 +366,14 @@ async def _try(context: Context, raw: bytes, maxfeerate: MaxFeeRate) -> Acceptan
     if not isinstance(refused, Refused) and not _is_signed(context, transfer):
         refused = Refused(Policy.SIGNATURE.value, "the signature is invalid")
     if not isinstance(refused, Refused):
-        refused = _judge_fee(transfer, maxfeerate)
+        refused = _check_fee(transfer, maxfeerate)
     txid = hash_hex(transfer.txid)
     if isinstance(refused, Refused):
         return Acceptance(txid=txid, allowed=False, reject_reason=refused.code, reject_details=refused.text)
     return Acceptance(txid=txid, allowed=True, size=len(raw), fee=transfer.fee)
 
 
-def _judge_fee(transfer: Transfer, maxfeerate: MaxFeeRate) -> Refused | None:
+def _check_fee(transfer: Transfer, maxfeerate: MaxFeeRate) -> Refused | None:
     """Returns a refusal if the transfer's fee rate exceeds `maxfeerate`, and None otherwise."""
     try:
         check_fee_rate(transfer, maxfeerate)

@@ -149,7 +149,7 @@ def getnetworkhashps(
     if nblocks == 0:
         raise RpcError(Code.INVALID_PARAMETER, "Invalid nblocks. Must be a positive number or -1.")
     if nblocks == -1:
-        nblocks = _same_bits(last)
+        nblocks = _blocks_since_retarget(last)
     return network_hash_rate(last, nblocks)
 
 
@@ -187,7 +187,7 @@ async def getblocktemplate(
     """
     request = template_request or TemplateRequest()
     if request.mode == "proposal":
-        return await judge_proposal(context.backend, _block(request.data or ""))
+        return await judge_proposal(context.backend, _parse_block_hex(request.data or ""))
     queries = context.queries
     recipient = queries.mining_to if request.address is None else payable_key(context, request.address)
     if recipient is None and queries.spec.dev:
@@ -198,7 +198,7 @@ async def getblocktemplate(
         raise RpcError(Code.IN_INITIAL_DOWNLOAD, f"{queries.spec.name} is still syncing")
     if request.longpollid is not None:
         await wait_for_template(context.backend, request.longpollid)
-    template = await _template(context)
+    template = await _get_template(context)
     context.mined_on = template.prev_hash
     poll_id = long_poll_id(context.backend, template.prev_hash)
     coinbase = template.coinbase(recipient, context.backend.entropy.bytes(MIN_EXTRA_BYTES))
@@ -218,7 +218,7 @@ async def submitblock(context: Context, hexdata: Hex, dummy: Ignored = None) -> 
     template that arrives early is held until it is due, and further blocks in that time are `inconclusive`. Start the
     node with `--mine-interval 0` to accept all blocks immediately.
     """
-    raw = _block(hexdata)
+    raw = _parse_block_hex(hexdata)
     return await _submit(context, raw, is_paced=raw[PREV_HASH] == context.mined_on)
 
 
@@ -261,9 +261,9 @@ async def generatetoaddress(
     hashes: list[HashHex] = []
     try:
         while len(hashes) < nblocks and maxtries:
-            block, tries = await search_block(context.backend, await _template(context), recipient, maxtries)
+            block, tries = await search_block(context.backend, await _get_template(context), recipient, maxtries)
             maxtries -= tries
-            if block is not None and await _extended(context, block):
+            if block is not None and await _submit_mined(context, block):
                 hashes.append(hash_hex(block.hash))
     except RpcError as error:
         if not hashes:
@@ -292,8 +292,8 @@ async def generateblock(
     the block is returned in hex and not submitted.
     """
     recipient = payable_key(context, output)
-    transfers = tuple(_transfer(context, text) for text in transactions)
-    template = await _template(context)
+    transfers = tuple(_resolve_transfer(context, text) for text in transactions)
+    template = await _get_template(context)
     fees = sum(transfer.fee for transfer in transfers)
     template = replace(
         template, transfers=transfers, fees=fees, coinbase_amount=template.coinbase_amount - template.fees + fees
@@ -311,7 +311,7 @@ async def generateblock(
     return GeneratedBlock(hash=hash_hex(block.hash))
 
 
-async def _template(context: Context) -> BlockTemplate:
+async def _get_template(context: Context) -> BlockTemplate:
     """Request a block template from the node. Raises RpcError if the node refuses."""
     template = await context.ask(GetTemplate())
     granted(template)
@@ -319,7 +319,7 @@ async def _template(context: Context) -> BlockTemplate:
     return template
 
 
-def _block(text: Hex) -> bytes:
+def _parse_block_hex(text: Hex) -> bytes:
     """Decode hex digits into a serialised block. Raises RpcError if they do not encode a block."""
     raw = from_hex(text, "Block")
     try:
@@ -337,7 +337,7 @@ async def _submit(context: Context, raw: bytes, *, is_paced: bool = False) -> st
     return answer
 
 
-async def _extended(context: Context, block: Block) -> bool:
+async def _submit_mined(context: Context, block: Block) -> bool:
     """Submit a newly mined block. Returns False if another block won the race. Raises RpcError if it is rejected."""
     refused = await _submit(context, block.raw)
     if refused not in (None, INCONCLUSIVE):
@@ -345,7 +345,7 @@ async def _extended(context: Context, block: Block) -> bool:
     return refused is None
 
 
-def _transfer(context: Context, text: Hex) -> Transfer:
+def _resolve_transfer(context: Context, text: Hex) -> Transfer:
     """Returns the transfer for a serialised transfer in hex or a pending txid. Raises RpcError for anything else."""
     raw = from_hex(text, "TX")
     if len(raw) == HASH_BYTES:
@@ -364,7 +364,7 @@ def network_hash_rate(tip: Entry, blocks: int = HASH_RATE_BLOCKS) -> float:
     return (tip.work - first.work) / elapsed if elapsed else 0.0
 
 
-def _same_bits(last: Entry) -> int:
+def _blocks_since_retarget(last: Entry) -> int:
     """Count the consecutive blocks up to and including `last` that have its difficulty, up to `MAX_SAME_BITS`."""
     first, count = last, 1
     while count < MAX_SAME_BITS and first.parent is not None and first.parent.header.bits == last.header.bits:

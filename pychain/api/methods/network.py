@@ -203,9 +203,9 @@ def getaddednodeinfo(context: Context, node: PeerText | None = None) -> list[Add
     queries = context.queries
     ready = [peer for peer in queries.peers() if peer.hello is not None]
     found = []
-    sought = None if node is None or not is_relayed(node) else _relayed_endpoint(node)
+    sought = None if node is None or not is_relayed(node) else _parse_relayed_endpoint(node)
     if sought is None:
-        wanted = None if node is None else _endpoint(context, node).address
+        wanted = None if node is None else _parse_endpoint(context, node).address
         for each in queries.manual_peers():
             if wanted in (None, each.address):
                 found.append(
@@ -246,7 +246,9 @@ async def addnode(context: Context, node: PeerText, command: _Command, v2transpo
 
     To reach a peer through a relay, use an address like `/ip4/.../p2p/RELAY/p2p-circuit/p2p/NODE`.
     """
-    request = _relayed_request(node, command) if is_relayed(node) else _peer_request(_endpoint(context, node), command)
+    request = (
+        _relayed_request(node, command) if is_relayed(node) else _peer_request(_parse_endpoint(context, node), command)
+    )
     codes = {
         "already-added": Code.NODE_ALREADY_ADDED,
         "not-found": Code.NODE_NOT_ADDED,
@@ -272,7 +274,7 @@ def _relayed_request(node: PeerText, command: _Command) -> Request:
     """Build the node request for an `addnode` command with a relayed address. Raises RpcError for `onetry`."""
     if command == "onetry":
         raise RpcError(Code.INVALID_PARAMETER, "A peer behind a relay cannot be tried once. Use `add` or `remove`.")
-    return ReachPeer(_relayed_endpoint(node), wanted=command == "add")
+    return ReachPeer(_parse_relayed_endpoint(node), wanted=command == "add")
 
 
 @group.method(
@@ -355,7 +357,7 @@ def _network_view(name: DialledNetwork, proxy: str) -> NetworkView:
     return NetworkView(name=name, limited=not is_reachable, reachable=is_reachable, proxy=proxy)
 
 
-def _endpoint(context: Context, node: PeerText) -> Endpoint:
+def _parse_endpoint(context: Context, node: PeerText) -> Endpoint:
     """Parse a peer address, with the network's default port. Raises RpcError if it is invalid."""
     try:
         return Endpoint.parse(node, context.spec.p2p_port or None)
@@ -363,7 +365,7 @@ def _endpoint(context: Context, node: PeerText) -> Endpoint:
         raise RpcError(Code.INVALID_PARAMETER, str(error)) from None
 
 
-def _relayed_endpoint(node: PeerText) -> RelayedEndpoint:
+def _parse_relayed_endpoint(node: PeerText) -> RelayedEndpoint:
     """Parse the multiaddr of a peer behind a relay. Raises RpcError if it is invalid."""
     try:
         return RelayedEndpoint.parse(node)

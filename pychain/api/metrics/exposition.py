@@ -30,13 +30,13 @@ class Exposition:
         """Answer a scrape in OpenMetrics if the client accepts it, as Prometheus does, and in plain text otherwise."""
         encode, content_type = choose_encoder(request.headers.get(b"accept", b"").decode("latin-1"))
         machine = self._context.machine
-        gathered = _Gathered([*families(self._context, self._counters), *machine.process_metrics()])
+        gathered = _FixedCollector([*families(self._context, self._counters), *machine.process_metrics()])
         body = await self._context.backend.aside(lambda: encode(gathered))
         return Response(HTTPStatus.OK, body, ((b"content-type", content_type.encode()), SNIFF_NOT))
 
 
 @dataclass(frozen=True, eq=False)
-class _Gathered(Collector):
+class _FixedCollector(Collector):
     """Presents already collected metrics through the registry interface that the encoders expect."""
 
     metrics: list[Metric]

@@ -66,10 +66,10 @@ def _chain(context: Context) -> Iterator[Metric]:
     yield _counter("pychain_blocks_connected", "Blocks that joined the active chain.", events.connected)
     yield _counter("pychain_blocks_disconnected", "Blocks that left the active chain.", events.disconnected)
     refused = CounterMetricFamily("pychain_blocks_refused", "Blocks found invalid, by rule.", labels=["rule"])
-    _add(refused, events.refused)
+    _add_counts(refused, events.refused)
     yield refused
     depths = HistogramMetricFamily("pychain_reorg_depth_blocks", "Blocks disconnected by a reorganisation.")
-    _observe(depths, [], events.reorganisations, 1)
+    _add_histogram(depths, [], events.reorganisations, 1)
     yield depths
 
 
@@ -110,7 +110,7 @@ def _mempool(context: Context) -> Iterator[Metric]:
     dropped = CounterMetricFamily(
         "pychain_transfers_dropped", "Transfers that left the mempool without being mined.", labels=["reason"]
     )
-    _add(dropped, events.dropped)
+    _add_counts(dropped, events.dropped)
     yield dropped
 
 
@@ -118,8 +118,8 @@ def _work(context: Context) -> Iterator[Metric]:
     """Yield the histograms for verification, commits, turns and event loop lag."""
     meters = context.machine.meters
     checks = HistogramMetricFamily("pychain_verify_seconds", "Verification jobs on threads.", labels=["kind"])
-    _observe(checks, ["blocks"], meters.block_checks, NS)
-    _observe(checks, ["transfers"], meters.transfer_checks, NS)
+    _add_histogram(checks, ["blocks"], meters.block_checks, NS)
+    _add_histogram(checks, ["transfers"], meters.transfer_checks, NS)
     yield checks
     for name, text, distribution in (
         ("pychain_commit_seconds", "Durable commits to the store.", meters.commits),
@@ -127,7 +127,7 @@ def _work(context: Context) -> Iterator[Metric]:
         ("pychain_loop_lag_seconds", "How late the event loop runs a timer.", meters.lag),
     ):
         family = HistogramMetricFamily(name, text)
-        _observe(family, [], distribution, NS)
+        _add_histogram(family, [], distribution, NS)
         yield family
 
 
@@ -174,12 +174,12 @@ def _api(context: Context, counters: Counters) -> Iterator[Metric]:
     )
     failed = CounterMetricFamily("pychain_api_errors", "API calls and reads answered with an error.", labels=["method"])
     for name, distribution in calls.durations.items():
-        _observe(durations, [name], distribution, NS)
+        _add_histogram(durations, [name], distribution, NS)
         failed.add_metric([name], calls.errors.get(name, 0))
     yield durations
     yield failed
     responses = CounterMetricFamily("pychain_http_responses", "HTTP responses by status.", labels=["code"])
-    _add(responses, {str(status): count for status, count in counters.responses.items()})
+    _add_counts(responses, {str(status): count for status, count in counters.responses.items()})
     yield responses
     yield _gauge("pychain_http_connections", "Open connections to the API.", len(counters.connections))
     yield _gauge("pychain_event_listeners", "Listeners of server-sent events.", len(context.broadcaster.listeners))
@@ -193,13 +193,13 @@ def _counter(name: str, text: str, value: float) -> Metric:
     return CounterMetricFamily(name, text, value=float(value))
 
 
-def _add(family: CounterMetricFamily, counts: Mapping[str, int]) -> None:
+def _add_counts(family: CounterMetricFamily, counts: Mapping[str, int]) -> None:
     """Add one series to `family` for each label and its count."""
     for label, count in counts.items():
         family.add_metric([label], count)
 
 
-def _observe(family: HistogramMetricFamily, labels: list[str], distribution: Distribution, unit: int) -> None:
+def _add_histogram(family: HistogramMetricFamily, labels: list[str], distribution: Distribution, unit: int) -> None:
     """Add a histogram to `family` as one series, dividing its bounds and sum by `unit`."""
     buckets = [("+Inf" if bound is None else str(bound / unit), count) for bound, count in distribution.cumulative()]
     family.add_metric(labels, buckets=buckets, sum_value=distribution.total / unit)

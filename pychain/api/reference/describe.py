@@ -115,19 +115,19 @@ def overview_text(groups: Iterable[Group], methods: Mapping[str, Method]) -> str
 
 def method_text(method: Method) -> str:
     """Returns the plain-text help for one method, with its parameters, result, errors and an example."""
-    parts = [method.signature, _joined(method)]
+    parts = [method.signature, _full_description(method)]
     if method.parameters:
         parts.append("\n".join(["Parameters", *(f"  {_parameter(each)}" for each in method.parameters)]))
     parts.append("\n".join(["Result", *(f"  {_result(row)}" for row in rows(method.result))]))
     if method.errors:
         parts.append("\n".join(["Errors", *(f"  {code.value}  {when}" for code, when in method.errors.items())]))
-    parts.append(f"Example\n  {_command(method)}")
+    parts.append(f"Example\n  {_example_command(method)}")
     return "\n\n".join(parts)
 
 
 def page(groups: Iterable[Group]) -> str:
     """Returns the Markdown text of docs/api.md."""
-    parts = [_INTRODUCTION, _codes(), _CORE]
+    parts = [_INTRODUCTION, _error_code_table(), _CORE]
     for group in groups:
         parts.append(f"## {group.title}")
         parts += [method_markdown(method) for method in group.methods]
@@ -136,26 +136,26 @@ def page(groups: Iterable[Group]) -> str:
 
 def method_markdown(method: Method) -> str:
     """Returns the Markdown section for one method in docs/api.md."""
-    parts = [f"### {method.name}", f"`{method.signature}`", _joined(method)]
+    parts = [f"### {method.name}", f"`{method.signature}`", _full_description(method)]
     if method.parameters:
         table = ["| parameter | type | default | |", "|---|---|---|---|"]
         for each in method.parameters:
             default = "" if each.required else f"`{_json(each.default)}`"
-            table.append(f"| `{each.name}` | {type_text(each.type)} | {default} | {_cell(meaning(each.type))} |")
+            table.append(f"| `{each.name}` | {type_text(each.type)} | {default} | {_escape_cell(meaning(each.type))} |")
         parts.append("\n".join(table))
     whole, *fields = rows(method.result)
     parts.append(f"Result: {whole.type}" + (f" ({whole.meaning})" if whole.meaning and not fields else ""))
     if fields:
         table = ["| field | type | |", "|---|---|---|"]
-        table += [f"| `{row.path}` | {row.type} | {_cell(row.meaning)} |" for row in fields]
+        table += [f"| `{row.path}` | {row.type} | {_escape_cell(row.meaning)} |" for row in fields]
         parts.append("\n".join(table))
     if method.errors:
         parts.append("Errors: " + "; ".join(f"`{code.value}` {when}" for code, when in method.errors.items()))
-    parts.append(f"    {_command(method)}")
+    parts.append(f"    {_example_command(method)}")
     return "\n\n".join(parts)
 
 
-def _codes() -> str:
+def _error_code_table() -> str:
     """Returns the Markdown table of the errors that any call may return."""
     meanings = {
         Code.PARSE_ERROR: "the body is not JSON",
@@ -171,7 +171,7 @@ def _codes() -> str:
     return "\n".join(["Errors that any call may return:", "", "| code | |", "|---|---|", *rows_])
 
 
-def _joined(method: Method) -> str:
+def _full_description(method: Method) -> str:
     """Returns a method's summary followed by its description."""
     return f"{method.summary}\n\n{method.description}" if method.description else method.summary
 
@@ -189,13 +189,13 @@ def _result(row: Row) -> str:
     return where + row.type + (f"; {row.meaning}" if row.meaning else "")
 
 
-def _command(method: Method) -> str:
+def _example_command(method: Method) -> str:
     """Returns the `pychain rpc` command line for a method's example."""
     words = (each if isinstance(each, str) else f"'{_json(each)}'" for each in method.example)
     return " ".join(["pychain rpc", method.name, *words])
 
 
-def _cell(text: str) -> str:
+def _escape_cell(text: str) -> str:
     """Escape text for a cell of a Markdown table."""
     return text.replace("|", "\\|")
 

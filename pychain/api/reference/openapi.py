@@ -54,7 +54,7 @@ def document(resources: Iterable[Resources], given: Mapping[str, str]) -> dict[s
                 "parameters": [
                     _parameter(endpoint, each, next(by_parameter), given) for each in endpoint.method.parameters
                 ],
-                "responses": {"200": _answer(endpoint.method.summary, schema, endpoint.media), **_problems(problem)},
+                "responses": {"200": _response(endpoint.method.summary, schema, endpoint.media), **_problems(problem)},
             }
         }
         for (section, endpoint), schema in zip(endpoints, results, strict=True)
@@ -93,7 +93,7 @@ def _parameter(
     }
 
 
-def _answer(description: str, schema: dict[str, Any], content_type: str = JSON_MEDIA) -> dict[str, Any]:
+def _response(description: str, schema: dict[str, Any], content_type: str = JSON_MEDIA) -> dict[str, Any]:
     """Build an OpenAPI response object."""
     return {"description": description, "content": {content_type: {"schema": schema}}}
 
@@ -101,7 +101,9 @@ def _answer(description: str, schema: dict[str, Any], content_type: str = JSON_M
 def _problems(problem: dict[str, Any]) -> dict[str, Any]:
     """Build the error responses that all endpoints share. `problem` is the schema of a JSON error."""
     return {
-        status: _answer(text, {"type": "string"}, "text/plain") if status in _TEXT_PROBLEMS else _answer(text, problem)
+        status: _response(text, {"type": "string"}, "text/plain")
+        if status in _TEXT_PROBLEMS
+        else _response(text, problem)
         for status, text in _PROBLEMS.items()
     }
 
@@ -133,13 +135,13 @@ def _events(event: dict[str, Any], problem: dict[str, Any]) -> dict[str, Any]:
             },
         ],
         "responses": {
-            "200": _answer("A stream of events that does not end.", _sent(event), "text/event-stream"),
+            "200": _response("A stream of events that does not end.", _event_schema(event), "text/event-stream"),
             **_problems(problem),
         },
     }
 
 
-def _sent(event: dict[str, Any]) -> dict[str, Any]:
+def _event_schema(event: dict[str, Any]) -> dict[str, Any]:
     """Build the schema of one server-sent event whose data has the schema `event`, in the style of OpenAPI 3.2."""
     return {
         "type": "object",

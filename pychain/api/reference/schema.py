@@ -45,7 +45,7 @@ def rows(annotation: Any) -> Iterator[Row]:
 
 def _fields(info: Info, path: str) -> Iterator[Row]:
     """Yield a row for each field nested in a type, with `path` as the prefix of its path."""
-    info = _plain(info)
+    info = _strip_metadata(info)
     if isinstance(info, inspect.UnionType):
         for option in info.types:
             yield from _fields(option, path)
@@ -65,7 +65,7 @@ def _fields(info: Info, path: str) -> Iterator[Row]:
 
 def _text(info: Info) -> str:
     """Returns the JSON type in words."""
-    info = _plain(info)
+    info = _strip_metadata(info)
     match info:
         case inspect.UnionType():
             return " or ".join(dict.fromkeys(_text(option) for option in info.types))
@@ -102,6 +102,6 @@ def _doc(info: inspect.StructType) -> str:
     return " ".join((info.cls.__doc__ or "").split())
 
 
-def _plain(info: Info) -> Info:
+def _strip_metadata(info: Info) -> Info:
     """Returns the type without its `Annotated` metadata."""
     return info.type if isinstance(info, inspect.Metadata) else info

@@ -25,7 +25,7 @@ MAX_TREE_BLOCKS = 2_000
 """The number of blocks at which no more side-branch blocks are added to a tree."""
 LATEST = 3
 """The number of heights below the tip that every tree shows."""
-TIPS_A_HEIGHT = 16
+TIPS_PER_HEIGHT = 16
 """The search for older forks examines this many tips for each requested height."""
 
 
@@ -69,7 +69,7 @@ def tree(
     """Returns the most recent part of the block tree with all its branches, for drawing."""
     queries = context.queries
     tip = queries.tip
-    heights = _forked(queries, depth) if forks else range(max(0, tip.height - depth), tip.height + 1)
+    heights = _heights_with_forks(queries, depth) if forks else range(max(0, tip.height - depth), tip.height + 1)
     floor = heights[0]
     active = [queries.at(height) for height in heights]
     found = {each.hash: each for each in active if each is not None}
@@ -99,14 +99,14 @@ def _block(queries: Queries, entry: Entry) -> TreeBlock:
     )
 
 
-def _forked(queries: Queries, count: int) -> list[int]:
+def _heights_with_forks(queries: Queries, count: int) -> list[int]:
     """Choose about `count` heights to draw: the newest heights, and those that the highest side branches span.
 
     Each branch includes its fork point and one height beyond its tip.
     """
     tip = queries.tip
     wanted = set(range(max(0, tip.height - LATEST), tip.height + 1))
-    for end in islice(queries.other_tips(), count * TIPS_A_HEIGHT):
+    for end in islice(queries.other_tips(), count * TIPS_PER_HEIGHT):
         if len(wanted) > count:
             break
         last = min(end.entry.height + 1, tip.height)

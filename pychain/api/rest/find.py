@@ -58,19 +58,19 @@ async def search(context: Context, q: Annotated[str, Meta(max_length=256, descri
     """
     text = pasted(q)
     height = _HEIGHT.fullmatch(text)
-    entry = None if height is None else _at(context, re.sub("[^0-9]", "", height[1]))
+    entry = None if height is None else _block_at_height(context, re.sub("[^0-9]", "", height[1]))
     if entry is not None:
-        return _found([_block(entry)])
+        return _search_result([_block(entry)])
     name = text.lower().removeprefix("0x")
     if len(name) == 2 * HASH_BYTES and _HEX.fullmatch(name):
-        return _found(_by_hash(context, parse_hash_hex(name)))
+        return _search_result(_by_hash(context, parse_hash_hex(name)))
     try:
-        return _found([_account(encode_address(context.spec.hrp, decode_address(context.spec.hrp, text)))])
+        return _search_result([_account(encode_address(context.spec.hrp, decode_address(context.spec.hrp, text)))])
     except DecodeError:
-        return _found(await _by_part(context, name))
+        return _search_result(await _by_abbreviation(context, name))
 
 
-def _at(context: Context, digits: str) -> Entry | None:
+def _block_at_height(context: Context, digits: str) -> Entry | None:
     """Returns the active block at the height written in `digits`, or None if there is no such block."""
     return context.queries.at(int(digits)) if len(digits) <= MAX_HEIGHT_DIGITS else None
 
@@ -85,7 +85,7 @@ def _by_hash(context: Context, wanted: bytes) -> list[Match]:
     return [_transaction(wanted)] if is_known else []
 
 
-async def _by_part(context: Context, name: str) -> list[Match]:
+async def _by_abbreviation(context: Context, name: str) -> list[Match]:
     """Returns the blocks, transactions or accounts that match an abbreviated hash or address."""
     beginning, *ends = _GAP.split(name, maxsplit=1)
     part = Part(beginning, "".join(ends))
@@ -97,7 +97,7 @@ async def _by_part(context: Context, name: str) -> list[Match]:
     return [_account(address) for address in await context.finder.accounts(part)]
 
 
-def _found(matches: list[Match]) -> Found:
+def _search_result(matches: list[Match]) -> Found:
     """Build the search result for zero, one or several matches."""
     if not matches:
         return Found(kind="nothing")

@@ -133,7 +133,7 @@ async def tx(
     wanted = parse_hash_hex(txid)
     dropped = context.records.find_dropped(wanted) if include_dropped else None
     if dropped is not None and wanted not in context.queries.pending and context.queries.transaction(wanted) is None:
-        return await _dropped(context, dropped)
+        return await _dropped_view(context, dropped)
     view = await mempool.getrawtransaction(context, txid, True)
     assert not isinstance(view, str)
     return view
@@ -208,9 +208,11 @@ async def mempool_view(
 ) -> MempoolView:
     """Returns a page of the mempool, highest fee rate first, with a fee histogram and the projected blocks."""
     info = mempool.getmempoolinfo(context)
-    projected = _projected(await context.projection.blocks(), context.projection.interval_s())
+    projected = _projected_views(await context.projection.blocks(), context.projection.interval_s())
     entries = list(context.queries.mempool.entries())
-    return await context.backend.aside(lambda: _mempool(context.spec.hrp, info, projected, entries, offset, limit))
+    return await context.backend.aside(
+        lambda: _build_mempool_view(context.spec.hrp, info, projected, entries, offset, limit)
+    )
 
 
 @ledger.get("/mempool/{txid}", errors=NOT_PENDING, settled=True, example=("00" * 32,))
@@ -221,13 +223,13 @@ async def waiting(context: Context, txid: HashHex) -> WaitingTransfer:
         raise not_found("Transaction not in mempool")
     place = await context.projection.place(pending.transfer.txid)
     return WaitingTransfer(
-        **structs.asdict(_pending(context.spec.hrp, pending)),
+        **structs.asdict(_pending_transfer_view(context.spec.hrp, pending)),
         projectedblock=place,
         seconds=None if place is None else round(place * context.projection.interval_s(), 3),
     )
 
 
-def _projected(blocks: Sequence[Projected], interval_s: float) -> list[ProjectedBlock]:
+def _projected_views(blocks: Sequence[Projected], interval_s: float) -> list[ProjectedBlock]:
     """Convert projected blocks into views, expecting one block every `interval_s` seconds."""
     return [
         ProjectedBlock(
@@ -242,7 +244,7 @@ def _projected(blocks: Sequence[Projected], interval_s: float) -> list[Projected
     ]
 
 
-def _mempool(
+def _build_mempool_view(
     hrp: str,
     info: MempoolInfo,
     projected: list[ProjectedBlock],
@@ -265,11 +267,11 @@ def _mempool(
         **structs.asdict(info),
         bands=[bands[floor] for floor in sorted(bands)],
         projected=projected,
-        transactions=[_pending(hrp, pending) for pending in best],
+        transactions=[_pending_transfer_view(hrp, pending) for pending in best],
     )
 
 
-async def _dropped(context: Context, dropped: Dropped) -> DroppedTransfer:
+async def _dropped_view(context: Context, dropped: Dropped) -> DroppedTransfer:
     """Build the view of a dropped transfer, including the txid of its replacement if there is one."""
     view = transaction_view(context.spec.hrp, dropped.transfer)
     found = DroppedTransfer(**structs.asdict(view), dropped=dropped.reason, droppedtime=dropped.time)
@@ -280,7 +282,7 @@ async def _dropped(context: Context, dropped: Dropped) -> DroppedTransfer:
     return found
 
 
-def _pending(hrp: str, pending: Pending) -> PendingTransfer:
+def _pending_transfer_view(hrp: str, pending: Pending) -> PendingTransfer:
     transfer = pending.transfer
     return PendingTransfer(
         **structs.asdict(pending_view(hrp, pending)),

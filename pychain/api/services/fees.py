@@ -78,7 +78,7 @@ class FeeEstimator:
         self._floors: dict[bytes, int] = {}
         """The minimum fee rate of each block in the last estimate, by block hash."""
         self._offers: list[Offer] = []
-        self._looked_at: tuple[int, int] | None = None
+        self._last_scan: tuple[int, int] | None = None
         """The mempool's revision at the last scan, and the time (monotonic ns)."""
 
     async def rate(self, target: int) -> int:
@@ -88,7 +88,7 @@ class FeeEstimator:
         floors = await self._recent_floors()
         # The mempool may be smaller than `target` blocks, and the transfer has to fit into it as well.
         room = min(target * queries.next_rules.max_block_bytes, limits.max_bytes - TRANSFER_BYTES - MAX_MEMO_BYTES)
-        offers = await self._pending()
+        offers = await self._pending_offers()
         return max(
             recent_rate(floors, target, limits.relay_fee),
             await self._backend.aside(lambda: overtaking_rate(offers, room, limits.relay_fee)),
@@ -120,14 +120,14 @@ class FeeEstimator:
         max_bytes, relay_fee = rules_at(queries.spec, height).max_block_bytes, queries.mempool.limits.relay_fee
         return await self._backend.aside(lambda: block_floor(decode_block(raw), max_bytes, relay_fee))
 
-    async def _pending(self) -> list[Offer]:
+    async def _pending_offers(self) -> list[Offer]:
         """Returns the mempool's offers, highest rate first. Rescans if the mempool has changed and the scan is old."""
         mempool, now_ns = self._backend.queries.mempool, self._backend.clock.mono_ns()
-        if self._looked_at is not None:
-            revision, at_ns = self._looked_at
+        if self._last_scan is not None:
+            revision, at_ns = self._last_scan
             if revision == mempool.revision or now_ns - at_ns < FRESH_NS:
                 return self._offers
-        self._looked_at = (mempool.revision, now_ns)
+        self._last_scan = (mempool.revision, now_ns)
         entries = list(mempool.entries())
         self._offers = await self._backend.aside(lambda: offers_of(entries))
         return self._offers

@@ -34,8 +34,8 @@ class Projection:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._blocks: list[Projected] = []
-        self._places: dict[bytes, int] = {}
-        self._made: tuple[int, int] | None = None
+        self._block_numbers: dict[bytes, int] = {}
+        self._last_run: tuple[int, int] | None = None
         """The mempool's revision at the last selection, and its time (monotonic ns)."""
 
     def interval_s(self) -> float:
@@ -50,18 +50,18 @@ class Projection:
     async def place(self, txid: bytes) -> int | None:
         """Returns which projected block contains a transfer (1 for the next block), or None if none contains it."""
         await self.blocks()
-        return self._places.get(txid)
+        return self._block_numbers.get(txid)
 
     async def blocks(self) -> list[Projected]:
         """Returns up to `MAX_BLOCKS` projected blocks, the next one first. The result can be `FRESH_NS` out of date."""
         mempool, now_ns = self._backend.queries.mempool, self._backend.clock.mono_ns()
-        if self._made is not None:
-            revision, at_ns = self._made
+        if self._last_run is not None:
+            revision, at_ns = self._last_run
             if revision == mempool.revision or now_ns - at_ns < FRESH_NS:
                 return self._blocks
-        self._made = (mempool.revision, now_ns)
+        self._last_run = (mempool.revision, now_ns)
         entries, room = list(mempool.entries()), self._backend.queries.next_rules.max_block_bytes
-        self._blocks, self._places = await self._backend.aside(lambda: project(entries, room))
+        self._blocks, self._block_numbers = await self._backend.aside(lambda: project(entries, room))
         return self._blocks
 
 
@@ -76,7 +76,7 @@ def project(entries: Iterable[Pending], max_block_bytes: int) -> tuple[list[Proj
     for queue in queues.values():
         queue.sort(key=lambda pending: pending.transfer.sequence)
     blocks: list[Projected] = []
-    places: dict[bytes, int] = {}
+    block_numbers: dict[bytes, int] = {}
     while queues and len(blocks) < MAX_BLOCKS:
         selection = Selection([tuple(queue) for queue in queues.values()], max_block_bytes)
         while not selection.advance(_SLICE):
@@ -87,10 +87,10 @@ def project(entries: Iterable[Pending], max_block_bytes: int) -> tuple[list[Proj
         rates = [fee_rate(transfer) for transfer in transfers]
         size = sum(len(transfer.raw) for transfer in transfers)
         blocks.append(Projected(len(transfers), size, selection.fees, min(rates), max(rates)))
-        places.update(dict.fromkeys([transfer.txid for transfer in transfers], len(blocks)))
+        block_numbers.update(dict.fromkeys([transfer.txid for transfer in transfers], len(blocks)))
         # A selection contains a prefix of each sender's queue, so counting is enough to remove its transfers.
         taken: dict[bytes, int] = {}
         for transfer in transfers:
             taken[transfer.sender] = taken.get(transfer.sender, 0) + 1
         queues = {sender: left for sender, queue in queues.items() if (left := queue[taken.get(sender, 0) :])}
-    return blocks, places
+    return blocks, block_numbers

@@ -26,21 +26,21 @@ async def judge_proposal(backend: Backend, raw: bytes) -> str | None:
     known block, or `NOT_ON_TIP`.
     """
     try:
-        block = await backend.aside(lambda: _verified(backend, raw))
+        block = await backend.aside(lambda: _verify_stateless(backend, raw))
         known = backend.queries.entry(block.hash)
-        return await _judge_on_tip(backend, block) if known is None else _known(known)
+        return await _check_on_tip(backend, block) if known is None else _duplicate_reason(known)
     except RuleError as error:
         return error.rule.code
 
 
-def _known(entry: Entry) -> str:
+def _duplicate_reason(entry: Entry) -> str:
     """Returns the BIP 22 reason for a block that the node already knows."""
     if entry.invalid:
         return "duplicate-invalid"
     return "duplicate" if Status.CONNECTED in entry.status else "duplicate-inconclusive"
 
 
-def _verified(backend: Backend, raw: bytes) -> Block:
+def _verify_stateless(backend: Backend, raw: bytes) -> Block:
     """Parse a block for the next height, and check its signatures and other stateless rules, but not its work.
 
     Runs on a worker thread. Raises RuleError if the block is invalid.
@@ -55,7 +55,7 @@ def _verified(backend: Backend, raw: bytes) -> Block:
     return block
 
 
-async def _judge_on_tip(backend: Backend, block: Block) -> str | None:
+async def _check_on_tip(backend: Backend, block: Block) -> str | None:
     """Check a block against the tip and the committed state, yielding between slices of work.
 
     Returns None if it is valid, and `NOT_ON_TIP` if its parent is not the tip. Raises RuleError if it is invalid.

@@ -62,9 +62,9 @@ class Records:
         """The recent reorganisations, oldest first."""
         self.dropped: OrderedDict[bytes, Dropped] = OrderedDict()
         """The recently dropped transfers by txid, oldest first."""
-        backend.listen(self._note)
+        backend.listen(self._on_event)
 
-    def _note(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         """Record a reorganisation or a dropped transfer. Forget a dropped transfer if it returns to the mempool."""
         if isinstance(event, NewTip) and event.disconnected:
             fork = fork_of(event, self._backend.queries)
@@ -91,12 +91,12 @@ class Records:
         """Record a dropped transfer, and evict the oldest record if there are too many."""
         dropped = Dropped(transfer, reason, self._backend.clock.now().wall_s)
         if reason == Policy.REPLACED.value:
-            dropped.replaced_by = self._pending_at(transfer.sender, transfer.sequence)
+            dropped.replaced_by = self._pending_txid(transfer.sender, transfer.sequence)
         self.dropped[transfer.txid] = dropped
         if len(self.dropped) > MAX_DROPPED:
             self.dropped.popitem(last=False)
 
-    def _pending_at(self, sender: bytes, sequence: int) -> bytes | None:
+    def _pending_txid(self, sender: bytes, sequence: int) -> bytes | None:
         """Returns the txid of the sender's pending transfer with this sequence, or None."""
         for pending in self._backend.queries.pending.queue(sender):
             if pending.transfer.sequence == sequence:
@@ -114,15 +114,15 @@ class Records:
                 break
             dropped = following
         if dropped.replaced_by is None:
-            dropped.replaced_by = await self._successor_of(dropped.transfer)
+            dropped.replaced_by = await self._find_replacement(dropped.transfer)
         return dropped.replaced_by
 
-    async def _successor_of(self, transfer: Transfer) -> bytes | None:
+    async def _find_replacement(self, transfer: Transfer) -> bytes | None:
         """Returns the txid of the pending or mined transfer with the same sender and sequence, or None."""
         sender, sequence = transfer.sender, transfer.sequence
         queries, read = self._backend.queries, self._backend.read_body
         if sequence >= queries.account(sender).sequence:
-            return self._pending_at(sender, sequence)
+            return self._pending_txid(sender, sequence)
         before: bytes | None = None
         # Anybody can lengthen an account's history by paying it, so one page is not enough.
         while places := queries.history(sender, HISTORY_PAGE, before):

@@ -17,7 +17,7 @@ from pychain.consensus.state import Account
 MAX_RICHEST = 500
 _KEPT = 2 * MAX_RICHEST
 """A scan keeps extra candidates, because some accounts may spend their coins before it ends."""
-REST = 50
+COOLDOWN_FACTOR = 50
 """The pause after a scan, as a multiple of its duration."""
 MIN_REST_NS = NS
 PAUSE_S = 0.001
@@ -42,7 +42,7 @@ class Richest:
         self._backend = backend
         self._found: Ranking | None = None
         self._tip = b""
-        self._rests_until_ns = 0
+        self._next_scan_ns = 0
         self._is_scanning = False
         self._ended = backend.signal()
 
@@ -55,7 +55,7 @@ class Richest:
             if self._found is not None:
                 return self._found
             await self._ended.wait()
-        is_fresh = self._tip == self._backend.queries.tip.hash or self._backend.clock.mono_ns() < self._rests_until_ns
+        is_fresh = self._tip == self._backend.queries.tip.hash or self._backend.clock.mono_ns() < self._next_scan_ns
         if self._found is None or not is_fresh:
             self._is_scanning = True
             self._ended.clear()
@@ -78,7 +78,7 @@ class Richest:
         now = [(account.balance, key) for account, key in zip(backend.store.accounts(keys), keys, strict=True)]
         ended_ns = backend.clock.mono_ns()
         self._tip = queries.tip.hash
-        self._rests_until_ns = ended_ns + max(MIN_REST_NS, REST * (ended_ns - began_ns))
+        self._next_scan_ns = ended_ns + max(MIN_REST_NS, COOLDOWN_FACTOR * (ended_ns - began_ns))
         return Ranking(queries.tip.height, scan.accounts, sorted(now, reverse=True)[:MAX_RICHEST])
 
 
@@ -96,8 +96,8 @@ class _Scan:
         if piece is None:
             return False
         self.accounts += len(piece)
-        bar = self.best[-1][0] if len(self.best) == _KEPT else 1
-        richer = [(account.balance, key) for key, account in piece.items() if account.balance >= bar]
+        threshold = self.best[-1][0] if len(self.best) == _KEPT else 1
+        richer = [(account.balance, key) for key, account in piece.items() if account.balance >= threshold]
         if richer:
             self.best = heapq.nlargest(_KEPT, [*self.best, *richer])
         return True

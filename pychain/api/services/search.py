@@ -30,7 +30,7 @@ HEADERS_A_SLICE = 100_000
 RECENT_BLOCKS = 1_000
 RECENT_TRANSACTIONS = 100_000
 """The approximate limit on cached txids of recent blocks, about 3 MB."""
-BLOCKS_A_READ = 32
+BLOCKS_PER_READ = 32
 MAX_CANDIDATES = 64
 """The maximum number of byte-level matches that are then compared as hex, which checks any odd digit."""
 
@@ -79,7 +79,7 @@ class Finder:
         """Returns up to `MAX_MATCHES` matching txids from the mempool and recent blocks."""
         await settled(self._backend)  # The caller may have awaited something since its own check.
         pending = list(self._backend.queries.mempool.entries())
-        await self._follow_tip()
+        await self._update_recent_txids()
         mined = list(self._recent.values())
 
         def search() -> list[bytes]:
@@ -107,14 +107,14 @@ class Finder:
 
         return await self._backend.aside(search)
 
-    async def _follow_tip(self) -> None:
+    async def _update_recent_txids(self) -> None:
         """Update the cache of recent txids to the current tip, reading uncached blocks in batches."""
         entry: Entry | None = self._backend.queries.tip
         recent: dict[bytes, bytes] = {}
         size = 0
         while entry is not None and len(recent) < RECENT_BLOCKS and size < HASH_BYTES * RECENT_TRANSACTIONS:
             hashes: list[bytes] = []
-            while entry is not None and len(hashes) < BLOCKS_A_READ:
+            while entry is not None and len(hashes) < BLOCKS_PER_READ:
                 hashes.append(entry.hash)
                 entry = entry.parent
             missing = [block_hash for block_hash in hashes if block_hash not in self._recent]

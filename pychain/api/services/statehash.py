@@ -17,14 +17,14 @@ from pychain.ledger.store import Store
 _ACCOUNT = struct.Struct("<32sQQ")
 _PREFIXES = 256
 """Accounts are read in groups by the first byte of their key, so that only one group is sorted in memory at a time."""
-_PREFIXES_A_PIECE = 8
+_PREFIXES_PER_BATCH = 8
 PAUSE_S = 0.0
 """The pause between two batches. 0 only yields to the node."""
 MAX_SCANS = 20
 """The number of scans to attempt before giving up because the tip keeps moving."""
 
 
-class MovingError(PychainError):
+class TipMovingError(PychainError):
     """The tip changed during every attempt to scan the state."""
 
 
@@ -45,7 +45,7 @@ async def state_hash(backend: Backend) -> StateHash:
             await backend.clock.sleep(PAUSE_S)
         if backend.queries.tip is tip:
             return StateHash(tip.hash, scan.hashed.digest(), scan.accounts, scan.balance)
-    raise MovingError("new blocks keep coming: stop mining first")
+    raise TipMovingError("new blocks keep coming: stop mining first")
 
 
 class _Scan:
@@ -59,7 +59,7 @@ class _Scan:
 
     def advance(self) -> bool:
         """Hash the accounts of the next few key prefixes. Returns False after the last. Runs on a worker thread."""
-        for prefix in range(self._prefix, self._prefix + _PREFIXES_A_PIECE):
+        for prefix in range(self._prefix, self._prefix + _PREFIXES_PER_BATCH):
             found = {
                 key: account for piece in self._store.scan_accounts(bytes((prefix,))) for key, account in piece.items()
             }
@@ -67,5 +67,5 @@ class _Scan:
             self.hashed.update(b"".join(rows))
             self.accounts += len(found)
             self.balance += sum([account.balance for account in found.values()])
-        self._prefix += _PREFIXES_A_PIECE
+        self._prefix += _PREFIXES_PER_BATCH
         return self._prefix < _PREFIXES

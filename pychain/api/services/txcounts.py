@@ -30,29 +30,29 @@ class TransactionCounts:
         Returns None if a required block is not stored. Takes a few seconds per 100,000 blocks that are not cached yet.
         """
         while True:
-            counted = self._counted(entry)
+            counted = self._valid_height(entry)
             if counted == entry.height:
                 return self._totals[counted]
             last = entry.ancestor(min(counted + SLICE, entry.height))
             hashes = [last.ancestor_hash(height) for height in range(counted + 1, last.height + 1)]
-            counts = await self._backend.aside(partial(_counts, self._backend, hashes))
+            counts = await self._backend.aside(partial(_read_counts, self._backend, hashes))
             if len(counts) < len(hashes):
                 return None
-            if self._counted(last) == counted:  # nobody else has counted them meanwhile
+            if self._valid_height(last) == counted:  # nobody else has counted them meanwhile
                 # Counts above the fork point belong to a branch that is no longer active.
                 del self._totals[counted + 1 :]
                 for count in counts:
                     self._totals.append(self._totals[-1] + count)
                 self._last = last.hash
 
-    def _counted(self, entry: Entry) -> int:
+    def _valid_height(self, entry: Entry) -> int:
         """Returns the height up to which the cached counts are valid for the chain that ends at `entry`."""
         queries = self._backend.queries
         last = queries.entry(self._last)
         return 0 if last is None else queries.fork_point(last, entry).height
 
 
-def _counts(backend: Backend, hashes: list[bytes]) -> list[int]:
+def _read_counts(backend: Backend, hashes: list[bytes]) -> list[int]:
     """Returns each block's transaction count, stopping at the first missing body. Runs on a worker thread."""
     counts = []
     for block_hash in hashes:

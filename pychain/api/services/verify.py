@@ -93,12 +93,12 @@ class ChainCheck:
             raise DamageError(f"it is another block: {hash_hex(block.hash)}")
         if self._level == 1:
             return
-        undo = await self._undo(entry)
+        undo = await self._read_undo(entry)
         if self._level >= 3:
             self._require_same_tip()
-            await self._take_back(entry, block, undo)
+            await self._disconnect_block(entry, block, undo)
 
-    async def _undo(self, entry: Entry) -> Undo:
+    async def _read_undo(self, entry: Entry) -> Undo:
         """Read and decode a block's undo record. Raises DamageError if it is missing or corrupt."""
         encoded = self._backend.store.undo(entry.hash)
         if encoded is None:
@@ -108,12 +108,12 @@ class ChainCheck:
         except PychainError as error:
             raise DamageError(str(error)) from None
 
-    async def _take_back(self, entry: Entry, block: Block, undo: Undo) -> None:
+    async def _disconnect_block(self, entry: Entry, block: Block, undo: Undo) -> None:
         """Disconnect a block in memory and, at level 4, reconnect it.
 
         Raises DamageError if the results do not match.
         """
-        matured = self._matured(entry)
+        matured = self._maturing_reward(entry)
         # The undo record must list exactly the accounts that the block changes, in the order of their first change.
         touched: dict[bytes, None] = {}
         for transaction in block.transactions:
@@ -127,18 +127,18 @@ class ChainCheck:
         for position, (key, _) in enumerate(undo):
             after[key] = self._state.account(key)
             if position % _SLICE == _SLICE - 1:
-                await self._turn()
+                await self._yield_and_check_tip()
         self._state.changes.update(undo)
         if self._level < MAX_LEVEL:
             return
         connection = BlockConnection(self._spec, block, entry.height, self._state, matured)
         while not connection.advance(_SLICE):
-            await self._turn()
+            await self._yield_and_check_tip()
         if connection.undo != undo or connection.changes != after:
             raise DamageError("connecting it again gives another state")
-        await self._turn()
+        await self._yield_and_check_tip()
 
-    def _matured(self, entry: Entry) -> Reward | None:
+    def _maturing_reward(self, entry: Entry) -> Reward | None:
         """Returns the reward that matures in this block, or None.
 
         Raises DamageError if it is missing from the store.
@@ -151,7 +151,7 @@ class ChainCheck:
             raise DamageError(f"the reward of block {height} is missing")
         return reward
 
-    async def _turn(self) -> None:
+    async def _yield_and_check_tip(self) -> None:
         """Yield to other tasks. Raises TipChangedError if the tip moved in the meantime."""
         await self._backend.clock.sleep(0)
         self._require_same_tip()

@@ -18,7 +18,7 @@ TRANSFERS_S = 10.0
 """How often a long poll checks the mempool after `SAME_TIP_S`."""
 
 
-async def wait_for_tip(backend: Backend, is_it: Callable[[Entry], bool], timeout_s: float | None) -> None:
+async def wait_for_tip(backend: Backend, condition: Callable[[Entry], bool], timeout_s: float | None) -> None:
     """Wait until the committed tip satisfies `condition`, or until the timeout expires.
 
     Raises RpcError if the node stops, or if this subscriber falls too far behind its events.
@@ -26,7 +26,7 @@ async def wait_for_tip(backend: Backend, is_it: Callable[[Entry], bool], timeout
     clock = backend.clock
     until_ns = None if timeout_s is None else clock.mono_ns() + seconds(timeout_s)
     with backend.subscribe(NewTip) as events:
-        while not is_it(backend.queries.tip):
+        while not condition(backend.queries.tip):
             left_s = None if until_ns is None else (until_ns - clock.mono_ns()) / NS
             if left_s is not None and left_s <= 0:
                 return
@@ -54,7 +54,7 @@ async def wait_for_template(backend: Backend, poll_id: str) -> None:
     if built_on is None:
         return
 
-    def moved(tip: Entry) -> bool:
+    def is_outdated(tip: Entry) -> bool:
         """Returns True if the template's parent is not the tip and is not about to become it.
 
         A template can build on a block that is still being committed. If no commit is pending, a tip below the
@@ -62,9 +62,9 @@ async def wait_for_template(backend: Backend, poll_id: str) -> None:
         """
         return tip is not built_on and not (queries.is_settling and built_on.descends_from(tip))
 
-    patience = SAME_TIP_S
-    while not moved(queries.tip):
-        await wait_for_tip(backend, moved, patience)
+    wait_s = SAME_TIP_S
+    while not is_outdated(queries.tip):
+        await wait_for_tip(backend, is_outdated, wait_s)
         if str(queries.mempool.revision) != revision:
             return
-        patience = TRANSFERS_S
+        wait_s = TRANSFERS_S

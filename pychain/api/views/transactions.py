@@ -118,7 +118,7 @@ class PendingView(Struct, kw_only=True, gc=False):
     sequence: int
 
 
-def _shared(hrp: str, transfer: SharedTransfer) -> SharedView:
+def _multisig_view(hrp: str, transfer: SharedTransfer) -> SharedView:
     """Build the view of a multisig transfer's spending condition, chosen path and signers."""
     ways = [
         WayView(
@@ -153,7 +153,7 @@ def transaction_view(hrp: str, transaction: Transaction) -> TransactionView:
             memo=transaction.memo.hex(),
             signature=transaction.signature.hex(),
             hex=transaction.raw.hex(),
-            shared=_shared(hrp, transaction) if isinstance(transaction, SharedTransfer) else UNSET,
+            shared=_multisig_view(hrp, transaction) if isinstance(transaction, SharedTransfer) else UNSET,
         )
     return CoinbaseView(
         txid=hash_hex(transaction.txid),
