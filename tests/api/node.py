@@ -30,7 +30,7 @@ class ApiError(Exception):
 
 
 class Caller:
-    """One connection to a node's API. `path`: where it calls."""
+    """One connection to a node's API. `path` is the URL path that it posts to."""
 
     path = "/rpc"
 
@@ -40,18 +40,18 @@ class Caller:
         self._connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
 
     def another(self) -> Caller:
-        """A second connection, for calls at the same time."""
+        """Open a second connection, for concurrent calls."""
         return Caller(*self._where)
 
     def as_user(self, authorization: str) -> Caller:
-        """A connection of somebody else."""
+        """Open a connection with another user's credentials."""
         return Caller(*self._where[:2], authorization)
 
     def close(self) -> None:
         self._connection.close()
 
     def call(self, method: str, *params: Any, **named: Any) -> Any:
-        """The result of a call; ApiError where it is an error."""
+        """Call a method and return its result. Raises ApiError if the node returns an error."""
         document = {"jsonrpc": "2.0", "id": 1, "method": method, "params": named or params}
         headers = {"Content-Type": "application/json", "Authorization": self._where[2]}
         stream = self._connection.sock
@@ -101,7 +101,7 @@ class ApiNode(Caller):
     def transfer(
         self, key: PrivateKey, to: PrivateKey, amount: int, fee: int = 0, *, sequence: int | None = None
     ) -> str:
-        """A signed transfer in hex, by default with the account's next sequence."""
+        """Returns a signed transfer in hex, by default with the account's next sequence."""
         if sequence is None:
             sequence = self.call("getaccount", address(key))["pending_sequence"]
         assert sequence is not None

@@ -1,4 +1,4 @@
-"""A simulated node for the API's tests: as a daemon on the dev network answers, without a process."""
+"""A simulated node for the API's tests. It responds like a daemon on the dev network, but needs no process."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ def simulated() -> Host:
 
 
 def mine(host: Host, count: int = 1, key: PrivateKey | None = None) -> list[str]:
-    """Blocks, by default to the last of the funded keys."""
+    """Mine blocks, by default to the last of the funded keys."""
     hashes: list[str] = host.api.call("generatetoaddress", count, address(key or dev_key(9)))
     return hashes
 
 
 def pay(host: Host, payer: int, fee: int = 0, *, amount: int = 1, sequence: int | None = None) -> str:
-    """A transfer from one of the funded keys to the next; returns its txid."""
+    """Send a transfer from one of the funded keys to the next, and return its txid."""
     if sequence is None:
         sequence = host.api.call("getaccount", address(dev_key(payer)))["pending_sequence"]
     payment = Payment(dev_key(payer + 1).public_key, amount, fee)
@@ -42,7 +42,7 @@ def pay(host: Host, payer: int, fee: int = 0, *, amount: int = 1, sequence: int 
 
 
 def read(host: Host, target: str) -> Any:
-    """A resource below /api/v1."""
+    """Read a REST resource below /api/v1."""
     reply = host.api.get(target)
     assert reply.status == 200, reply.body
     return reply.body

@@ -1,4 +1,4 @@
-"""The chain's methods on a real node, held against the chain's own code and Core's documented behaviour."""
+"""The chain's methods on a real node, compared with the chain's own code and Core's documented behaviour."""
 
 from __future__ import annotations
 

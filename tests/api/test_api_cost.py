@@ -1,4 +1,4 @@
-"""The work for a request or a block does not grow with what is not asked for. Operations are counted, not timed."""
+"""The work for a request or a block does not grow with unrelated data. Operations are counted, not timed."""
 
 from __future__ import annotations
 

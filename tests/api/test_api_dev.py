@@ -1,4 +1,4 @@
-"""Development networks: snapshots and the way back, mining by itself, networking switched off and on."""
+"""Development networks: snapshots and reverts, automatic mining, and turning networking off and on."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.api.web import EventSource
 
 @pytest.fixture(autouse=True)
 def _undone(node: ApiNode) -> Iterator[None]:
-    """Whatever a test switched on is off for the next."""
+    """Turn off whatever a test turned on, so that it does not affect the next test."""
     yield
     node.call("dev_automine", "off")
     node.call("setmocktime", 0)
@@ -24,7 +24,7 @@ def _undone(node: ApiNode) -> Iterator[None]:
 
 
 def state(node: ApiNode) -> dict[str, Any]:
-    """All that a snapshot is about."""
+    """Returns all the state that a snapshot covers."""
     return {
         "tip": node.call("getbestblockhash"),
         "pending": node.call("getrawmempool"),
@@ -64,7 +64,7 @@ def test_snapshots_are_used_once_and_take_later_ones_along(node: ApiNode) -> Non
 
 
 def test_going_back_again_and_again(node: ApiNode) -> None:
-    """As a test suite does: each time another branch grows on the same block."""
+    """Each round mines a new branch on the same block and reverts it, as a user's test suite does."""
     before = state(node)
     for length in (3, 1, 2):
         snapshot = node.call("dev_snapshot")
@@ -158,7 +158,7 @@ def test_what_is_no_way_of_mining(node: ApiNode, mode: Any) -> None:
 
 
 def test_funding_an_address(node: ApiNode) -> None:
-    """A block with the payment is mined at once, unless the node mines by itself; then the next one has it."""
+    """The call mines a block with the payment, unless the node is already mining."""
     to = address(PrivateKey(bytes(32)))
     first = node.call("dev_fund", to, 700)
     assert first["mined"]
@@ -174,7 +174,7 @@ def test_funding_an_address(node: ApiNode) -> None:
 
 
 def test_dropping_a_pending_transaction(node: ApiNode) -> None:
-    """Its sender's later ones need it, and go too; the sequence is free again."""
+    """The sender's later transfers depend on it and are dropped too, and its sequence can be reused."""
     node.generate(1)
     kept, first, _, _ = (send(node, sender, amount) for sender, amount in ((1, 1), (0, 2), (0, 3), (0, 4)))
     assert node.call("dev_droptransaction", first) is None

@@ -1,4 +1,4 @@
-"""Fee suggestions of a real node: the relay fee where there is room, more where others are ahead or were."""
+"""Fee estimates of a real node: the relay fee if blocks have room, and more if they or the mempool are full."""
 
 from __future__ import annotations
 
@@ -55,9 +55,9 @@ def test_what_is_ahead_and_what_was_paid_lately_both_count(node: ApiNode) -> Non
     node.call("generatetoaddress", 2, MINER)
     for number in (1, 2, 3):
         send(node, number, 15, fee=1550 * number)  # 10,000 base units a kilobyte, times 1 to 3
-    node.process.until(lambda: rate(node, 1) > 1000)  # a look at the mempool serves for two seconds
+    node.process.until(lambda: rate(node, 1) > 1000)  # a scan of the mempool is cached for two seconds
     assert [rate(node, target) for target in (1, 2, 3)] == [20_001, 10_001, 1000]
-    node.call("generatetoaddress", 1, MINER)  # fourteen of the dearest fit
+    node.call("generatetoaddress", 1, MINER)  # the fourteen with the highest fees fit
     node.process.until(lambda: rate(node, 2) == 1000)
     assert rate(node, 1) == 30_000, "one block was full of those"
 

@@ -21,7 +21,7 @@ BLOCKS = 1_240
 
 @dataclass
 class Known:
-    """A node, and things that it knows."""
+    """A node, and the hashes and addresses to search for."""
 
     host: Host
     block: str
@@ -90,7 +90,7 @@ def test_nothing_is_found(known: Known, text: str) -> None:
 
 
 def test_a_part_of_many_names_lists_some(known: Known, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two digits are in some of 1,200 hashes."""
+    """Several of 1,200 hashes match the same short abbreviation."""
     monkeypatch.setattr(search_service, "MIN_HEX_DIGITS", 2)
     monkeypatch.setattr("pychain.api.rest.find.MIN_HEX_DIGITS", 2)
     found = search(known, "ab")

@@ -118,7 +118,7 @@ def test_an_account_with_nothing_but_pending_payments_has_one_page(host: Host) -
 
 
 def test_a_page_after_a_transaction_that_is_gone_is_an_error(host: Host) -> None:
-    """It was replaced, or its block was disconnected: where it stood is unknown, and an empty page would be the end."""
+    """The cursor was replaced or disconnected, so its position is unknown. An empty page would look like the end."""
     replaced = pay(host, 0, 1)
     pay(host, 0, 5_000, sequence=host.api.call("getaccount", address(dev_key(0)))["next_sequence"])
     last = mined(host)[0]
@@ -131,7 +131,7 @@ def test_a_page_after_a_transaction_that_is_gone_is_an_error(host: Host) -> None
 
 
 def test_the_wallet_of_version_0_2_shows_what_was_paid_already(host: Host) -> None:
-    """It asks as 0.1 does, which must not hear of pending payments; a header tells them apart."""
+    """Version 0.2 makes the same call as 0.1, which must not get pending payments. A header distinguishes them."""
     waiting = pay(host, 0, 1)
 
     def found(**headers: str) -> list[str]:
@@ -143,7 +143,10 @@ def test_the_wallet_of_version_0_2_shows_what_was_paid_already(host: Host) -> No
 
 
 def test_an_unchanged_shop_credits_what_it_receives(host: Host) -> None:
-    """It credits each incoming entry once. The customer pays, and then replaces the payment by one to themselves."""
+    """The shop credits each incoming entry once.
+
+    A customer pays, and then replaces the payment with one to themselves.
+    """
     credited: dict[str, int] = {}
 
     def look() -> None:

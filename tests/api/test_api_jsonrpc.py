@@ -1,4 +1,4 @@
-"""JSON-RPC by itself: both dialects, batches, notifications, parameters, and bodies that are anything at all."""
+"""JSON-RPC without a node: both versions, batches, notifications, parameters and arbitrary bodies."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def rpc_of(groups: list[Group], context: Context, *, dev: bool = False) -> JsonR
 
 
 def served_by(rpc: JsonRpc, body: bytes, caller: Caller) -> asyncio.Future[Response]:
-    """Serve a body, whether at once or in time."""
+    """Serve a body and return the response, awaiting it if necessary."""
     served = rpc.serve(Request(b"POST", b"/", {}, "", caller, body=body))
     if isinstance(served, Response):
         done: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
@@ -252,7 +252,7 @@ def test_a_batch_of_notifications_is_not_answered() -> None:
 
 
 def test_a_batch_has_a_bounded_number_of_calls() -> None:
-    """Each call of a longer one is answered, in its own dialect, and none is executed."""
+    """In a longer batch, each call gets an error in its own JSON-RPC version, and no call is executed."""
     assert len(answer([call("add", [1])] * MAX_BATCH_CALLS)) == MAX_BATCH_CALLS
     context = Context()
     batch = [call("add", [1], id=number) for number in range(MAX_BATCH_CALLS)]
@@ -273,7 +273,7 @@ def test_a_huge_batch_gets_a_single_error(batch: list[object]) -> None:
 
 
 def test_a_batch_without_calls_is_no_request() -> None:
-    """So says JSON-RPC 2.0."""
+    """JSON-RPC 2.0 requires this."""
     status, text = serve([])
     assert (status, json.loads(text)["error"]["code"]) == (HTTPStatus.BAD_REQUEST, -32600)
 

@@ -1,4 +1,4 @@
-"""/metrics as Prometheus reads it: true figures, valid formats, and a dashboard whose metrics exist."""
+"""/metrics as Prometheus reads it: correct values, valid formats, and a dashboard whose metrics exist."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Labels = tuple[tuple[str, str], ...]
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[ApiNode, ApiNode]]:
-    """Two nodes with a peer each, blocks, a reorganisation, transfers and calls behind them."""
+    """Two connected nodes that have processed blocks, a reorganisation, transfers and calls."""
     base = tmp_path_factory.mktemp("metrics")
     with (
         ApiNode(base / "one", stratum_port=0) as one,
@@ -62,7 +62,7 @@ def labels(**named: str) -> Labels:
 
 @pytest.fixture(scope="module", autouse=True)
 def begun(pair: tuple[ApiNode, ApiNode]) -> dict[tuple[str, Labels], float]:
-    """The figures of the first node before any test has changed them."""
+    """The metrics of the first node before any test has changed them."""
     return scrape(pair[0])
 
 
@@ -136,7 +136,7 @@ def test_the_dashboard_names_metrics_that_there_are(pair: tuple[ApiNode, ApiNode
 
 
 def expressions(value: Any) -> Iterator[str]:
-    """Every PromQL text of a dashboard, wherever."""
+    """Collect the PromQL expressions of a dashboard, at any depth."""
     if isinstance(value, list):
         for each in value:
             yield from expressions(each)

@@ -1,4 +1,4 @@
-"""Mining over the API: templates that a miner outside can work on, blocks submitted, blocks on demand."""
+"""Mining over the API: templates for external miners, block submission and mining on demand."""
 
 from __future__ import annotations
 
@@ -167,7 +167,7 @@ def test_a_poll_id_that_is_none_of_ours_does_not_wait(node: ApiNode, poll_id: st
 
 
 def test_a_template_pays_whom_the_node_mines_to(node: ApiNode) -> None:
-    """On a dev network, where it mines to nobody, the first of the well-known keys."""
+    """On a dev network, a node without a mining address pays the first development key."""
     assert dev_key(0).public_key.hex() in node.call("getblocktemplate")["coinbasetxn"]["data"]
     node.call("setmining", MINER)
     try:
@@ -215,7 +215,7 @@ def test_blocks_on_demand_build_on_each_other(node: ApiNode) -> None:
 
 
 def test_tries_run_out(node: ApiNode) -> None:
-    """Each try finds a block with one chance in two: of 30 calls with one try, neither all nor none do."""
+    """Each try succeeds with probability 1/2, so of 30 calls with one try, some find a block and some do not."""
     found = [len(node.call("generatetoaddress", 1, MINER, 1)) for _ in range(30)]
     assert 0 < sum(found) < 30
 

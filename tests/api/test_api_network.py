@@ -80,7 +80,7 @@ def test_a_peer_is_added_seen_from_both_sides_and_removed(node: ApiNode, other: 
 
 
 def test_a_node_connects_to_peers_behind_relays_from_its_start(other: ApiNode, tmp_path: Path) -> None:
-    """The relay is a node that serves none: it is dialled, and nothing comes of it."""
+    """The relay is a node that does not offer relaying, so it is dialled but the peer is never reached."""
     assert other.process.ready is not None
     (relay,) = other.process.ready["multiaddrs"]
     peer = f"{relay}/p2p-circuit/p2p/{relay.rpartition('/')[2]}"
@@ -90,7 +90,7 @@ def test_a_node_connects_to_peers_behind_relays_from_its_start(other: ApiNode, t
 
 
 def test_a_peer_behind_a_relay_is_added_and_removed(node: ApiNode, other: ApiNode) -> None:
-    """There is no relay, so nothing comes of it."""
+    """The relay does not exist, so the peer is never reached."""
     relay, target = [each.call("getnetworkinfo")["node_id"] for each in (node, other)]
     peer = f"/ip4/127.0.0.1/tcp/1/p2p/{relay}/p2p-circuit/p2p/{target}"
     node.call("addnode", peer, "add")
@@ -99,7 +99,7 @@ def test_a_peer_behind_a_relay_is_added_and_removed(node: ApiNode, other: ApiNod
     assert node.call("getnetworkinfo")["addednodes"] == [peer]
     with pytest.raises(ApiError, match=r"-23: .* is already kept connected"):
         node.call("addnode", peer, "add")
-    with pytest.raises(ApiError, match=r"-8: .* can be added or removed"):
+    with pytest.raises(ApiError, match=r"-8: .* cannot be tried once"):
         node.call("addnode", peer, "onetry")
     with pytest.raises(ApiError, match=r"-8: .* must name the relay's peer id"):
         node.call("addnode", "/ip4/192.0.2.1/tcp/4001/p2p-circuit", "add")

@@ -1,4 +1,4 @@
-"""Web pages of other origins: only those that the settings name may read answers, and no call of theirs is free."""
+"""CORS: only configured origins may read responses, and their calls still need the password."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
 
 
 class Head(NamedTuple):
-    """The beginning of an answer; events have no end."""
+    """The head of a response. The body is not read, because an event stream never ends."""
 
     status: int
     headers: http.client.HTTPMessage
@@ -75,7 +75,7 @@ def test_calls_need_a_password_from_them_too(node: ApiNode) -> None:
 
 @pytest.mark.parametrize("site", [None, "same-site", "cross-site", "none"])
 def test_the_explorers_key_is_for_its_own_page(node: ApiNode, site: str | None) -> None:
-    """Also where the page may read all else."""
+    """Even an origin that may read everything else does not get the key."""
     headers = {} if site is None else {"sec_fetch_site": site}
     assert ask(node, "GET", "/dev/key", **headers).status == 403
     call = '{"id": 1, "method": "generatetoaddress", "params": []}'
@@ -86,7 +86,7 @@ def test_the_explorers_key_is_for_its_own_page(node: ApiNode, site: str | None) 
     "text", ["*", "localhost:5173", "http://*.example", "http://a.example/path", "file://", "null"]
 )
 def test_whole_origins_are_named(text: str) -> None:
-    with pytest.raises(ConfigError, match="is no origin such as"):
+    with pytest.raises(ConfigError, match="not an origin"):
         parse_origin(text)
 
 

@@ -1,7 +1,7 @@
-"""One API, two runtimes: whatever can be read of a node is answered alike by a daemon and by a simulated host.
+"""A daemon and a simulated host return the same results for every read.
 
-Both are given the same chain of 60 blocks with two forks, and the same transfers, by the same calls in the same order;
-then every read-only method and every resource is called on both. A new one must be in the tables below.
+Both get the same chain of 60 blocks with two forks, and the same transfers, through the same calls in the same order.
+Then every read-only method and every resource is called on both. Add each new one to the tables below.
 """
 
 from __future__ import annotations
@@ -70,13 +70,16 @@ OF_THE_MACHINE = {
     "/network": ["node_id", "subversion", "localaddresses"],
     "/mining": ["threads"],
 }
-"""Method or resource -> the fields that tell of sockets, threads, the clock or chance, the whole answer for "": they
-differ, and are there in both."""
+"""Maps a method or resource to its fields that depend on sockets, threads, the clock or randomness ("" is the whole
+result).
+
+Both nodes must return these fields, but the values may differ.
+"""
 
 
 @dataclass
 class Story:
-    """The inputs of both nodes, and the names in them."""
+    """The inputs for both nodes, and the hashes that the tests look up."""
 
     steps: list[tuple[str, Any]] = field(default_factory=list)
     replaced: str = ""
@@ -93,7 +96,7 @@ class Story:
 
 
 class Author:
-    """Writes the story, with the help of a node of its own."""
+    """Generates the inputs, using a node of its own."""
 
     def __init__(self) -> None:
         self._host = simulated()
@@ -111,7 +114,7 @@ class Author:
         return str(self.tell("sendrawtransaction", raw))
 
     def sign(self, payer: int, fee: int, *, replacing: bool = False) -> str:
-        """The account's next transfer, or one in place of its last."""
+        """Sign the account's next transfer, or a replacement for its last one."""
         payment = Payment(dev_key(payer + 1).public_key, 1000 + fee, fee, b"for %d" % fee)
         return sign_transfer(dev_key(payer), SPEC.genesis_hash, self._sequences[payer] - replacing, payment).raw.hex()
 
@@ -127,7 +130,7 @@ class Author:
         return hashes
 
     def branch(self, height: int, count: int) -> list[str]:
-        """Blocks beside those from a height on; the branch of most work is active after it."""
+        """Mine a competing branch from a height. The branch with the most work is active afterwards."""
         replaced = self._host.api.call("getblockhash", height)
         self._host.api.call("invalidateblock", replaced)
         hashes = self.mine(count)
@@ -305,7 +308,7 @@ def resources(story: Story) -> dict[str, list[str]]:
 
 
 def without(answer: Any, fields: list[str]) -> Any:
-    """An answer without some of its fields, all of which it must have."""
+    """Returns a result without some of its fields, all of which must be present."""
     for name in fields:
         if not name:
             return type(answer)
@@ -358,7 +361,7 @@ def test_every_resource_answers_alike(both: Both, path: str) -> None:
 
 
 def test_everything_answers_after_a_revert() -> None:
-    """What was kept of the forgotten blocks, by whatever was asked before, is no reason for an internal error."""
+    """Caches that still refer to forgotten blocks must not cause an internal error."""
     story, host = written(), simulated()
 
     def errors() -> list[object]:
@@ -402,7 +405,7 @@ def test_listeners_hear_the_same(both: Both) -> None:
 
 
 def test_metrics_tell_of_the_same_things(both: Both) -> None:
-    """All families but those of the process; where a figure is the chain's or the mempool's, it is the same."""
+    """Both have the same families except the process metrics, and the same values for the chain and the mempool."""
 
     def figures(text: bytes) -> dict[str, float]:
         lines = (line.rpartition(" ") for line in text.decode().splitlines() if not line.startswith("#"))

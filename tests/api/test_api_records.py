@@ -17,7 +17,7 @@ def host() -> Host:
 
 
 def branch(host: Host, depth: int) -> tuple[list[str], list[str]]:
-    """Blocks that leave the chain for as many others and one more."""
+    """Replace the last blocks with a branch that is one block longer."""
     old = mine(host, depth)
     host.api.call("invalidateblock", old[0])
     new = mine(host, depth + 1, dev_key(8))
@@ -91,7 +91,7 @@ def test_only_the_last_dropped_transfers(host: Host, monkeypatch: pytest.MonkeyP
 
 
 def test_only_who_asks_sees_transfers_that_will_not_be_mined(host: Host) -> None:
-    """Programs take a transaction with `confirmations` other than 0 for a mined one."""
+    """Clients assume that a transaction is mined if its `confirmations` is not 0."""
     dropped, pending = [pay(host, 0, fee=fee, sequence=0) for fee in (1, 5)]
     assert [host.api.get(f"/tx/{txid}").status for txid in (dropped, pending)] == [404, 200]
 

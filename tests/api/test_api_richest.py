@@ -1,4 +1,4 @@
-"""The richest accounts, and the next blocks as the mempool promises them."""
+"""The richest accounts, and the blocks projected from the mempool."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_the_list_follows_the_tip() -> None:
 
 
 def test_every_account_is_weighed() -> None:
-    """More accounts than are kept, in pieces, the richest of them anywhere."""
+    """The scan sees more accounts than it keeps, in several batches, with the richest in any batch."""
     keys = [number.to_bytes(32, "big") for number in range(5_000)]
     worth = {key: (number * 7919) % 5_003 for number, key in enumerate(keys)}
     scan = richest._Scan(

@@ -96,7 +96,7 @@ class Caller:
         return int(head[0].split()[1]), headers, body
 
     async def ended(self) -> bool:
-        """Wait until the server has hung up; whether it did so without another word."""
+        """Wait until the server closes the connection. Returns True if it sent nothing more."""
         try:
             return not await self.reader.read()
         except ConnectionResetError:

@@ -26,14 +26,14 @@ LmdbStore.commit = slowly
 
 
 class SlowNode(ApiNode):
-    """A node on such a disk."""
+    """A node with a slow disk."""
 
     def __init__(self, datadir: Path) -> None:
         super().__init__(datadir, prelude=SLOW_DISK)
 
 
 def watched(node: ApiNode, change: Callable[[Caller], object], look: Callable[[], Any]) -> list[Any]:
-    """What `look` sees while a change is being written, and once after it; repeated answers are left out."""
+    """Returns what `look` returns during a commit and once afterwards, without repeated results."""
     another = node.another()
     writer = threading.Thread(target=change, args=(another,))
     writer.start()
@@ -47,7 +47,7 @@ def watched(node: ApiNode, change: Callable[[Caller], object], look: Callable[[]
 
 
 def test_a_transfer_is_never_nowhere(tmp_path: Path) -> None:
-    """Neither on its way into a block, nor on its way back from a branch that loses."""
+    """A transfer stays visible while it is being mined, and while it returns from a losing branch."""
     with SlowNode(tmp_path / "node") as node:
         payer = address(dev_key(0))
         txid = node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 1))

@@ -124,7 +124,7 @@ def test_it_meets_cores_errors(bitcoin: Any) -> None:
 
 
 def test_it_gets_cores_form_where_programs_for_this_node_get_another(bitcoin: Any, node: ApiNode) -> None:
-    """It calls at `/`, they at `/rpc`."""
+    """Bitcoin Core's clients call `/`, and pychain's clients call `/rpc`."""
     assert bitcoin.getnetworkinfo()["version"] >= 210_000, "below, bitcoin-cli and others refuse the node"
     assert node.call("getnetworkinfo")["version"] == version_number(__version__)
     assert "unknown method 'nothing'" in bitcoin.help("nothing")

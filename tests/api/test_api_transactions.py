@@ -253,7 +253,7 @@ def test_a_history_follows_a_reorganisation(node: ApiNode) -> None:
 
 
 def test_a_recipient_sees_what_is_on_its_way(node: ApiNode) -> None:
-    """Through arrival, replacement and mining."""
+    """The recipient sees the payment when it arrives, when it is replaced and when it is mined."""
     payer, payee = dev_key(2), PrivateKey(b"s" * 32)
     node.generate(1, payee)
     first = node.call("sendrawtransaction", node.transfer(payer, payee, 70, 9))

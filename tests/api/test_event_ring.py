@@ -1,4 +1,4 @@
-"""The ring of events against a list of all that ever happened."""
+"""Compares the event ring with a plain list of all events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The forecast of a sync: silent if it cannot know, right at even speed, restarted when the goal moves."""
+"""The sync forecast: absent without enough data, exact at a constant speed, and restarted when the best header
+moves.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client of commands, which has no event loop, against the standard library's HTTP server."""
+"""The client that commands use, which has no event loop, against the standard library's HTTP server."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.daemon.process import TIMEOUT_S
 
 
 class Answering(BaseHTTPRequestHandler):
-    """Answers with the caller's port, and does what the method's name says."""
+    """Responds with the caller's port, and behaves as the name of the called method describes."""
 
     protocol_version = "HTTP/1.1"
     has_closed = threading.Event()

@@ -197,7 +197,7 @@ def test_urls_of_nodes(url: str, expected: Endpoint) -> None:
 
 @pytest.mark.parametrize("url", ["", "127.0.0.1:5", "ftp://127.0.0.1", "http://", "http://x:0x", "http://[::1"])
 def test_what_is_no_url_of_a_node(url: str) -> None:
-    with pytest.raises(DecodeError, match="no URL of a node"):
+    with pytest.raises(DecodeError, match="expected http://HOST:PORT"):
         Endpoint.parse(url)
 
 
