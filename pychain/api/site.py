@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from http import HTTPStatus
 from importlib import import_module
@@ -12,19 +12,25 @@ import msgspec
 
 from pychain.api.buttons import Buttons
 from pychain.api.context import Context
-from pychain.api.endpoint import ROOT, Rest
+from pychain.api.endpoint import ROOT, Endpoint, Resources, Rest
 from pychain.api.events.stream import Events
 from pychain.api.http.message import JSON, SNIFF_NOT, Counters, Files, Handler, Request, Response, RouteDef
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import table
 from pychain.api.methods.control import GROUPS, help, openrpc
 from pychain.api.methods.core import as_core
-from pychain.api.rest.resources import RESOURCES, by_prefix
+from pychain.api.rest.branches import branches
+from pychain.api.rest.chain import chain
+from pychain.api.rest.find import find
+from pychain.api.rest.ledger import ledger
+from pychain.api.rest.network import surroundings
 
 RPC_PATH, CORE_PATH = "/rpc", "/"
 """Bitcoin Core's clients post to the root."""
 MIN_BODY_BYTES = 4 * 1024 * 1024
 """Large enough for a batch of 1,000 transfers with the longest memos."""
+RESOURCES = (surroundings, chain, branches, ledger, find)
+"""All REST resources, in the order of the documentation."""
 FILES = (Files("pychain.api.explorer", "static", "/"), Files("pychain.api", "docs", "/docs/"))
 """The static files of the explorer and of the API documentation."""
 
@@ -66,9 +72,18 @@ def _rpc(context: Context) -> Iterator[RouteDef]:
 def _rest(context: Context) -> Iterator[RouteDef]:
     """Yield one route for each path prefix of the REST resources."""
     rest = Rest(context, context.calls, context.clock)
-    for prefix, endpoints in by_prefix(RESOURCES).items():
+    for prefix, endpoints in _group_by_prefix(RESOURCES).items():
         below = any(endpoint.in_path is not None for endpoint in endpoints)
         yield RouteDef("GET", prefix, context.faults.over(rest.handler(endpoints)), below=below)
+
+
+def _group_by_prefix(resources: Iterable[Resources]) -> dict[str, list[Endpoint]]:
+    """Group endpoints by path prefix. Within a group, the endpoint with the longest suffix comes first."""
+    found: dict[str, list[Endpoint]] = {}
+    for section in resources:
+        for endpoint in section.endpoints:
+            found.setdefault(endpoint.prefix, []).append(endpoint)
+    return {prefix: sorted(each, key=lambda endpoint: -len(endpoint.suffix)) for prefix, each in found.items()}
 
 
 def _metrics(context: Context, counters: Counters) -> Handler:

@@ -65,9 +65,9 @@ async def discover(context: Context) -> dict[str, Any]:
 
 def openrpc(dev: bool) -> dict[str, Any]:
     """Build the OpenRPC document, with the development methods if `dev` is True. Takes about 20 ms, so use a thread."""
-    from pychain.api.reference.openrpc import document  # Imported late, to start faster.
+    from pychain.api.reference.schemas import openrpc_document  # Imported late, to start faster.
 
-    return document(table(GROUPS, dev=dev))
+    return openrpc_document(table(GROUPS, dev=dev))
 
 
 @group.method()
