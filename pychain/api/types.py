@@ -40,4 +40,4 @@ Difficulty = Annotated[float, Meta(description="difficulty relative to Bitcoin's
 Address = Annotated[str, Meta(max_length=ADDRESS_LIMIT, description="a bech32m address of this network")]
 Ignored = Annotated[Any, Meta(description="ignored, for compatibility")]
 Warnings = Annotated[str, Meta(description="problems that need the operator's attention, or an empty string")]
-Share = Annotated[float, Meta(ge=0, le=1, description="a fraction from 0 to 1")]
+Share = Annotated[float, Meta(ge=0, le=1, description="0 to 1")]
