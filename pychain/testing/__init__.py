@@ -1,4 +1,4 @@
-"""Testing: networks of real nodes for the tests of other people's programs, as processes or in virtual time.
+"""The test kit: networks of real nodes for testing your own programs, run as processes or in virtual time.
 
     def test_a_payment(pychain_network):                       # pytest, without any import
         net = pychain_network(3)
@@ -6,11 +6,12 @@
     with testing.network(3, world="virtual") as net: ...       # anywhere else
     async with testing.network(3) as net: await net[0].mine()  # the same for asyncio
 
-`plugin` has the fixtures, `networks` and `node` the API that both runtimes share, `runtime` what a world has to do for
-it; `real` does it with processes, `virtual` with a simulation. Nothing is loaded before it is used.
+`plugin` defines the pytest fixtures. `networks`, `node` and `wallet` are the API that tests use. That API is built on
+the interface in `runtime`, which `real` implements with processes and `virtual` with a simulation. Modules are imported
+on first use.
 
-For deeper tests there are `forge`, which makes blocks from diagrams, `puppet`, a scripted peer, `consumer`, a checker
-of programs that follow the chain, and `chainspec`, the rules of consensus as cases for any implementation.
+For lower-level tests, `forge` builds blocks from a diagram, `puppet` is a scripted peer, `consumer` checks programs
+that follow the chain, and `chainspec` is a consensus conformance suite for any implementation.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The asynchronous twin of a network: the same objects, whose methods and properties are awaited.
+"""The asyncio API of the test kit: proxies of the usual objects, whose methods and properties are awaited.
 
-They run one after the other in a thread of their own, so the event loop goes on while a node answers.
+The blocking calls run one at a time in a worker thread, so the event loop keeps running while a node answers.
 """
 
 from __future__ import annotations
@@ -22,32 +22,37 @@ T = TypeVar("T")
 
 WRAPPED = (Network, Node, Rpc, Wallet)
 AT_ONCE = {"address", "index", "network", "nodes", "rpc", "seed", "spec", "wallet", "world"}
-"""What no node has to be asked for."""
+"""The attributes that need no call to a node. They are used without `await`."""
 
 
 class Waiting:
-    """Runs plain functions in order, on one thread."""
+    """Runs blocking functions in order, on one worker thread."""
 
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, "pychain-waiting")
 
     async def run(self, function: Callable[..., T], *arguments: Any, **named: Any) -> T:
-        """The function's result."""
+        """Call `function` on the worker thread and return its result."""
         return await asyncio.get_running_loop().run_in_executor(self._thread, partial(function, *arguments, **named))
 
     def wrap(self, value: Any) -> Any:
-        """The twin of an object of the kit; anything else is itself."""
+        """Wrap an object of the test kit, or each such object in a list, in an `AsyncProxy`.
+
+        Other values are returned unchanged.
+        """
         if isinstance(value, WRAPPED):
             return Twin(self, value)
         return [self.wrap(each) for each in value] if isinstance(value, list) else value
 
     def close(self) -> None:
-        """End the thread."""
+        """Wait for the queued calls and stop the thread."""
         self._thread.shutdown()
 
 
 class Events:
-    """A listener for asyncio: `async with net[0].events("tip") as events: async for event in events: ...`."""
+    """An event subscription for asyncio: `async with net[0].events("tip") as events: async for event in events:
+    ...`.
+    """
 
     def __init__(self, waiting: Waiting, make: Callable[[], Listener]) -> None:
         self._waiting = waiting
@@ -66,9 +71,10 @@ class Events:
         return self
 
     async def __anext__(self) -> Event:
-        """The next event. It is awaited in another thread than calls, which go on meanwhile."""
+        """Wait for the next event."""
         if self._listener is None:
             self._listener = await self._waiting.run(self._make)
+        # Wait on another thread than the worker, so that the test can still make the call that causes the event.
         event: Event | None = await asyncio.to_thread(next, self._listener, None)
         if event is None:
             raise StopAsyncIteration
@@ -76,14 +82,16 @@ class Events:
 
 
 class Twin:
-    """An object of the kit for asyncio: `await net[0].mine(2)`, `await net[0].tip`."""
+    """Makes an object of the test kit usable from asyncio: `await net[0].mine(2)`, `await net[0].tip`."""
 
     def __init__(self, waiting: Waiting, plain: Any) -> None:
         self._waiting = waiting
         self._plain = plain
 
     def __getattr__(self, name: str) -> Any:
+        """Return an attribute of the wrapped object, in awaitable form if using it may block."""
         waiting, plain = self._waiting, self._plain
+        # Inspect the class, because reading a property from the instance would already make the blocking call.
         if isinstance(getattr(type(plain), name, None), property) and name not in AT_ONCE:
             return self._later(lambda: getattr(plain, name))
         value = getattr(plain, name)
@@ -96,6 +104,7 @@ class Twin:
         return lambda *arguments, **named: self._later(value, *arguments, **named)
 
     async def _later(self, function: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+        """Call `function` on the worker thread, unwrapping proxies in `arguments` and wrapping the result."""
         plain = [each._plain if isinstance(each, Twin) else each for each in arguments]
         return self._waiting.wrap(await self._waiting.run(function, *plain, **named))
 
@@ -109,4 +118,4 @@ class Twin:
         return map(self._waiting.wrap, self._plain)
 
     def __repr__(self) -> str:
-        return f"<{type(self._plain).__name__} whose methods are awaited>"  # its own may have to ask a node
+        return f"<{type(self._plain).__name__} whose methods are awaited>"  # the real repr may block on a node

@@ -1,5 +1,4 @@
-"""A checker for programs that follow a chain, such as indexers: told what the program believes, it says what is wrong,
-and since when."""
+"""Checks a program that follows the chain, such as an indexer, by comparing its data with a node's."""
 
 from __future__ import annotations
 
@@ -11,8 +10,13 @@ from pychain.testing.node import Node
 
 
 class Mistake(NamedTuple):
-    """A belief that is not as the chain has it. about: `block 7`, `balance of dpyc1...` or `transaction ...`. since_s:
-    how long it has been wrong, by the checks so far."""
+    """One difference between the program's data and the node's chain.
+
+    about: what differs, such as `block 7`, `balance of dpyc1...` or `transaction ...`.
+    believed: the program's value.
+    actual: the node's value. It is None for a block or balance that the node cannot look up.
+    since_s: the seconds since `Consumer.check` first found this wrong value.
+    """
 
     about: str
     believed: Any
@@ -21,8 +25,11 @@ class Mistake(NamedTuple):
 
 
 class Consumer:
-    """The view of one program, compared with a node's. While a new block spreads, a short mistake is no fault: judge
-    them by `since_s`."""
+    """Compares the data of a program under test, such as an indexer, with the chain of `node`.
+
+    Call `check` repeatedly. A program always lags a little behind a new block, so use `Mistake.since_s` to tell a delay
+    from a bug.
+    """
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -35,8 +42,12 @@ class Consumer:
         balances: Mapping[str, int] | None = None,
         confirmed: Iterable[str] = (),
     ) -> list[Mistake]:
-        """The mistakes in a view. blocks: hashes by height; balances: base units by address; confirmed: the txids that
-        the program takes for mined."""
+        """Compare the program's data with the node's chain. Returns the differences, or an empty list if all match.
+
+        blocks: the program's block hashes, by height.
+        balances: the program's balances in base units, by address.
+        confirmed: the txids that the program considers confirmed.
+        """
         found: list[tuple[str, Any, Any]] = []
         for height, block_hash in (blocks or {}).items():
             found.append((f"block {height}", block_hash, self._ask("getblockhash", height)))
@@ -49,14 +60,16 @@ class Consumer:
         return self._compared(found)
 
     def _ask(self, method: str, *params: Any) -> Any:
-        """The node's view, None for what it does not know."""
+        """Call a JSON-RPC method of the node. Returns None if the node answers with an error."""
         try:
             return self._node.call(method, *params)
         except RpcError:
             return None
 
     def _compared(self, found: Iterable[tuple[str, Any, Any]]) -> list[Mistake]:
+        """Return a `Mistake` for each (subject, program's value, node's value) in `found` whose values differ."""
         now_s = self._node.now_s
+        # The wrong value is part of the key, so a program that lags but keeps updating starts again at 0 seconds.
         wrong = {(each[0], repr(each[1])): each for each in found if each[1] != each[2]}
         self._wrong_since = {key: self._wrong_since.get(key, now_s) for key in wrong}
         return [Mistake(*wrong[key], since_s=now_s - since_s) for key, since_s in self._wrong_since.items()]

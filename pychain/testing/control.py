@@ -1,14 +1,14 @@
-"""The control port of a served simulation: any program moves its time and breaks its network, over HTTP.
+"""The control API of a served simulation. Any program can advance time and inject faults through it, over HTTP.
 
-`GET /world` tells the time, the digest and all nodes. The others are POST with a JSON object, and answer as that does
-once they are done:
+`GET /world` returns the virtual time, the digest and the state of all nodes. The other routes take a POST with a JSON
+object, and return the same state when they have finished:
 
     /world/run {"seconds": 60}                    /world/until {"height": 100}
     /world/partition {"groups": [[0], [1, 2]]}    /world/heal
     /world/lag {"ms": 200, "between": [0, 1]}     /world/fork {"depth": 2}
     /world/kill {"node": 1}                       /world/restart {"node": 1}
 
-At the root is the network view (docs/view.md).
+The network view (docs/view.md) is served at `/`.
 """
 
 from __future__ import annotations
@@ -39,53 +39,56 @@ from pychain.testing.virtual import VirtualNetwork
 
 MAX_BODY_BYTES = 64 * 1024
 MAX_RUN_S = 10 * 365 * 86_400
-"""Ten virtual years in one call."""
+"""The most virtual time that one request may advance: ten years."""
 LEAST_S = 1e-6
 MOST_S = 60.0
-"""The world moves by at most this much at a time, so that the server can end meanwhile."""
+"""The longest single advance of virtual time. A shutdown of the server is noticed between two advances."""
 STEP_S = 1.0
-"""Between two looks at the heights."""
+"""The virtual time between two checks of the nodes' heights."""
 TICK_S = 0.05
-"""With a speed, the world moves this often."""
+"""The real time between two advances when the simulation runs at a set speed."""
 
 
 class Run(msgspec.Struct, forbid_unknown_fields=True):
-    """Let time pass."""
+    """The body of `/world/run`, which advances virtual time."""
 
     seconds: Annotated[float, Meta(ge=0, le=MAX_RUN_S)]
 
 
 class Until(msgspec.Struct, forbid_unknown_fields=True):
-    """Let time pass until all nodes have reached a height."""
+    """The body of `/world/until`, which advances time until all running nodes reach `height`, for at most `seconds`."""
 
     height: Annotated[int, Meta(ge=0)]
     seconds: Annotated[float, Meta(ge=0, le=MAX_RUN_S)] = 86_400.0
 
 
 class Groups(msgspec.Struct, forbid_unknown_fields=True):
-    """The sides of a partition."""
+    """The body of `/world/partition`: the node indexes on each side of the partition."""
 
     groups: list[list[int]]
 
 
 class One(msgspec.Struct, forbid_unknown_fields=True):
-    """One node."""
+    """The body of a request that names one node by its index."""
 
     node: int
 
 
 class Nothing(msgspec.Struct, forbid_unknown_fields=True):
-    """No parameters."""
+    """The body of a request without parameters."""
 
 
 class ControlSite:
-    """The control of one simulated network."""
+    """The HTTP server that controls one simulated network."""
 
     def __init__(
         self, net: Network, runtime: VirtualNetwork, speed: float, move: Callable[[float], None] | None = None
     ) -> None:
-        """speed: virtual seconds per real one, 0 while only calls move the time. move: lets time pass, if more than
-        the network must move with it."""
+        """Set up the routes. `start` begins to serve them.
+
+        speed: virtual seconds per real second. With 0, only requests advance time.
+        move: advances time by a number of seconds. Pass it if a schedule or scenario must advance with the network.
+        """
         self._net = net
         self._move = move or net.sleep
         self.runtime = runtime
@@ -112,7 +115,7 @@ class ControlSite:
         self.port = 0
 
     async def start(self, port: int) -> None:
-        """Serve on a port of loopback, 0 for any free one."""
+        """Start recording the simulation and listen on a loopback port. Port 0 chooses a free port."""
         listener = socket.create_server(("127.0.0.1", port))
         self.port = listener.getsockname()[1]
         urls = {host: node.url for host, node in zip(self.runtime.simulation.hosts, self._net, strict=True)}
@@ -122,13 +125,14 @@ class ControlSite:
             self._ticking = asyncio.create_task(self._tick())
 
     async def close(self) -> None:
-        """End the server, and whatever moves the world."""
+        """Stop the server and stop advancing time."""
         self._ended = True
         if self._ticking is not None:
             self._ticking.cancel()
         await self._server.close()
 
     async def _tick(self) -> None:
+        """Advance virtual time at the configured speed until cancelled."""
         while True:
             await asyncio.sleep(TICK_S)
             await asyncio.to_thread(self._move, self._speed * TICK_S)
@@ -137,6 +141,12 @@ class ControlSite:
         return RouteDef("POST", f"/world/{name}", self._acts(shape, act), locked=True, body_limit=MAX_BODY_BYTES)
 
     def _acts(self, shape: type[Any], act: Callable[[Any], object]) -> Handler:
+        """Return a handler that decodes the JSON body as `shape`, passes it to `act` in a thread, and responds with the
+        network's state.
+
+        Invalid requests get status 400.
+        """
+
         async def serve(request: Request) -> Response:
             try:
                 given = msgspec.json.decode(request.body or b"{}", type=shape)
@@ -148,11 +158,13 @@ class ControlSite:
         return serve
 
     def _run(self, run: Run) -> None:
+        """Advance virtual time by `run.seconds`, in steps, so that closing the server can interrupt it."""
         end_s = self._net.now_s + run.seconds
         while (left_s := end_s - self._net.now_s) > LEAST_S and not self._ended:
             self._move(min(MOST_S, left_s))
 
     def _until(self, until: Until) -> None:
+        """Advance virtual time until every running node has reached the height. Raises WaitError on timeout."""
         end_s = self._net.now_s + until.seconds
         while any(node.tip.height < until.height for node in self._net.awake):
             if self._net.now_s >= end_s or self._ended:
@@ -166,7 +178,7 @@ class ControlSite:
         return Response(HTTPStatus.OK, msgspec.json.encode(await asyncio.to_thread(self.state)), (JSON,))
 
     def state(self) -> dict[str, Any]:
-        """The network at this moment."""
+        """Return the virtual time, the seed, the digest, and each node's URL and tip, as `GET /world` shows them."""
         nodes = []
         for node in self._net:
             tip = node.tip if node.is_awake else None

@@ -1,4 +1,4 @@
-"""The errors of the kit: they are the same in both runtimes."""
+"""The errors of the test kit. Real and simulated networks raise the same ones."""
 
 from __future__ import annotations
 
@@ -9,13 +9,19 @@ __all__ = ["RpcError", "UnansweredError", "WaitError"]
 
 
 class WaitError(AssertionError):
-    """The condition that a test waited for did not hold in time."""
+    """Raised when a condition that a test waits for does not become true before the timeout.
+
+    It is an AssertionError, so pytest reports it as an ordinary failure.
+    """
 
     def __init__(self, text: str, network: object = None) -> None:
-        """`network`: the one whose state the text has, if any."""
+        """Create the error.
+
+        Pass `network` if `text` already includes that network's state, so that pytest does not print it twice.
+        """
         super().__init__(text)
         self.network = network
 
 
 class UnansweredError(PychainError):
-    """A node did not answer: it does not run, is paused, or took too long."""
+    """Raised when a node does not answer a call because it is stopped, paused or too slow."""

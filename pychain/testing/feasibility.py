@@ -1,4 +1,4 @@
-"""Finds the steps of a fault schedule that cannot happen, as far as that is known before the run."""
+"""Finds the steps of a fault schedule that can never happen, as far as that can be known before the run."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from pychain.devnet.topology import Links
 from pychain.testing.steps import TAIL_S, Lag, Schedule, end_s, first_due_s
 
 Obstacle = tuple[int, str, str]
-"""The number of a step, the key that is wrong, and the reason."""
+"""Why a step cannot happen: (index of the step, the offending key, the reason)."""
 
 
 def impossible_steps(schedule: Schedule, links: Links, *, is_endless: bool) -> Iterator[Obstacle]:
-    """Yields why steps cannot happen. The schedule's values must be valid."""
+    """Yield an obstacle for each step that can never happen. The schedule's values must already be validated.
+
+    is_endless: the run ends only at a `stop` step, as in a served simulation.
+    """
     if not is_endless or any(step.stop for step in schedule.at):
         yield from _after_the_end(schedule)
     yield from _partitions(schedule)
@@ -25,6 +28,7 @@ def impossible_steps(schedule: Schedule, links: Links, *, is_endless: bool) -> I
 
 
 def _after_the_end(schedule: Schedule) -> Iterator[Obstacle]:
+    """Yield an obstacle for each step that is due after the time or height at which the run stops."""
     last_s = end_s(schedule)
     has_stop = any(step.stop for step in schedule.at)
     last_height = min([step.height for step in schedule.at if step.stop and step.height is not None], default=None)
@@ -38,6 +42,7 @@ def _after_the_end(schedule: Schedule) -> Iterator[Obstacle]:
 
 
 def _partitions(schedule: Schedule) -> Iterator[Obstacle]:
+    """Yield an obstacle for each partition with overlapping groups, and one if no partition cuts any link."""
     whole, has_cut = [], False
     for number, step in enumerate(schedule.at):
         if step.partition is None:
@@ -55,6 +60,7 @@ def _partitions(schedule: Schedule) -> Iterator[Obstacle]:
 
 
 def _lag_obstacle(lag: Lag, linked: dict[tuple[int, int], None], topology: str) -> str | None:
+    """Return why `lag` does not match the network's links, or None if it does."""
     if lag.between is None:
         return None if linked else "this network has no links"
     one, other = sorted(lag.between)
@@ -68,7 +74,11 @@ def _lag_obstacle(lag: Lag, linked: dict[tuple[int, int], None], topology: str) 
 
 
 def _on_killed_nodes(schedule: Schedule) -> Iterator[Obstacle]:
-    """Follows the steps that have a `time`. A node that other steps restart may be running at any moment."""
+    """Yield an obstacle for each step that resumes, pauses or reorganises on a node that is certainly killed by
+    then.
+    """
+    # Only steps with a `time` have a known order. A node that any other step restarts may be running at any moment, so
+    # it never counts as killed.
     unknown = {node for step in schedule.at if step.time is None for node in step.restart}
     timed = [(first_due_s(step), step.stop, number) for number, step in enumerate(schedule.at) if step.time is not None]
     killed: set[int] = set()

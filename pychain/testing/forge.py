@@ -1,4 +1,4 @@
-"""Blocks and whole branches from a diagram, for tests that decide themselves what a node gets to see, and when.
+"""Builds blocks and branches from a diagram, for tests that control which blocks a node receives, and when.
 
     blocks = forge(net[0], '''
         tip - a1 - a2 - a3
@@ -6,8 +6,8 @@
     ''')
     net[0].call("submitblock", blocks["b2"].raw.hex())
 
-Each line begins with a block that is there already: one of a line above, `tip` or `genesis`. The blocks are valid, have
-a real proof of work, and nobody has been sent them.
+Each line begins with an existing block: `tip`, `genesis`, or a block from an earlier line. The blocks are valid and
+have real proof of work. They are not sent to any node.
 """
 
 from __future__ import annotations
@@ -25,13 +25,21 @@ from pychain.testing.node import Node
 from pychain.wallet.keys import dev_key
 
 MAX_HASHES = 1 << 24
-"""Hashes tried for a block: seconds. Development networks ask for a few."""
+"""The most hashes tried for one block, which takes some seconds. A development network needs only a few."""
 MINER = 9
-"""The well-known key that is paid."""
+"""The index of the development key that receives the block rewards."""
 
 
 def forge(node: Node, diagram: str) -> dict[str, Block]:
-    """The blocks of a diagram by their names, each after its parent. ConfigError for a diagram that makes no sense."""
+    """Mine the empty blocks that `diagram` describes, without sending them to any node.
+
+    node: provides the chain spec, the time, and the chain that `tip` refers to.
+    diagram: one branch per line, such as `tip - a1 - a2`. A line begins with `tip`, `genesis` or a block from an
+        earlier line. Each further name is a new block on top of the previous one.
+
+    Returns the blocks by name, parents before children. Raises ConfigError if the diagram is invalid or the difficulty
+    is too high.
+    """
     tree = _chain_of(node)
     wall_s = int(node.call("getblocktemplate")["curtime"])
     genesis = tree.get(node.spec.genesis_hash)
@@ -41,18 +49,18 @@ def forge(node: Node, diagram: str) -> dict[str, Block]:
     for line in filter(None, map(str.strip, diagram.splitlines())):
         first, *names = [name.strip() for name in line.split("-")]
         if first not in known:
-            raise ConfigError(f"'{line}' begins with '{first}', which is no block of a line above, tip or genesis")
+            raise ConfigError(f"'{line}' begins with '{first}': begin with tip, genesis or a block of a line above")
         parent = known[first]
         for name in names:
             if not name.isidentifier() or name in known:
-                raise ConfigError(f"'{line}': '{name}' is no new name of a block")
+                raise ConfigError(f"'{line}': '{name}' is invalid or already used: give each block a new name")
             blocks[name] = _mined(tree, parent, name, wall_s)
             parent = known[name] = tree.entry(tree.grow(blocks[name].header, parent.row))
     return blocks
 
 
 def _chain_of(node: Node) -> BlockTree:
-    """The headers of a node's chain, in a tree of our own."""
+    """Download the headers of the node's active chain into a new block tree."""
     tree = BlockTree(Rulebook(node.spec))
     row = tree.tip.row
     while tree.headers.height(row) < node.tip.height:
@@ -64,7 +72,7 @@ def _chain_of(node: Node) -> BlockTree:
 
 
 def _mined(tree: BlockTree, parent: Entry, name: str, wall_s: int) -> Block:
-    """An empty block; its name makes it another one than its siblings."""
+    """Mine an empty block on `parent`. The coinbase commits to `name`, so sibling blocks get different hashes."""
     template = template_on(tree.rulebook, parent, wall_s)
     coinbase = template.coinbase(dev_key(MINER).public_key, sha256(name.encode()).digest())
     time = template.time_at(wall_s)

@@ -1,4 +1,4 @@
-"""Connections to the nodes of both runtimes for `puppet`: bytes in both directions, decrypted."""
+"""Peer-to-peer connections to real and simulated nodes, for `puppet`. Their users send and receive plaintext bytes."""
 
 from __future__ import annotations
 
@@ -21,36 +21,36 @@ from pychain.testing.sim_server.turns import Turns
 
 HANDSHAKE_S = 30.0
 LOOK_S = 0.05
-"""Between two looks at a condition that holds without any bytes."""
+"""The socket timeout while waiting, so that a condition is checked even if no bytes arrive."""
 READ_BYTES = 1 << 20
 MOST_BYTES = 60_000
-"""Plaintext that is sealed at once: a Noise message has less than 64 KiB."""
+"""The most plaintext that is encrypted at once, because a Noise message must be shorter than 64 KiB."""
 
 Hear = Callable[[bytes | None], None]
-"""Gets the node's bytes, and None at the end of the connection."""
+"""A callback that receives the bytes from the node, and None when the connection ends."""
 
 
 class Line(Protocol):
-    """One connection."""
+    """A peer-to-peer connection from a test to a node."""
 
     def send(self, data: bytes) -> None:
-        """Send bytes; none arrive once the connection is closed."""
+        """Send bytes to the node. They are dropped if the connection is closed."""
         ...
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
-        """Hear the node until a condition holds; False if it does not in time."""
+        """Deliver the node's bytes to the callback until `condition()` is true. Returns False on timeout."""
         ...
 
     def close(self) -> None:
-        """End the connection."""
+        """Close the connection."""
         ...
 
 
 class RealLine:
-    """A connection over a socket, encrypted as between nodes."""
+    """A TCP connection to a real node, encrypted with Noise like a connection between two nodes."""
 
     def __init__(self, address: str, hear: Hear) -> None:
-        """address: `host:port`. OSError if the node does not accept it."""
+        """Connect to `address` (`host:port`) and complete the handshake. Raises OSError if either fails."""
         host, _, port = address.rpartition(":")
         self._hear = hear
         self._is_open = True
@@ -63,6 +63,7 @@ class RealLine:
             raise OSError(f"{address} does not answer the handshake")
 
     def send(self, data: bytes) -> None:
+        """Encrypt and send `data`. A socket error is reported to the callback as the end of the connection."""
         try:
             for start in range(0, len(data), MOST_BYTES):
                 self._socket.sendall(self._channel.seal(data[start : start + MOST_BYTES]))
@@ -70,6 +71,7 @@ class RealLine:
             self._ended()
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
+        """Receive and decrypt bytes until `condition()` is true. Returns False on timeout or if the connection ends."""
         give_up = time.monotonic() + timeout_s
         while not condition():
             if time.monotonic() > give_up or not self._is_open:
@@ -102,7 +104,7 @@ class RealLine:
 
 
 class VirtualLine:
-    """A connection in a simulation, where the node's bytes come as time passes."""
+    """A connection to a simulated node. The node's bytes arrive as virtual time advances."""
 
     def __init__(self, simulation: World, turns: Turns, host: Host, hear: Hear) -> None:
         self._simulation = simulation
@@ -112,6 +114,9 @@ class VirtualLine:
         self._guest = turns.take(lambda: simulation.join(host, self._feed))
 
     def _feed(self, incoming: Input) -> None:
+        """Handle an input from the simulation: remember the connection's id, and pass data and the close to the
+        callback.
+        """
         match incoming:
             case PeerOpened():
                 self._peer = incoming.peer
@@ -124,6 +129,7 @@ class VirtualLine:
         self._turns.take(lambda: self._simulation.send(self._peer, data, counted=False))
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
+        """Run the simulation until `condition()` is true. Returns False after `timeout_s` virtual seconds."""
         simulation = self._simulation
         until_ns = simulation.heap.now_ns + round(timeout_s * 1e9)
 

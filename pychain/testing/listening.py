@@ -1,4 +1,4 @@
-"""A node's event stream over HTTP (docs/http.md), for plain functions."""
+"""A blocking client for a node's stream of server-sent events (docs/http.md)."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ INVALID_PARAMETER = -8
 
 
 class Listener:
-    """Events of a node, heard from the moment at which this is made. It disconnects at the end of its block or of the
-    events; the source does when nobody has it any more."""
+    """An iterator over a node's events, subscribed from the moment it is created.
+
+    It disconnects when its `with` block ends, when the events end, or when it is garbage collected.
+    """
 
     def __init__(self, source: AbstractContextManager[Iterator[Event]]) -> None:
         self._source = source
@@ -36,7 +38,7 @@ class Listener:
             raise
 
     def close(self) -> None:
-        """Disconnect."""
+        """Disconnect from the event stream. Calling it again does nothing."""
         if self._is_open:
             self._is_open = False
             self._source.__exit__(None, None, None)
@@ -50,14 +52,20 @@ class Listener:
 
 @contextmanager
 def listen(url: str, kinds: Sequence[str], timeout_s: float) -> Iterator[Iterator[Event]]:
-    """The events of a node from now on. RpcError for kinds that do not exist."""
+    """Subscribe to the events of the node at `url`, and yield an iterator over them.
+
+    kinds: the event types to receive, or empty for all.
+    timeout_s: the iterator ends if nothing arrives for this long.
+
+    Raises RpcError if the node refuses the subscription, for example because a kind is unknown.
+    """
     parts = urlsplit(url)
     connection = HTTPConnection(parts.hostname or "", parts.port, timeout=timeout_s)
     try:
         connection.request("GET", "/api/v1/events" + (f"?types={','.join(kinds)}" if kinds else ""))
         response = connection.getresponse()
         if response.status != HTTPStatus.OK:
-            from pychain.api.endpoint import message_of  # most tests start sooner without
+            from pychain.api.endpoint import message_of  # imported late to speed up test start
 
             raise RpcError(INVALID_PARAMETER, message_of(response.read()))
         yield _events(response)
@@ -66,11 +74,12 @@ def listen(url: str, kinds: Sequence[str], timeout_s: float) -> Iterator[Iterato
 
 
 def _events(response: HTTPResponse) -> Iterator[Event]:
+    """Parse server-sent events from `response` until the stream ends or times out."""
     kind = ""
     while True:
         try:
             line = response.readline()
-        except (TimeoutError, IncompleteRead):  # nothing more comes, or the node was killed
+        except (TimeoutError, IncompleteRead):  # the stream is idle, or the node was killed
             return
         if not line:
             return

@@ -1,4 +1,4 @@
-"""An event loop in a thread, for plain functions that use asynchronous parts."""
+"""An event loop in a background thread, so that blocking code can call coroutines."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 
 class LoopThread:
-    """Runs coroutines until it is closed."""
+    """Runs an asyncio event loop in a daemon thread until `close` is called."""
 
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
@@ -19,7 +19,7 @@ class LoopThread:
         self._thread.start()
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """The result of a coroutine; an interrupted caller cancels it."""
+        """Run `coroutine` on the loop and block until it returns. It is cancelled if the caller is interrupted."""
         future = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
         try:
             return future.result()
@@ -28,7 +28,7 @@ class LoopThread:
             raise
 
     def close(self) -> None:
-        """End the thread."""
+        """Stop the loop and wait for its thread."""
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()

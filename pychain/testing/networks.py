@@ -1,4 +1,4 @@
-"""A test's network: its faults, its clock, its snapshots, and what a test waits for."""
+"""`Network`, the object through which a test injects faults, advances time, takes snapshots and waits."""
 
 from __future__ import annotations
 
@@ -29,24 +29,33 @@ METHOD_NOT_FOUND = -32601
 
 
 class Snapshot(NamedTuple):
-    """The state of a whole network: each node's number of its own."""
+    """A saved state of a whole network, for `Network.revert`. `numbers` holds each node's snapshot id."""
 
     numbers: tuple[int, ...]
 
 
 class Reorg(NamedTuple):
-    """A reorganisation: the hashes of the new branch, the lowest first, and the txids that are not on it."""
+    """The result of `Network.reorg`.
+
+    blocks: the hashes of the new branch, in ascending height.
+    left_out: the txids of the old branch that the new branch does not contain.
+    """
 
     blocks: list[str]
     left_out: list[str]
 
 
 class Network:
-    """Some connected nodes. `net[0]`, `len(net)` and iteration work as with a list."""
+    """A network of nodes for a test, either real processes or simulated.
+
+    Get one from the `pychain_network` fixture or from `pychain.testing.network`. It behaves like a list of `Node`, so
+    `net[0]`, `len(net)` and iteration work.
+    """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self.nodes = [Node(runtime, index) for index in range(runtime.count)]
+        """All nodes, running or not, in index order."""
         for node in self.nodes:
             node.network = self
         self._is_open = True
@@ -70,42 +79,49 @@ class Network:
 
     @property
     def awake(self) -> list[Node]:
-        """The nodes that run and are not paused."""
+        """The nodes that are running and not paused."""
         return [node for node in self.nodes if node.is_awake]
 
     @property
     def world(self) -> World:
-        """Where it runs: `real` or `virtual`."""
+        """`"real"` if the nodes are processes, or `"virtual"` if they are simulated."""
         return self._runtime.world
 
     @property
     def simulation(self) -> Simulation | None:
-        """The simulation behind a virtual network, for tests that look into nodes; None for real nodes."""
+        """The simulation behind a virtual network, for tests that inspect the nodes' internals.
+
+        None if the nodes are real.
+        """
         return self._runtime.simulation
 
     @property
     def seed(self) -> int:
-        """The source of all chance in the virtual world."""
+        """The seed of a random topology and of `Node.misbehave`. In a virtual network it determines all randomness."""
         return self._runtime.seed
 
     @property
     def spec(self) -> ChainSpec:
-        """The rules of the network."""
+        """The chain spec, which holds the network's consensus parameters."""
         return self._runtime.spec
 
     @property
     def now_s(self) -> float:
-        """Seconds since some moment, in the time of its world."""
+        """A monotonic clock in seconds, for measuring durations. In a virtual network it shows virtual time."""
         return self._runtime.now_s()
 
     # --- faults
 
     def partition(self, *groups: Iterable[int]) -> None:
-        """Let only the nodes of a group reach each other; nodes that no group names are one more group."""
+        """Split the network so that nodes reach only the nodes of their own group: `net.partition([0], [1, 2])`.
+
+        Each group is a list of node indexes. Nodes that are in no group form one more group. The call replaces any
+        earlier partition, and `heal` undoes it.
+        """
         self._runtime.partition(complete(groups, len(self)))
 
     def heal(self) -> None:
-        """Let all links work again, without delay. Killed and paused nodes stay so."""
+        """Remove all partitions and lag. Killed and paused nodes stay killed and paused."""
         self._runtime.heal()
 
     def lag(
@@ -118,10 +134,15 @@ class Network:
         between: tuple[int, int] | None = None,
         to: int | None = None,
     ) -> None:
-        """Delay what is sent on all links, or on the one between two nodes; `to` one of them only what it receives.
-        Nodes without a link have nothing to delay.
+        """Slow down links between nodes, replacing their earlier lag. By default all links are affected.
 
-        ms, jitter: in each direction. loss: share of packets that TCP sends again. bandwidth: bytes per second."""
+        ms: the one-way delay in milliseconds.
+        jitter: the maximum random extra delay in milliseconds.
+        loss: the fraction of packets that are lost, 0 to 0.5. TCP retransmits them, so loss only adds delay.
+        bandwidth: the limit in bytes per second, or None for no limit.
+        between: affect only the link between these two nodes. Nothing happens if they have no link.
+        to: affect only the traffic that this node receives.
+        """
         for index in (*(between or ()), *(() if to is None else (to,))):
             check_index(index, len(self))
         if between is None:
@@ -139,11 +160,17 @@ class Network:
         replace: Iterable[str] = (),
         on: int | None = None,
     ) -> Reorg:
-        """Replace the last `depth` blocks by a real competing branch that is `add` blocks longer.
+        """Force a reorganisation: replace the last `depth` blocks with a branch that is at least `add` blocks longer.
 
-        It is mined at once by one node (`on`), and the others follow, since it has more work. Transfers whose txids are
-        in `drop` wait in the mempool again. `replace`: signed transfers in hex that take the place of those with the
-        same sender and sequence, or txids: then the sender, a funded key, pays itself instead.
+        One node mines the branch immediately. The other nodes switch when they receive it, because it has more work.
+
+        drop: txids to leave out of the new branch. These transfers return to the mempool.
+        replace: double spends to put in the new branch. Each is a signed transfer in hex, which replaces the transfer
+            with the same sender and sequence, or the txid of a transfer, whose sender then pays itself instead. A txid
+            works only if the sender is one of the funded wallets 0 to 9.
+        on: the index of the node that mines the branch. The default is the first running node.
+
+        Returns the hashes of the new blocks and the txids that were left out.
         """
         node = self._speaker if on is None else self.nodes[on]
         instead = [text if len(text) != 2 * HASH_BYTES else self._take_back(node, text) for text in replace]
@@ -151,7 +178,10 @@ class Network:
         return Reorg(done["blocks"], done["left_out"])
 
     def _take_back(self, node: Node, txid: str) -> str:
-        """A double spend of a transfer: the same coins to their own sender."""
+        """Sign a double spend of transfer `txid` that pays the amount back to its sender, with a higher fee.
+
+        Returns the transfer in hex. Raises ValueError if the sender is not a funded development key.
+        """
         found = node.call("getrawtransaction", txid, True)
         wallets = {wallet.address: wallet for wallet in map(node.wallet, range(DEV_KEYS))}
         sender = wallets.get(found.get("sender", ""))
@@ -161,51 +191,70 @@ class Network:
 
     @property
     def _speaker(self) -> Node:
-        """The first node that can be asked."""
+        """The first node that is running and not paused. Raises UnansweredError if there is no such node."""
         awake = self.awake
         if not awake:
-            raise UnansweredError("no node of the network runs")
+            raise UnansweredError("all nodes of the network are killed or paused: restart or resume one")
         return awake[0]
 
     # --- time and state
 
     def advance(self, seconds: int) -> None:
-        """Let the clocks of all nodes show a later time. In the virtual world that time passes, with all its events."""
+        """Move the clocks of all running nodes forward by `seconds`, without waiting.
+
+        The clocks of real nodes jump, and lose any offset that `Node.clock` has set. A virtual network simulates
+        the whole interval, with all its events. Raises ValueError if `seconds` is negative.
+        """
         if seconds < 0:
-            raise ValueError("time only goes forward; `node.clock(offset)` also sets a clock back")
+            raise ValueError(f"cannot advance by {seconds} s: time only goes forward. `node.clock(offset)` can go back")
         self._runtime.advance(seconds)
 
     def sleep(self, seconds: float) -> None:
-        """Let time pass: real time in the real world, none in the virtual one."""
+        """Let the network run for `seconds`. A virtual network simulates that time as fast as it can.
+
+        Raises ValueError if `seconds` is negative.
+        """
         if seconds < 0:
-            raise ValueError("time only goes forward")
+            raise ValueError(f"cannot sleep for {seconds} s: time only goes forward")
         self._runtime.sleep(seconds)
 
     def snapshot(self) -> Snapshot:
-        """The state of all nodes: chains, pending transfers and clocks."""
+        """Save the chain, mempool and clock of every node. Pass the result to `revert` to restore them."""
         return Snapshot(tuple([node.call("dev_snapshot") for node in self.nodes]))
 
     def revert(self, snapshot: Snapshot) -> None:
-        """Return all nodes to a snapshot, which is used up, and connect them again. ValueError if it is not known."""
+        """Restore every node to `snapshot`, and reconnect the nodes. A snapshot can be used only once.
+
+        Raises ValueError if the snapshot was already used, or if a node has been restarted since it was taken.
+        """
         reverted = [node.call("dev_revert", number) for node, number in zip(self.nodes, snapshot.numbers, strict=True)]
+        # Reconnect only after every node has reverted. Otherwise a reverted node would download the discarded blocks
+        # again from a peer.
         for node in self.nodes:
             node.call("setnetworkactive", True)
         if not all(reverted):
             raise ValueError("this snapshot was used already, or a node has been restarted since")
 
     def save(self, path: str | os.PathLike[str]) -> None:
-        """Write the chain to a file, for `start_from` and `pychain chain import`."""
+        """Write the active chain of the first running node to a file that `start_from` and `pychain chain import` can
+        read.
+        """
         node = self._speaker
         hashes = (node.call("getblockhash", height) for height in range(1, node.tip.height + 1))
         with written(Path(path)) as out:
             write_chain(out, self.spec.genesis_hash, (bytes.fromhex(node.call("getblock", each, 0)) for each in hashes))
 
     def start_from(self, path: str | os.PathLike[str]) -> None:
-        """Give all nodes the chain of a file that `save` or `pychain chain export` wrote. Clocks that are behind it are
-        set forward. ValueError if a node refuses a block."""
+        """Load a chain file written by `save` or `pychain chain export`, and wait until all running nodes have the same
+        tip.
+
+        Clocks that are behind the last block's timestamp are moved forward. Raises ValueError if a block is rejected.
+        """
         with open_input(Path(path)) as source:
             blocks = [*read_chain(source, self.spec.genesis_hash, self.spec.largest_block_bytes)]
         latest = decode_header(blocks[-1][:HEADER_BYTES]).time if blocks else 0
+        # A node rejects blocks that are too far in its future. The template's `maxtime` is the node's clock plus
+        # max_future_s.
         for node in self.awake:
             now = node.call("getblocktemplate")["maxtime"] - self.spec.max_future_s
             node.clock(max(0, latest - now))
@@ -217,20 +266,29 @@ class Network:
     # --- waiting
 
     def wait(self, condition: Callable[[], Any], timeout: float = WAIT_S, what: str = "") -> None:
-        """Let time pass until a condition holds. WaitError with the state of the network if it does not in time."""
+        """Let the network run until `condition()` returns a true value.
+
+        timeout: the limit in seconds. A virtual network counts virtual seconds.
+        what: a description of the condition, for the error message.
+
+        Raises WaitError on timeout. Its message includes each node's tip and last log lines.
+        """
         if not self._runtime.wait(lambda: bool(condition()), timeout):
-            text = f"{what or 'the condition'} did not come within {timeout:g} s\n{self.describe()}"
+            text = f"timed out after {timeout:g} s waiting for {what or 'the condition'}\n{self.describe()}"
             raise WaitError(text, self)
 
     def wait_converged(self, timeout: float = WAIT_S) -> None:
-        """Wait until all nodes that run have the same tip."""
+        """Wait until all running nodes have the same tip. Raises WaitError after `timeout` seconds."""
         self.wait(lambda: len({node.tip for node in self.awake}) <= 1, timeout, "one tip for all")
 
     # --- checks and load
 
     def supply_is_exact(self) -> bool:
-        """Whether on each node all accounts together hold what the rules have issued, and nodes with the same tip have
-        the same state. Nodes of version 0.2.0 cannot tell, and are left out."""
+        """Return True if, on every running node, the balances add up to the issued supply, and nodes with the same tip
+        have the same state hash.
+
+        Nodes of version 0.2.0 are skipped because they have no `getstatehash`.
+        """
         states = [state for node in self.awake if (state := _state_of(node)) is not None]
         by_tip = {state["bestblock"]: state["statehash"] for state in states}
         return all(
@@ -238,8 +296,11 @@ class Network:
         )
 
     def load(self, tps: float, seconds: float = 1.0) -> list[str]:
-        """Pay from each funded key to the next, through all nodes in turn, at this rate for this time. Returns the
-        txids; RpcError if a node refuses one."""
+        """Send `tps` transfers per second for `seconds`, and return their txids.
+
+        The funded wallets take turns, each paying the next one, and are spread over the running nodes. Raises RpcError
+        if a node rejects a transfer.
+        """
         txids = []
         for number in range(round(tps * seconds)):
             awake = self.awake
@@ -252,17 +313,22 @@ class Network:
     # --- for people
 
     def draw(self, path: str | os.PathLike[str]) -> None:
-        """Write a picture of the fork tree and of who is on which tip, as SVG. ValueError for another kind of file."""
+        """Write an SVG image of the fork tree that shows which nodes are on which tip.
+
+        Raises ValueError if `path` has the extension of another image format, such as `.png`.
+        """
         if (suffix := Path(path).suffix.lower()) in OTHER_PICTURES:
             raise ValueError(f"the picture is SVG, not {suffix}: name the file {Path(path).with_suffix('.svg').name}")
         Path(path).write_text(self._repr_html_(), "utf-8")
 
     def _repr_html_(self) -> str:
-        """The same picture, for notebooks."""
+        """Return the fork tree as SVG, which notebooks display."""
         return svg(tree_of(self.awake))
 
     def describe(self, log_lines: int = 3) -> str:
-        """Each node's tip and last log lines, for the message of a failed test."""
+        """Return a text with each node's tip, peer count and last `log_lines` log lines, for a test's failure
+        message.
+        """
         lines = [f"world: {self.world}" + (f", seed {self.seed}" if self.world == "virtual" else "")]
         for node in self.nodes:
             lines.append(f"node {node.index}: {self._state(node)}")
@@ -270,6 +336,7 @@ class Network:
         return "\n".join(lines)
 
     def _state(self, node: Node) -> str:
+        """Describe the node's tip and peer count in one line, or why they are unavailable."""
         if not node.is_awake:
             return "down or paused"
         try:
@@ -279,7 +346,7 @@ class Network:
         return f"height {tip.height}, {tip.hash[:16]}, {peers} peers"
 
     def close(self) -> None:
-        """End the network, or give its nodes back for the next test."""
+        """Shut down the network. Real nodes are reset and kept for the next test. Calling it again does nothing."""
         if self._is_open:
             self._is_open = False
             self._runtime.close()
@@ -296,6 +363,7 @@ class Network:
 
 
 def _state_of(node: Node) -> dict[str, Any] | None:
+    """Return the node's `getstatehash` result, or None if the node is too old to have that method."""
     try:
         state: dict[str, Any] = node.call("getstatehash")
     except RpcError as error:

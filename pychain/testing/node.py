@@ -1,4 +1,4 @@
-"""One node of a test's network; a test does not know whether it is a process or simulated."""
+"""`Node`, one node of a test network. Its API is the same for a process and for a simulated node."""
 
 from __future__ import annotations
 
@@ -21,106 +21,144 @@ if TYPE_CHECKING:
     from pychain.testing.networks import Network, Reorg, Snapshot
 
 EVENTS_S = 10.0
-"""Time without an event after which a listener ends."""
+"""The default idle time after which an event iterator ends."""
 LOG_LINES = 20
 
 
 class Node:
-    """One node. `rpc` has its JSON-RPC methods."""
+    """One node of a test network, real or simulated. Get it with `net[0]` or from the `pychain_node` fixture."""
 
     def __init__(self, runtime: Runtime, index: int) -> None:
         self._runtime = runtime
         self.index = index
+        """The node's position in its network, from 0."""
         self.rpc = Rpc(partial(runtime.call, index))
-        self.network: Network  # which sets it
+        """The JSON-RPC methods as Python methods with typed results: `node.rpc.getblock(block_hash).height`."""
+        self.network: Network  # set by Network.__init__
+        """The network that this node belongs to."""
 
     @property
     def spec(self) -> ChainSpec:
-        """The rules of its network."""
+        """The chain spec, which holds the network's consensus parameters."""
         return self._runtime.spec
 
     @property
     def url(self) -> str:
-        """The base URL of its API, for the program under test: JSON-RPC is at /rpc, REST below /api/v1."""
+        """The base URL of the node's API, for the program under test.
+
+        JSON-RPC is at /rpc, and REST is under /api/v1.
+        """
         return self._runtime.url(self.index)
 
     @property
     def login(self) -> str:
-        """`user:password` for its JSON-RPC, by HTTP basic authentication; reads need none."""
+        """The `user:password` for HTTP basic authentication of JSON-RPC calls. REST reads need no login."""
         return self._runtime.login(self.index)
 
     @property
     def tip(self) -> Tip:
-        """Height and hash of the end of its chain."""
+        """The height and hash of the last block of the node's active chain."""
         return self._runtime.tip(self.index)
 
     @property
     def now_s(self) -> float:
-        """Seconds since some moment, in the time of its world."""
+        """A monotonic clock in seconds, for measuring durations. In a virtual network it shows virtual time."""
         return self._runtime.now_s()
 
     @property
     def log(self) -> str:
-        """The last lines of its log."""
+        """The last 20 lines of the node's log."""
         return "\n".join(self._runtime.log(self.index, LOG_LINES))
 
     @property
     def is_awake(self) -> bool:
-        """Whether it runs and is not paused."""
+        """True if the node is running and not paused."""
         return self._runtime.is_awake(self.index)
 
     def call(self, method: str, *params: Any, timeout_s: float = CALL_TIMEOUT_S) -> Any:
-        """The result of a JSON-RPC method as decoded JSON."""
+        """Call a JSON-RPC method and return its result as decoded JSON.
+
+        Raises RpcError if the node returns an error, and UnansweredError if it is stopped, paused or exceeds
+        `timeout_s`.
+        """
         return self._runtime.call(self.index, method, [*params], timeout_s)
 
     def mine(self, blocks: int = 1, to: Wallet | str | None = None, txs: Sequence[str] | None = None) -> list[str]:
-        """Mine blocks at once; returns their hashes. They pay `to`, by default a key that no wallet has. `txs`: exactly
-        these transfers (txids or hex) in the first block, instead of those that wait."""
+        """Mine `blocks` blocks immediately and return their hashes.
+
+        to: the wallet or address that receives the rewards. The default is a key of this node that no wallet uses.
+        txs: put exactly these transfers (txids or hex) in the first block, instead of those in the mempool.
+        """
         address = self._miner if to is None else to if isinstance(to, str) else to.address
         first = [] if txs is None else [self.call("generateblock", address, [*txs])["hash"]]
         return [*first, *self.call("generatetoaddress", blocks - len(first), address)]
 
     def find(self) -> list[str]:
-        """Let its miner find a block as its strategy wants it, if it has one. Returns the hash, or nothing."""
+        """Make the node's miner find one block now. Returns a list with its hash, or an empty list if the miner is
+        idle.
+
+        If a simulated node has a strategy, such as selfish mining, the strategy chooses the parent and when to publish
+        the block. For any other node this is the same as `mine()`.
+        """
         return self._runtime.find(self.index, self._miner)
 
     @property
     def _miner(self) -> str:
+        """The default address for this node's block rewards.
+
+        Its key is none of the funded wallets, so mining does not change their balances.
+        """
         return node_address(self.spec, DEV_KEYS + self.index)
 
     def wallet(self, index: int | str = 0) -> Wallet:
-        """A wallet that uses this node: 0 to 9 have coins, any other number or name is a new account."""
+        """Return a wallet that sends and queries through this node.
+
+        Wallets 0 to 9 are funded in the genesis block of `dev`. Any other number or name gives an account that starts
+        empty. The same `index` always gives the same key.
+        """
         return Wallet(self, index)
 
     def shared(self, needed: int | Sequence[Way], members: Sequence[Wallet]) -> SharedWallet:
-        """An account that several wallets hold, of whom so many sign; or one with these ways to pay."""
+        """Return a wallet for a multisig (shared) account: `node.shared(2, [alice, bob, carol])`.
+
+        needed: the number of members that must sign, or a list of spending paths (`Way`).
+        members: the wallets that can sign for the account.
+        """
         ways = [Way(needed, tuple(each.public_key for each in members))] if isinstance(needed, int) else needed
         return SharedWallet(self, payable_condition(ways), members)
 
     def events(self, *kinds: str | Iterable[str], timeout_s: float = EVENTS_S) -> Listener:
-        """The node's events from now on, of these kinds if any are given. The iterator ends after a time without any;
-        `with node.events("tip") as events` disconnects as well."""
+        """Subscribe to the node's events and return an iterator over them.
+
+        kinds: the event types to receive, such as `"tip"`. The default is all types.
+        timeout_s: the iterator ends if no event arrives for this long.
+
+        Use `with node.events("tip") as events:` to disconnect at the end of the block.
+        """
         named = [name for kind in kinds for name in ([kind] if isinstance(kind, str) else kind)]
         return Listener(self._runtime.events(self.index, named, timeout_s))
 
     def dial(self, hear: Hear) -> Line:
-        """A connection to its port for peers, as `puppet` uses it. `hear` gets the node's bytes, None at the end."""
+        """Open a raw connection to the node's peer-to-peer port. Most tests use `puppet`, which is built on it.
+
+        hear: called with the bytes that the node sends, and with None when the connection ends.
+        """
         return self._runtime.dial(self.index, hear)
 
     def kill(self) -> None:
-        """End it as a power cut does."""
+        """Kill the node without a clean shutdown, as a power cut would. Does nothing if it is not running."""
         self._runtime.kill(self.index)
 
     def restart(self) -> None:
-        """Start it on what its disk holds; if it runs, it is stopped first."""
+        """Start the node again from its stored data. A running node is stopped cleanly first."""
         self._runtime.restart(self.index)
 
     def pause(self) -> None:
-        """Stop it where it is; its connections stay open."""
+        """Freeze the node, as SIGSTOP does. Its connections stay open, but it answers nothing until `resume`."""
         self._runtime.pause(self.index)
 
     def resume(self) -> None:
-        """Let it go on after `pause`."""
+        """Let the node continue after `pause`."""
         self._runtime.resume(self.index)
 
     def misbehave(
@@ -134,39 +172,47 @@ class Node:
         method: str | None = None,
         seed: int | None = None,
     ) -> None:
-        """Let its API misbehave for the program under test, which uses `url`: shares of requests with errors, cut
-        answers, or answers from earlier. Without arguments it behaves again.
+        """Inject faults into the API that the program under test reaches at `url`. Call it without arguments to stop.
 
-        next: what happens to the next requests, such as `["error", "ok", "drop"]`, before the shares count. method:
-        only calls of this JSON-RPC method are concerned. seed: by default the network's, so that the same requests in
-        the same order fail in each run."""
+        rpc_errors: the fraction of requests that get an error, 0 to 1.
+        latency_ms: the delay added to requests.
+        drop_connections: the fraction of responses that are cut off.
+        stale: the fraction of requests that get an earlier, outdated response.
+        next: the outcomes of the next requests, such as `["error", "ok", "drop"]`. The fractions apply after them.
+        method: affect only calls of this JSON-RPC method.
+        seed: seeds the random choices. The default is the network's seed, so the same requests in the same order fail
+            in every run.
+        """
         chance = self._runtime.seed if seed is None else seed
         self.call("dev_misbehave", rpc_errors, latency_ms, drop_connections, stale, [*next], method, chance)
 
     def clock(self, offset_s: int) -> None:
-        """Let its clock run ahead of the others, or behind them."""
+        """Set the offset of this node's clock in seconds. A negative offset puts the clock behind."""
         self.call("dev_shiftclock", offset_s)
 
-    # --- its whole network: a test with one node need not name it
+    # --- shortcuts to the network, for tests with a single node
 
     def wait(self, condition: Callable[[], Any], timeout: float = WAIT_S, what: str = "") -> None:
-        """As `Network.wait`."""
+        """Let the network run until `condition()` is true. Raises WaitError on timeout. See `Network.wait`."""
         self.network.wait(condition, timeout, what)
 
     def reorg(self, depth: int, add: int = 1, drop: Iterable[str] = (), replace: Iterable[str] = ()) -> Reorg:
-        """As `Network.reorg`, with the new branch mined by this node."""
+        """Replace the last `depth` blocks with a longer branch that this node mines.
+
+        See `Network.reorg`.
+        """
         return self.network.reorg(depth, add, drop, replace, on=self.index)
 
     def snapshot(self) -> Snapshot:
-        """As `Network.snapshot`."""
+        """Save the state of every node in this node's network, for `revert`. See `Network.snapshot`."""
         return self.network.snapshot()
 
     def revert(self, snapshot: Snapshot) -> None:
-        """As `Network.revert`."""
+        """Restore every node in this node's network to `snapshot`. See `Network.revert`."""
         self.network.revert(snapshot)
 
     def advance(self, seconds: int) -> None:
-        """As `Network.advance`."""
+        """Move the clocks of all nodes in this node's network forward by `seconds`. See `Network.advance`."""
         self.network.advance(seconds)
 
     def __repr__(self) -> str:

@@ -1,4 +1,4 @@
-"""A picture of a network: the fork tree of all nodes together, and which nodes are on which tip, as SVG."""
+"""Draws the combined fork tree of a network's nodes as SVG, marking which nodes are on which tip."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ from typing import NamedTuple
 from pychain.testing.node import Node
 
 MAX_BLOCKS = 40
-"""Blocks shown of each branch, from its tip back."""
+"""The most blocks drawn of each branch, counted back from its tip."""
 STEP, LANE, RADIUS, MARGIN, LABEL = 44, 40, 9, 24, 170
 COLOURS = ("#2a9d8f", "#e76f51", "#457b9d", "#e9c46a", "#8e6c8a", "#6a994e")
 
 
 class Block(NamedTuple):
-    """A block of the tree."""
+    """A block in the drawing: its height and its parent's hash."""
 
     height: int
     parent: str | None
 
 
 class Tree(NamedTuple):
-    """The blocks by hash, and the nodes by the tip that they are on."""
+    """A fork tree. `blocks` is keyed by block hash, and `nodes` maps a tip's hash to the indexes of the nodes on it."""
 
     blocks: dict[str, Block]
     nodes: dict[str, list[int]]
 
 
 def tree_of(nodes: Iterable[Node]) -> Tree:
-    """The last blocks of all branches that these nodes know."""
+    """Query the nodes for the last blocks of every branch they know, and merge the blocks into one tree."""
     blocks: dict[str, Block] = {}
     on: dict[str, list[int]] = {}
     for node in nodes:
@@ -46,7 +46,10 @@ def tree_of(nodes: Iterable[Node]) -> Tree:
 
 
 def svg(tree: Tree) -> str:
-    """The tree from left to right, the longest branch first, each other one in a lane below."""
+    """Render the tree as SVG, growing to the right.
+
+    The longest branch is on top, and each other branch gets a lane below.
+    """
     blocks = tree.blocks
     parents = {block.parent for block in blocks.values()}
     leaves = sorted((each for each in blocks if each not in parents), key=lambda each: (-blocks[each].height, each))

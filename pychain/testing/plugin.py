@@ -1,9 +1,9 @@
-"""The pytest plugin: networks of real nodes as fixtures, as processes or in virtual time.
+"""The pytest plugin, whose fixtures provide networks of nodes as processes or in virtual time.
 
     def test_a_deposit_survives_a_reorganisation(pychain_network):
         net = pychain_network(3)
 
-Pytest imports this module at every start, so it imports nothing of the project before a test uses a fixture.
+Pytest imports this module on every start, so it imports nothing else from pychain until a test uses a fixture.
 """
 
 from __future__ import annotations
@@ -24,14 +24,17 @@ if TYPE_CHECKING:
 
 RUNTIMES = ("real", "virtual")
 MARKED = ("world", "seed")
-"""What the marker `pychain` can say."""
+"""The arguments that the `pychain` marker accepts."""
 NETWORKS = pytest.StashKey["list[Network]"]()
-"""The networks of a test, or those that several tests share, for the report of a failure."""
+"""The stash key of a test's networks, and of the session's shared networks. The failure report describes them."""
 
 
 class _AsInstalled:
-    """Finds this package's modules before pytest does. Pytest takes all files of a plugin's distribution for tests, and
-    would compile each again to rewrite its assertions: half of the first test's time."""
+    """An import finder that loads pychain's modules before pytest's assertion rewriter can.
+
+    Pytest would recompile every file of a plugin's distribution to rewrite its assertions, which takes half of the
+    first test's time.
+    """
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: object = None) -> ModuleSpec | None:
         return PathFinder.find_spec(name, path) if name.startswith("pychain.") else None
@@ -39,29 +42,32 @@ class _AsInstalled:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Install the import finder that exempts pychain from assertion rewriting, until pytest exits."""
     finder = _AsInstalled()
     sys.meta_path.insert(0, finder)
     early_config.add_cleanup(lambda: sys.meta_path.remove(finder) if finder in sys.meta_path else None)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the options `--pychain-world` and `--pychain-seed`."""
     group = parser.getgroup("pychain", "networks of blockchain nodes")
     group.addoption(
         "--pychain-world",
         choices=RUNTIMES,
         default=None,
-        help="where the nodes run: as processes, or simulated in virtual time (default: PYCHAIN_WORLD, or real)",
+        help="run nodes as processes (real) or in a simulation (virtual) (default: PYCHAIN_WORLD, or real)",
     )
     group.addoption(
-        "--pychain-seed", type=int, default=None, help="the seed of virtual networks (default: one for each test)"
+        "--pychain-seed", type=int, default=None, help="the seed of virtual networks (default: from the test's id)"
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    """Register the `pychain` marker, and export `--pychain-world` as PYCHAIN_WORLD."""
     config.addinivalue_line(
         "markers", "pychain(world=..., seed=...): the world, real or virtual, and the seed of a test's networks"
     )
-    if chosen := config.getoption("--pychain-world"):  # for networks that are made without the fixtures, too
+    if chosen := config.getoption("--pychain-world"):  # so that `testing.network()` obeys it too
         patch = pytest.MonkeyPatch()
         patch.setenv("PYCHAIN_WORLD", chosen)
         config.add_cleanup(patch.undo)
@@ -69,7 +75,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture(scope="session")
 def _pychain_session() -> Iterator[Session]:
-    """The nodes of this process, started on demand."""
+    """Provide the pool of nodes that all tests of this process share. Nodes start on demand."""
     from pychain.testing.session import Session
 
     session = Session()
@@ -79,7 +85,11 @@ def _pychain_session() -> Iterator[Session]:
 
 @pytest.fixture
 def pychain_seed(request: pytest.FixtureRequest) -> int:
-    """The seed of this test: the same in each run, unless the marker or --pychain-seed says otherwise."""
+    """The seed of this test's networks.
+
+    It comes from the `pychain` marker, `--pychain-seed`, or else a hash of the test's id, so it is the same in every
+    run.
+    """
     for chosen in (_marked(request.node, "seed"), request.config.getoption("--pychain-seed")):
         if chosen is not None:
             return int(chosen)
@@ -90,7 +100,11 @@ def pychain_seed(request: pytest.FixtureRequest) -> int:
 def pychain_network(
     request: pytest.FixtureRequest, _pychain_session: Session, pychain_seed: int
 ) -> Iterator[Callable[..., Network]]:
-    """Makes networks: `pychain_network(3, topology="mesh", spec="dev", seed=None)`. They end with the test."""
+    """A function that creates a `Network`: `pychain_network(3, topology="mesh", spec="dev", seed=None)`.
+
+    The arguments are those of `pychain.testing.network`, and the seed defaults to `pychain_seed`. The networks are
+    closed when the test ends.
+    """
     networks = request.node.stash[NETWORKS] = []
     world = world_of(request.node)
 
@@ -111,8 +125,11 @@ def pychain_network(
 def pychain_shared_network(
     request: pytest.FixtureRequest, _pychain_session: Session
 ) -> Iterator[Callable[..., Network]]:
-    """The same for fixtures of a wider scope: `with pychain_shared_network(3) as net` in a fixture of a module, a class
-    or the session. World and seed are those of the options."""
+    """Like `pychain_network`, but for fixtures with class, module or session scope.
+
+    Use `with pychain_shared_network(3) as net:` in your fixture. The world and the seed come from the command line or
+    the environment, and markers are ignored.
+    """
     from pychain.testing.runtime import world_named
 
     networks = request.config.stash[NETWORKS] = []
@@ -132,21 +149,28 @@ def pychain_shared_network(
 
 @pytest.fixture
 def pychain_node(pychain_network: Callable[..., Network]) -> Node:
-    """One node with an empty chain."""
+    """A single `Node` whose chain has only the genesis block."""
     return pychain_network(1)[0]
 
 
 def world_of(item: pytest.Item) -> Literal["real", "virtual"]:
-    """The world of a test: from its marker, the command line, or the environment."""
+    """Return the world that a test runs in, from its marker, the command line or the environment, in that order.
+
+    The default is `real`.
+    """
     chosen = _marked(item, "world") or item.config.getoption("--pychain-world") or os.environ.get("PYCHAIN_WORLD")
     if chosen is None:
         return "real"
     if chosen not in RUNTIMES:
-        raise pytest.UsageError(f"there is no world '{chosen}': it is {' or '.join(RUNTIMES)}")
+        raise pytest.UsageError(f"there is no world '{chosen}': use {' or '.join(RUNTIMES)}")
     return cast(Literal["real", "virtual"], chosen)
 
 
 def _marked(item: pytest.Item, name: str) -> Any:
+    """Return argument `name` of the test's closest `pychain` marker that sets it, or None.
+
+    Raises UsageError if a marker has an unknown argument.
+    """
     marks = [*item.iter_markers("pychain")]
     for wrong in (each for mark in marks for each in (*mark.args, *mark.kwargs) if each not in MARKED):
         raise pytest.UsageError(f"the marker pychain() has {' and '.join(MARKED)}, not '{wrong}'")
@@ -157,12 +181,14 @@ def _marked(item: pytest.Item, name: str) -> Any:
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Show each node's state with a failure, and how to repeat it."""
+    """Add each node's state to the report of a failed test, and for a virtual network the command that reproduces
+    it.
+    """
     report = yield
     if report.when == "call" and report.failed:
         error = None if call.excinfo is None else call.excinfo.value
         for net in [*item.stash.get(NETWORKS, []), *_shared(item)]:
-            is_told = getattr(error, "network", None) is net  # a WaitError, with the state of its network
+            is_told = getattr(error, "network", None) is net  # a WaitError already includes the state
             lines = [] if is_told else [net.describe()]
             if net.world == "virtual":
                 lines.append(f"repeat it: pytest '{item.nodeid}' --pychain-world=virtual --pychain-seed={net.seed}")
@@ -172,6 +198,6 @@ def pytest_runtest_makereport(
 
 
 def _shared(item: pytest.Item) -> list[Network]:
-    """The shared networks that a test was given by its fixtures."""
+    """Return the shared networks that the test received, whole or as a single node, through its fixtures."""
     given = {id(each) for each in getattr(item, "funcargs", {}).values()}
     return [net for net in item.config.stash.get(NETWORKS, []) if not given.isdisjoint(map(id, (net, *net)))]

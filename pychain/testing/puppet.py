@@ -1,12 +1,12 @@
-"""A scripted peer: a test decides what it tells a node, byte by byte if it wants to.
+"""A scripted peer, with which a test controls every message or byte that a node receives.
 
     with puppet(net[0]) as peer:
         peer.follow(forge(net[0], "tip - a1 - a2").values())
         peer.announce()
         net.wait(lambda: net[0].tip.height == 2)
 
-It works alike with real and simulated nodes. Frames and messages are encoded and decoded here from docs/wire.md with
-only a MessagePack library, so a node and its puppets agree only on what the document says.
+It works with real and simulated nodes. This module implements the framing and the messages from docs/wire.md with only
+a MessagePack library and none of the node's code, so it also checks the node against that document.
 """
 
 from __future__ import annotations
@@ -50,26 +50,26 @@ TRANSACTION, BLOCK, COMPACT_BLOCK = 1, 2, 3
 MAX_HEADERS = 2000
 HEADER_BYTES = 80
 PREVIOUS = slice(4, 36)
-"""Where a header names its parent."""
+"""The position of the previous block's hash in a header."""
 FRAME_HEAD_BYTES = 4
 PATIENCE_S = 30.0
-"""Default time for a message to come: on an idle machine it takes milliseconds."""
+"""The default timeout when waiting for a message. On an idle machine a message takes milliseconds."""
 
 
 class Raw(Protocol):
-    """A block, whoever has made it."""
+    """Any block object that has its serialised bytes in `raw`."""
 
     @property
     def raw(self) -> bytes: ...
 
 
 def frame(payload: bytes) -> bytes:
-    """A payload as it goes on the stream."""
+    """Prefix `payload` with its length, as the wire format requires."""
     return len(payload).to_bytes(FRAME_HEAD_BYTES, "big") + payload
 
 
 def message(name: str, *fields: object) -> bytes:
-    """A message as it goes on the stream."""
+    """Encode the message type `name` with its fields as a complete frame."""
     return frame(bytes([TYPES[name]]) + msgspec.msgpack.encode(fields))
 
 
@@ -85,40 +85,46 @@ def hello(
     services: int = 0,
     named: Mapping[str, object] | None = None,
 ) -> bytes:
-    """A hello frame; without `named` as version 0.2 sends it."""
+    """Encode a `hello` message as a frame. Without `named`, it has the form that version 0.2 sends."""
     tip_work = work.to_bytes(32, "big")
     fields = [protocol, "/puppet/", genesis_hash, time, height, tip_work, listen_port, services, nonce]
     return message("hello", *fields, *([] if named is None else [named]))
 
 
 def chain_work(blocks: Iterable[Raw]) -> int:
-    """Work of these blocks together."""
+    """Return the total proof of work of the blocks, computed from the compact target (`bits`) in each header."""
     bits = [int.from_bytes(block.raw[72:76], "little") for block in blocks]
     return sum(2**256 // (((each & 0x7FFFFF) << 8 * ((each >> 24) - 3)) + 1) for each in bits)
 
 
 def _hash(block: Raw) -> bytes:
+    """Return the block's hash, the double SHA-256 of its header."""
     return sha256(sha256(block.raw[:HEADER_BYTES]).digest()).digest()
 
 
 class Said(NamedTuple):
-    """A message from the node."""
+    """A message received from the node: its type's name and its decoded fields."""
 
     name: str
     fields: list[Any]
 
 
 class Puppet:
-    """One scripted peer, whatever carries its bytes. It says only what it is told to, but answers pings while it is
-    `polite`.
+    """A scripted peer, independent of the transport. Apart from pongs, it sends only what the test asks for.
 
-    said: everything that the node has said, oldest first. farewell: code and text of its goodbye. closed: why the
-    connection is gone, None while it stands.
+    said: all messages received from the node, oldest first.
+    farewell: the code and text of the node's `goodbye`, or None.
+    closed: why the connection ended, or None while it is open.
+    polite: whether pings are answered automatically.
     """
 
     def __init__(self, genesis: Raw, frame_limit: int, nonce: int) -> None:
-        """genesis: the block. frame_limit: the most bytes that a frame of the node may have. nonce: no other peer has
-        it."""
+        """Create a peer that has exchanged no messages yet.
+
+        genesis: the network's genesis block.
+        frame_limit: the largest frame accepted from the node, in bytes.
+        nonce: the nonce for `hello`. It must differ from that of the node's other peers.
+        """
         self.genesis = genesis
         self.said: list[Said] = []
         self.farewell: tuple[str, str] | None = None
@@ -132,25 +138,28 @@ class Puppet:
     # --- to the node
 
     def send(self, data: bytes) -> None:
-        """Put bytes on the stream, whatever they are."""
+        """Send raw bytes to the node. They need not be a valid frame."""
         raise NotImplementedError
 
     def say(self, name: str, *fields: object) -> None:
-        """Send a message; docs/wire.md has their fields."""
+        """Send a message of type `name`. docs/wire.md lists the fields of each type."""
         self.send(message(name, *fields))
 
     def greet(self, **fields: Any) -> None:
-        """Say hello; the keywords are those of `hello`."""
+        """Send `hello`. The keyword arguments override the defaults of this module's `hello` function."""
         self.send(hello(_hash(self.genesis), **{"nonce": self._nonce, **fields}))
 
     def announce(self, *blocks: Raw) -> None:
-        """Tell of new blocks by their headers."""
+        """Send a `headers` message with the headers of these blocks."""
         self.say("headers", [block.raw[:HEADER_BYTES] for block in blocks])
 
     # --- from the node
 
     def receive(self, data: bytes) -> None:
-        """The node's bytes; each of its messages must be one that the document allows."""
+        """Parse bytes from the node, and record and handle each complete message.
+
+        Raises AssertionError if a frame is empty or too large.
+        """
         self._stream += data
         while len(self._stream) >= FRAME_HEAD_BYTES:
             end = FRAME_HEAD_BYTES + int.from_bytes(self._stream[:FRAME_HEAD_BYTES], "big")
@@ -164,6 +173,7 @@ class Puppet:
             self._hear(said)
 
     def _hear(self, said: Said) -> None:
+        """Record a `goodbye`, answer a `ping` if `polite` is set, and pass any other message to `on_message`."""
         if said.name == "goodbye":
             self.farewell = (said.fields[0], said.fields[1])
         elif said.name == "ping" and self.polite:
@@ -172,28 +182,33 @@ class Puppet:
             self.on_message(said)
 
     def on_message(self, said: Said) -> None:
-        """A puppet with a mind of its own does something about a message."""
+        """Handle a message from the node. It does nothing here, and subclasses override it to respond."""
 
     def take(self, name: str) -> list[list[Any]]:
-        """The fields of each message of this kind since the last call for it."""
+        """Return the fields of each unread message of type `name`, and mark these messages as read."""
         everything = self.all(name)
         start, self._taken[name] = self._taken.get(name, 0), len(everything)
         return everything[start:]
 
     def all(self, name: str) -> list[list[Any]]:
-        """The fields of each message of this kind that ever came."""
+        """Return the fields of every message of type `name` received so far, whether read or not."""
         return [said.fields for said in self.said if said.name == name]
 
     def wanted(self, kind: int) -> list[bytes]:
-        """Everything that the node ever asked for, of this kind, in order."""
+        """Return the hashes that the node has requested so far, in order.
+
+        `kind` is TRANSACTION, BLOCK or COMPACT_BLOCK.
+        """
         return [wanted for fields in self.all("want") if fields[0] == kind for wanted in fields[1]]
 
 
 class ChainPuppet(Puppet):
-    """A peer that serves a chain.
+    """A scripted peer that answers requests for the headers and blocks of a chain, which `follow` sets.
 
-    silent: the kinds of messages that it does not answer. lacks: blocks that it says are missing. swaps: bodies that it
-    sends for a block instead of the right one. served: hashes of the blocks that it has delivered, in order.
+    silent: the message types that it ignores.
+    lacks: the hashes of blocks that it reports as missing.
+    swaps: maps a block's hash to the bytes that it sends instead of that block.
+    served: the hashes of the blocks that it has sent, in order.
     """
 
     def __init__(self, *arguments: Any) -> None:
@@ -208,11 +223,14 @@ class ChainPuppet(Puppet):
 
     @property
     def work(self) -> int:
-        """Work of its chain."""
+        """The total work of this peer's chain, including the genesis block."""
         return chain_work(self.chain)
 
     def follow(self, blocks: Iterable[Raw]) -> None:
-        """Take the chain that consists of these blocks on genesis. ValueError where one is not on the one before."""
+        """Set this peer's chain to the genesis block followed by `blocks`. Nothing is sent.
+
+        Raises ValueError if a block does not extend the block before it.
+        """
         self.chain = [self.genesis, *blocks]
         for height, (parent, block) in enumerate(pairwise(self.chain), 1):
             if block.raw[PREVIOUS] != _hash(parent):
@@ -220,9 +238,11 @@ class ChainPuppet(Puppet):
         self._heights = {_hash(block): height for height, block in enumerate(self.chain)}
 
     def greet(self, **fields: Any) -> None:
+        """Send `hello` with the work and height of this peer's chain, unless `fields` overrides them."""
         super().greet(**{"work": self.work, "height": len(self.chain) - 1, **fields})
 
     def on_message(self, said: Said) -> None:
+        """Answer the node's requests for headers and blocks, unless the message type is in `silent`."""
         if said.name in self.silent:
             return
         if said.name == "get_headers":
@@ -232,11 +252,15 @@ class ChainPuppet(Puppet):
                 self.serve(block_hash)
 
     def _after(self, locator: Sequence[bytes]) -> list[Any]:
+        """Return the blocks after the first locator hash that is on this peer's chain, or after genesis if none is."""
         fork = next((self._heights[block_hash] for block_hash in locator if block_hash in self._heights), 0)
         return self.chain[fork + 1 :]
 
     def serve(self, block_hash: bytes) -> None:
-        """Answer a want for one block."""
+        """Send the requested block or its replacement from `swaps`.
+
+        Sends `missing` if the block is unknown or in `lacks`.
+        """
         height = self._heights.get(block_hash)
         if height is None or block_hash in self.lacks:
             self.say("missing", BLOCK, [block_hash])
@@ -246,7 +270,7 @@ class ChainPuppet(Puppet):
 
 
 class ConnectedPuppet(ChainPuppet):
-    """A puppet that is connected to a node of the kit. It hears and answers while the test waits: `until`, `wait`."""
+    """A scripted peer connected to a test node. Call `until` or `wait` to let it receive and answer messages."""
 
     def __init__(self, node: Node, nonce: int) -> None:
         spec = node.spec
@@ -254,6 +278,7 @@ class ConnectedPuppet(ChainPuppet):
         self._line = node.dial(self._heard)
 
     def _heard(self, data: bytes | None) -> None:
+        """Handle bytes from the connection, or its end if `data` is None."""
         if data is None:
             self.closed = self.closed or "closed by the node"
         else:
@@ -264,20 +289,26 @@ class ConnectedPuppet(ChainPuppet):
             self._line.send(data)
 
     def until(self, name: str, timeout: float = PATIENCE_S) -> list[Any]:
-        """The fields of the next message of this kind; earlier ones count that were not taken yet."""
+        """Wait for the next unread message of type `name`, which may have arrived already, and return its fields.
+
+        Raises WaitError on timeout.
+        """
         taken = self._taken.get(name, 0)
         self.wait(lambda: len(self.all(name)) > taken, timeout, f"'{name}'")
         self._taken[name] = taken + 1
         return self.all(name)[taken]
 
     def wait(self, condition: Callable[[], bool], timeout: float = PATIENCE_S, what: str = "the condition") -> None:
-        """Listen until a condition holds, such as `lambda: peer.closed`. WaitError if it does not in time."""
+        """Receive and answer messages until `condition()` is true, for example `lambda: peer.closed`.
+
+        Raises WaitError on timeout.
+        """
         if not self._line.wait(condition, timeout):
             heard = ", ".join(said.name for said in self.said) or "nothing"
-            raise WaitError(f"{what} did not come within {timeout:g} s; the node has said {heard}")
+            raise WaitError(f"{what} did not occur within {timeout:g} s; the node has sent {heard}")
 
     def leave(self) -> None:
-        """Break the connection."""
+        """Close the connection without sending `goodbye`."""
         if self.closed is None:
             self.closed = "left"
         self._line.close()
@@ -285,8 +316,12 @@ class ConnectedPuppet(ChainPuppet):
 
 @contextmanager
 def puppet(node: Node, *, greets: bool = True, nonce: int = 1) -> Iterator[ConnectedPuppet]:
-    """A scripted peer that dials a node. greets: it has said hello, and heard the node's. nonce: another one for each
-    puppet of a node, which would take two with the same for one."""
+    """Connect a scripted peer to `node` for the duration of a `with` block.
+
+    greets: exchange `hello` messages before the block begins.
+    nonce: the nonce in the peer's `hello`. Give each puppet of a node a different one, because the node treats equal
+        nonces as the same peer.
+    """
     peer = ConnectedPuppet(node, nonce)
     try:
         if greets:

@@ -1,4 +1,4 @@
-"""The real world: each node is a process with sockets and a disk; a relay between them cuts and slows the links."""
+"""The runtime with real nodes. Each node is a process, and a relay between them can cut and slow their links."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ if TYPE_CHECKING:
     from pychain.testing.lines import Hear, Line
 
 FIRST_LOOK_S, LAST_LOOK_S = 0.001, 0.05
-"""Between two looks at a condition: each pause is longer than the one before."""
+"""The first and the longest interval when polling a condition. The interval doubles each time."""
 
 
 class RealNetwork(Runtime):
-    """Some nodes of a pooled devnet, for one test."""
+    """The first `count` nodes of a pooled devnet, lent to one test."""
 
     world = "real"
 
     def __init__(
         self, devnet: PooledDevnet, count: int, seed: int, loop: LoopThread, ended: Callable[[], None]
     ) -> None:
-        """`ended` is called at the end, when the nodes can be given back."""
+        """Wrap the devnet. `close` calls `ended` after resetting the nodes, to return the devnet to the pool."""
         self.spec = devnet.plan.spec
         self.seed = seed
         self.count = count
@@ -63,7 +63,7 @@ class RealNetwork(Runtime):
         return self._devnet.nodes[node].api.rstrip("/")
 
     def login(self, node: int) -> str:
-        """The node's cookie."""
+        """Return the `user:password` from the node's cookie file."""
         endpoint = self._devnet.nodes[node].client.endpoint
         return f"{endpoint.user}:{endpoint.password}"
 
@@ -72,7 +72,7 @@ class RealNetwork(Runtime):
         return listen(self.url(node), kinds, timeout_s)
 
     def dial(self, node: int, hear: Hear) -> Line:
-        from pychain.testing.lines import RealLine  # most tests start sooner without
+        from pychain.testing.lines import RealLine  # imported late to speed up test start
 
         return RealLine(self._devnet.nodes[node].p2p, hear)
 
@@ -85,6 +85,7 @@ class RealNetwork(Runtime):
     # --- time
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
+        """Poll `condition` at growing intervals until it is true. Returns False on timeout."""
         give_up, pause_s = time.monotonic() + timeout_s, FIRST_LOOK_S
         while not condition():
             if time.monotonic() > give_up:
@@ -100,6 +101,7 @@ class RealNetwork(Runtime):
         time.sleep(seconds)
 
     def advance(self, seconds: int) -> None:
+        """Add `seconds` to the network's clock offset, and set that offset on every running node."""
         self._offset_s += seconds
         for node in filter(self.is_awake, range(self.count)):
             self.call(node, "dev_shiftclock", [self._offset_s], CALL_TIMEOUT_S)
@@ -134,6 +136,6 @@ class RealNetwork(Runtime):
         return self._devnet.nodes[node].process.is_running
 
     def close(self) -> None:
-        """Return all nodes to their empty chains."""
+        """Reset all nodes to the genesis block and return them to the pool."""
         self._loop.run(self._devnet.clean(range(self.count)))
         self._ended()

@@ -1,4 +1,4 @@
-"""The report of a fault schedule: the same from both runtimes, so that they can be compared."""
+"""The report of a fault schedule's run. Both runtimes produce the same form, so their results can be compared."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from pychain.testing.runtime import World
 
 
 class Happening(msgspec.Struct, frozen=True):
-    """One thing that was done to the network, and when, in seconds after the start."""
+    """One action in the report's timeline, with its time in seconds after the start."""
 
     at_s: float
     what: str
 
 
 class Miner(msgspec.Struct, frozen=True):
-    """The blocks that a node has found, and those of them on the final chain."""
+    """How many blocks a node found, and how many of them are on the final chain (`kept`)."""
 
     node: int
     found: int
@@ -26,13 +26,21 @@ class Miner(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """The outcome of a run. failures: a line for each expectation that did not come true.
+    """The outcome of running a fault schedule. The run passed if `failures` is empty.
 
-    tips: which nodes were on which tip at the end. down: nodes that did not run then, or were paused. mined, stale:
-    blocks, and those of them that are not on the final chain; miners: the same by node. reorganisations, deepest: over
-    all nodes. propagation_ms: from a block's finder to each other node's tip. confirmation_ms: from sending a transfer
-    to its first block. lost: transfers that are on no chain at the end. missed: those failures that are about a step
-    that never happened.
+    tips: the indexes of the nodes on each tip at the end, by the tip's hash.
+    down: the nodes that were stopped or paused at the end.
+    mined, stale: the number of blocks mined, and how many of them are not on the final chain.
+    miners: the block counts of each node that mined.
+    reorganisations, deepest: the number of reorganisations on all nodes, and the greatest depth.
+    propagation_ms: the time from finding a block until a node has it as its tip.
+    transfers, lost: the number of transfers sent, and how many of them are unconfirmed at the end.
+    confirmation_ms: the time from sending a transfer until its first block.
+    converged_s: the time that the nodes needed to agree on a tip after mining stopped, or None if they never did.
+    supply_exact: whether the balances add up to the issued supply.
+    failures: one line for each expectation that was not met.
+    happenings: the timeline of the run.
+    missed: the entries of `failures` that are about a step that never happened.
     """
 
     world: World
@@ -57,6 +65,7 @@ class Report(msgspec.Struct, frozen=True):
     missed: list[str] = []
 
     def __str__(self) -> str:
+        """Format the timeline, the metrics and the failures as text."""
         tips = "; ".join(f"{tip[:16]} on {', '.join(map(str, nodes))}" for tip, nodes in self.tips.items())
         miners = ", ".join(f"node {each.node} {each.kept} of {each.found}" for each in self.miners)
         converged = "never" if self.converged_s is None else f"after {self.converged_s:.2f} s"
@@ -83,14 +92,17 @@ def _latency(latency: Latency | None) -> str:
 
 
 class Range(msgspec.Struct, frozen=True):
-    """The lowest and the highest value of several runs."""
+    """The lowest and the highest value of a metric over several runs."""
 
     low: float
     high: float
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """One figure in both runtimes. `differs`: by more than the seeds differ among themselves."""
+    """The ranges of one metric (`figure`) in both runtimes.
+
+    `differs` is True if randomness does not explain the gap between them.
+    """
 
     figure: str
     real: Range
@@ -99,11 +111,17 @@ class Difference(msgspec.Struct, frozen=True):
 
 
 TOLERANCE: Mapping[str, float] = {"mined": 2, "stale": 2, "reorganisations": 4, "deepest": 2, "lost": 0, "failures": 0}
-"""What a few runs may differ by beyond their ranges: the figures are small numbers of rare events."""
+"""The gap allowed between the two runtimes' ranges of each metric.
+
+The metrics count rare events, so a few runs do not show their whole spread.
+"""
 
 
 def compare(real: Sequence[Report], virtual: Sequence[Report]) -> list[Difference]:
-    """Where two runtimes differ: the ranges of a figure are further apart than their own widths and its tolerance."""
+    """Compare runs of real and simulated nodes, and return one `Difference` for each metric in TOLERANCE.
+
+    A metric differs if the gap between its two ranges exceeds both the wider range and the metric's tolerance.
+    """
     found = []
     for figure, tolerance in TOLERANCE.items():
         here, there = _range(real, figure), _range(virtual, figure)
@@ -114,6 +132,7 @@ def compare(real: Sequence[Report], virtual: Sequence[Report]) -> list[Differenc
 
 
 def _range(reports: Sequence[Report], figure: str) -> Range:
+    """Return the minimum and maximum of the report field named `figure`. A list counts by its length."""
     values = [getattr(report, figure) for report in reports]
     numbers = [float(len(value)) if isinstance(value, list) else float(value) for value in values]
     return Range(min(numbers), max(numbers))

@@ -1,6 +1,6 @@
-"""The JSON-RPC methods of a node as Python methods: `rpc.getblock(hash).height`.
+"""A node's JSON-RPC methods as Python methods: `rpc.getblock(hash).height`.
 
-Results have the types that the API declares, so their fields are attributes; docs/api.md describes them all.
+Results have the types that the API declares, so their fields are attributes. docs/api.md describes them all.
 """
 
 from __future__ import annotations
@@ -19,13 +19,16 @@ if TYPE_CHECKING:
 
 
 class Caller(Protocol):
-    """Whoever makes the calls of one node."""
+    """A function that sends a JSON-RPC call to one node and returns the decoded result."""
 
     def __call__(self, method: str, params: list[Any] | dict[str, Any], timeout_s: float, /) -> Any: ...
 
 
 class Rpc:
-    """One node's methods. AttributeError for one that no node has; RpcError if the node refuses."""
+    """The JSON-RPC methods of one node, as attributes: `node.rpc.getblockcount()`.
+
+    An unknown method name raises AttributeError. A call raises RpcError if the node returns an error.
+    """
 
     def __init__(self, call: Caller) -> None:
         self._call = call
@@ -43,9 +46,14 @@ class Rpc:
         return "<the JSON-RPC methods of a node: docs/api.md>"
 
     def bind(self, method: Method) -> Callable[..., Any]:
-        """A method as a function, with parameters by position, by name, or both."""
+        """Return a function that calls `method` on the node and converts the result to its declared type.
+
+        It accepts positional and named parameters.
+        """
 
         def invoke(*values: Any, timeout_s: float = CALL_TIMEOUT_S, **named: Any) -> Any:
+            # JSON-RPC cannot mix positional and named parameters, so the positional ones go in `args`, as in Bitcoin
+            # Core.
             params = {**named, "args": [*values]} if values and named else named or [*values]
             return msgspec.convert(self._call(method.name, params, timeout_s), method.result)
 
@@ -53,13 +61,14 @@ class Rpc:
         return invoke
 
     def call(self, method: str, *params: Any, timeout_s: float = CALL_TIMEOUT_S) -> Any:
-        """The result of any method as decoded JSON."""
+        """Call any JSON-RPC method by name and return its result as decoded JSON."""
         return self._call(method, [*params], timeout_s)
 
 
 @cache
 def _methods() -> dict[str, Method]:
-    from pychain.api.method import table  # with all methods: a third of what a first test would load
+    """Return all API methods by name, including those of development networks."""
+    from pychain.api.method import table  # imported late: the methods are a third of all imports
     from pychain.api.methods.control import GROUPS
 
     return table(GROUPS, dev=True)

@@ -1,4 +1,13 @@
-"""Runs a fault schedule on a network of either world, and reports what came of it."""
+"""Runs a fault schedule on a real or simulated network and reports the outcome.
+
+A run has three phases:
+
+1. Steps, blocks and transfers are executed from an agenda ordered by time, while the nodes' tips are polled. The nodes
+   do not mine by themselves. The run draws each block's time and miner from the seed, so both runtimes get the same
+   sequence.
+2. Mining and load stop, and the nodes must converge on one tip.
+3. Unconfirmed transfers are sent again and mined. Then the schedule's expectations are checked.
+"""
 
 from __future__ import annotations
 
@@ -25,13 +34,16 @@ from pychain.testing.steps import TAIL_S, Reorg, Schedule, Step, end_s, last_tim
 from pychain.testing.workload import Payments
 
 LOOK_S = 0.05
-"""Between two looks at the tips."""
+"""The default interval between two polls of the nodes' tips."""
 LEAST_S = 1e-6
-"""Shorter waits are none: clocks count in whole nanoseconds, and these times are fractions."""
+"""Shorter waits are skipped.
+
+Clocks count whole nanoseconds, so a rounding error could otherwise be waited for forever.
+"""
 PATIENCE = 50
 """A run that only a height can stop gives up when the chain has not grown for this many expected block intervals."""
 MAX_CLEARING = 50
-"""Blocks at the end, until no transfer waits."""
+"""The most blocks that are mined at the end to confirm the remaining transfers."""
 CLEARING_S = 30.0
 
 
@@ -43,11 +55,11 @@ class _Found(NamedTuple):
 
 
 Progress = Callable[[float, float], None]
-"""Called with seconds: those that have passed, and those until mining and load end."""
+"""A progress callback. It receives the elapsed seconds and the planned duration of mining and load."""
 
 
 class Run:
-    """One run. It draws who mines when from the seed, so both runtimes get the same course of events."""
+    """One run of a fault schedule on a network. Call `play`, or `begin` and then `pass_for` to advance it in steps."""
 
     def __init__(
         self,
@@ -57,7 +69,10 @@ class Run:
         look_s: float = LOOK_S,
         progress: Progress = lambda passed_s, whole_s: None,
     ) -> None:
-        """look_s: seconds between two looks at the tips, for steps at a height and for the report."""
+        """Prepare the run.
+
+        `look_s` is the interval for polling the tips, which trigger steps at a height and feed the report.
+        """
         self._schedule = schedule
         self._net = net
         self._random = Random(seed)
@@ -73,7 +88,7 @@ class Run:
         self._depths: list[int] = []
         self._by_height = [number for number, step in enumerate(schedule.at) if step.height is not None]
         self._done: set[int] = set()
-        """The steps that have happened in full, at least once."""
+        """The indexes of the steps that were executed completely at least once."""
         self._obstacles: dict[int, str] = {}
         """Why steps could not happen when they were due."""
         self._missed: list[str] = []
@@ -90,10 +105,14 @@ class Run:
 
     @property
     def _now_s(self) -> float:
+        """The seconds since the run began."""
         return self._net.now_s - self._begun_s
 
     def play(self) -> Report:
-        """The whole schedule, and then what is expected. A bug that ends a simulated node is a failure of the run."""
+        """Run the whole schedule, check its expectations, and return the report.
+
+        In a simulation, an exception other than ConfigError is reported as a failure, because it may be a node's crash.
+        """
         try:
             return self._play()
         except ConfigError:
@@ -105,6 +124,7 @@ class Run:
             return self._broken_off()
 
     def _play(self) -> Report:
+        """Run the three phases (schedule, convergence, confirmation of transfers) and return the report."""
         self.begin()
         if end_s(self._schedule) is None:
             self._at(self._whole_s, self._stop_if_stalled)
@@ -119,21 +139,26 @@ class Run:
         return self._report(converged_s, lost)
 
     def pass_for(self, seconds: float) -> None:
-        """Let time pass, with what the schedule has for it, for whoever does not `play` but has begun."""
+        """Advance the run by `seconds`, executing whatever is due. Use it after `begin`, instead of `play`."""
         until_s = self._now_s + seconds
         self._happen(until_s)
         self._pass(until_s)
 
     def _happen(self, until_s: float) -> None:
-        """Do everything that is due by then, each in its time, until mining and load end."""
+        """Execute each action that is due by `until_s` at its time. Returns early if mining and load stop."""
+        # The agenda is never empty, because each block schedules the next one.
         while not self._stopped and self._agenda[0][0] <= until_s:
             at_s, _, action = heapq.heappop(self._agenda)
             self._pass(at_s)
+            # A step at a height may have stopped the run while time passed.
             if not self._stopped:
                 action()
 
     def _stop(self) -> None:
-        """Mining and load end. Nodes with a strategy leave, or what they hide would keep the others from agreeing."""
+        """Stop mining and load.
+
+        Nodes with a strategy are killed, because their withheld blocks would prevent convergence.
+        """
         self._stopped = True
         for index in self._strategists:
             if self._net[index].is_awake:
@@ -142,7 +167,12 @@ class Run:
         self._note(f"mining and load end{leave}")
 
     def _stop_if_stalled(self) -> None:
-        """End a run whose `stop` waits for a height that the chain does not reach any more."""
+        """Stop the run if the chain has stalled below the height that `stop` waits for.
+
+        Otherwise schedule the next check.
+        """
+        # The expected block interval depends on the hash rate that is left, including nodes that a repeating step will
+        # bring back.
         repeated = [step for step in self._schedule.at if step.every is not None]
         returning = {index for step in repeated for index in (*step.restart, *step.resume)}
         shares = [self._shares.get(node.index, 1.0) for node in self._net]
@@ -156,8 +186,10 @@ class Run:
             self._at(self._now_s + TAIL_S, self._stop_if_stalled)
 
     def _missed_steps(self) -> list[str]:
-        """Returns a line for each step that never happened. A `time` with only a `stop` is a time limit, and need not
-        be reached."""
+        """Return a failure message for each step that never happened.
+
+        A step with only `time` and `stop` is a time limit, so it need not be reached.
+        """
         lines = []
         ended = f"the run ended after {self._now_s:.1f} s, at height {self._height}"
         for number, step in enumerate(self._schedule.at):
@@ -168,9 +200,12 @@ class Run:
         return lines
 
     def begin(self, *, is_endless: bool = False) -> None:
-        """Plan the whole schedule from now on. is_endless: mining and load end at a `stop` alone."""
+        """Put the schedule's timed steps, the first block and the transfers on the agenda.
+
+        is_endless: mining and load end only at a `stop` step.
+        """
         schedule = self._schedule
-        # Of steps that are due together, a `stop` is the last, or the others would never happen.
+        # Among steps that are due at the same time, `stop` goes last, or the others would never happen.
         for number, step in sorted(enumerate(schedule.at), key=lambda each: each[1].stop):
             if step.time is not None:
                 self._at(parse_duration(step.time), partial(self._do, number))
@@ -183,23 +218,33 @@ class Run:
             self._each(1 / schedule.transfers, lambda: self._payments.pay(self._now_s))
 
     def _at(self, at_s: float, action: Callable[[], None]) -> None:
+        """Schedule `action` for `at_s` seconds after the start.
+
+        Actions with equal times run in the order they were added.
+        """
         heapq.heappush(self._agenda, (at_s, next(self._numbers), action))
 
     def _each(self, period_s: float, action: Callable[[], None]) -> None:
+        """Schedule `action` to run every `period_s` seconds, first at `period_s`."""
+
         def again(at_s: float) -> None:
             self._at(at_s, lambda: (action(), again(at_s + period_s))[0])  # type: ignore[func-returns-value]
 
         again(period_s)
 
     def _mine_after(self, before_s: float) -> None:
-        """Plan the next block. It counts from when the one before was due: a busy machine mines late, but as many."""
+        """Schedule the next block at an exponentially distributed interval after `before_s`.
+
+        The interval counts from when the previous block was due, so a busy machine mines late but mines the same number
+        of blocks.
+        """
         at_s = before_s + self._random.expovariate(1 / parse_duration(self._schedule.blocks))
         self._at(at_s, lambda: self._mine(at_s))
 
     # --- what happens
 
     def _pass(self, until_s: float) -> None:
-        """Let time pass, and watch."""
+        """Let the network run until `until_s`, polling the tips and executing steps whose height is reached."""
         while (left_s := until_s - self._now_s) > LEAST_S:
             self._net.sleep(min(self._look_s, left_s))
             self._look()
@@ -207,14 +252,19 @@ class Run:
             self._progress(min(self._now_s, self._whole_s), self._whole_s)
 
     def _mine(self, due_s: float) -> None:
-        """A block by a node drawn by its share."""
+        """Schedule the next block, and mine this one on a node drawn by its share of the hash rate.
+
+        The block is skipped if that node is down.
+        """
         self._mine_after(due_s)
+        # Draw from all nodes, so that the random sequence does not depend on which nodes are running.
         nodes = [*self._net]
         (node,) = self._random.choices(nodes, [self._shares.get(node.index, 1.0) for node in nodes])
         if node.is_awake:
             self._mine_on(node)
 
     def _mine_on(self, node: Node) -> None:
+        """Make `node` find a block, and record when it did. A failure is only noted in the timeline."""
         try:
             for block_hash in node.find():
                 self._mined[block_hash] = _Found(self._now_s, node.index)
@@ -222,6 +272,7 @@ class Run:
             self._note(f"node {node.index} found no block: {error}")
 
     def _do(self, number: int) -> None:
+        """Execute the schedule's step with index `number`, and record whether it succeeded."""
         net, step = self._net, self._schedule.at[number]
         if step.heal:
             net.heal()
@@ -250,12 +301,16 @@ class Run:
             self._stop()
 
     def _do_reached_heights(self) -> None:
+        """Execute, once each, the steps whose `height` the chain has reached."""
         for number in [each for each in self._by_height if (self._schedule.at[each].height or 0) <= self._height]:
             self._by_height.remove(number)
             self._do(number)
 
     def _switch_nodes(self, step: Step) -> list[str]:
-        """Resume, restart, kill and pause nodes. Returns the reasons for what could not be done."""
+        """Resume, restart, kill and pause the nodes that `step` names.
+
+        Returns a reason for each action that was impossible.
+        """
         net = self._net
         dead = [index for index in step.resume if index in self._killed and index not in step.restart]
         for index in step.resume:
@@ -271,7 +326,10 @@ class Run:
         return [f"node {index} had been killed" for index in dead]
 
     def _reorganise(self, reorg: Reorg) -> list[str]:
-        """Mine a competing branch. Returns the reason if that could not be done."""
+        """Mine the competing branch that `reorg` describes.
+
+        Returns a list with the error if that fails, or an empty list.
+        """
         on = next((node.index for node in self._net.awake), 0) if reorg.on is None else reorg.on
         try:
             for block_hash in self._net.reorg(reorg.depth, reorg.add, on=on).blocks:
@@ -280,20 +338,23 @@ class Run:
             return [str(error)]
         return []
 
-    # --- what is seen
+    # --- observing the nodes
 
     def _look(self) -> None:
-        """Note new tips: how long blocks took, what was disconnected, which transfers are in blocks."""
+        """Poll the tip of every running node, and update the greatest height seen."""
         for node in self._net.awake:
             try:
                 self._look_at(node)
             except (RpcError, UnansweredError):
-                continue  # it has just ended, or is busy: the next look sees it
+                continue  # the node has just stopped or is busy, so try again at the next poll
         height = max((tip.height for tip in self._tips.values()), default=0)
         if height > self._height:
             self._height, self._grown_s = height, self._now_s
 
     def _look_at(self, node: Node) -> None:
+        """If the node's tip has changed, record the block's propagation time, newly confirmed transfers, and the depth
+        of any reorganisation.
+        """
         tip, before = node.tip, self._tips.get(node.index)
         if tip == before:
             return
@@ -305,13 +366,16 @@ class Run:
             self._depths.append(depth)
 
     def _note(self, what: str) -> None:
+        """Add an entry to the report's timeline at the current time."""
         self._happenings.append(Happening(round(self._now_s, 3), what))
 
     # --- the end
 
     def _converge(self) -> float | None:
-        """Seconds until all nodes have one tip, None if they do not in time. Two chains of equal work would stay as
-        they are, so one more block is mined after half the time."""
+        """Wait until all running nodes have the same tip.
+
+        Returns the seconds this took, or records a failure and returns None.
+        """
         begun_s, limit_s = self._now_s, parse_duration(self._schedule.expect.converged_within)
         for last in (False, True):
             try:
@@ -320,6 +384,8 @@ class Run:
                 if last:
                     self._failures.append(str(error))
                     return None
+                # Nodes never leave their chain for one of equal work, so break a tie with one more block after half the
+                # time.
                 if len({node.tip.height for node in self._net.awake}) == 1:
                     self._mine_on(self._net.awake[0])
             else:
@@ -328,7 +394,10 @@ class Run:
         return self._now_s - begun_s
 
     def _clear(self) -> int:
-        """Mine until no transfer waits; returns how many are on no chain after that."""
+        """Resend unconfirmed transfers and mine blocks until all are confirmed, at most MAX_CLEARING times.
+
+        Returns how many were unconfirmed at the last check.
+        """
         waiting = 0
         for _ in range(MAX_CLEARING):
             node = self._net.awake[0]
@@ -343,7 +412,7 @@ class Run:
         return waiting
 
     def _broken_off(self) -> Report:
-        """The report of a run that cannot be checked, without asking any node."""
+        """Return the report of a run whose end state cannot be checked. It makes no calls to the nodes."""
         return Report(
             world=self._net.world,
             seed=self._seed,
@@ -368,6 +437,7 @@ class Run:
         )
 
     def _report(self, converged_s: float | None, lost: int) -> Report:
+        """Check the supply and the lost transfers against the schedule's expectations, and return the full report."""
         net, expect = self._net, self._schedule.expect
         tips: dict[str, list[int]] = {}
         for node in net.awake:
@@ -405,7 +475,9 @@ class Run:
 
 
 def disconnected(node: Node, block_hash: str) -> int:
-    """How many blocks a node has disconnected from an earlier tip on."""
+    """Return the depth of the reorganisation that removed the former tip `block_hash`, or 0 if it is still on the
+    node's active chain.
+    """
     depth = 0
     while (header := node.call("getblockheader", block_hash))["confirmations"] < 0:
         block_hash, depth = header["previousblockhash"], depth + 1
@@ -413,7 +485,7 @@ def disconnected(node: Node, block_hash: str) -> int:
 
 
 def _is_stale(node: Node, block_hash: str) -> bool:
-    """Whether a block is not on a node's chain; it may never have heard of it."""
+    """Return True if the block is not on the node's active chain, or is unknown to the node."""
     try:
         return bool(node.call("getblockheader", block_hash)["confirmations"] < 0)
     except RpcError:
@@ -421,7 +493,7 @@ def _is_stale(node: Node, block_hash: str) -> bool:
 
 
 def _words(step: Step) -> str:
-    """A step in words."""
+    """Describe a step's actions for the report, for example `heal, kill 2`."""
     words = ["heal"] if step.heal else []
     if step.partition is not None:
         words.append("partition " + " | ".join(" ".join(map(str, group)) for group in step.partition))

@@ -1,6 +1,7 @@
-"""The seam between the kit and a world: what a network of nodes must be able to do so that tests can drive it.
+"""`Runtime`, the interface between the test kit and a real or simulated network.
 
-Nodes are named by their index. Everything that a node's own API can do goes through `call`, so this is short.
+Nodes are identified by their index. The interface is small because everything that a node's own API can do goes through
+`call`.
 """
 
 from __future__ import annotations
@@ -24,22 +25,24 @@ World = Literal["real", "virtual"]
 
 
 def world_named(name: str | None) -> World:
-    """The world of that name; by default that of PYCHAIN_WORLD, which pytest's `--pychain-world` sets, or else the real
-    one. ValueError if there is none."""
+    """Validate a world's name and return it. Raises ValueError if it is neither `real` nor `virtual`.
+
+    Without a name, the world is PYCHAIN_WORLD (which pytest's `--pychain-world` sets), or else `real`.
+    """
     chosen = name or os.environ.get("PYCHAIN_WORLD") or "real"
     if chosen not in get_args(World):
-        raise ValueError(f"there is no world '{chosen}': it is {' or '.join(get_args(World))}")
+        raise ValueError(f"there is no world '{chosen}': use {' or '.join(get_args(World))}")
     return cast(World, chosen)
 
 
 CALL_TIMEOUT_S = 60.0
-"""Time for an answer; in the virtual world, of virtual time."""
+"""The default timeout of a JSON-RPC call. A virtual network counts virtual time."""
 WAIT_S = 30.0
-"""Default time for what a test waits for: on an idle machine it takes some hundredths of a second."""
+"""The default timeout of a wait. On an idle machine, most waits take some hundredths of a second."""
 
 
 class Tip(NamedTuple):
-    """The end of a node's chain."""
+    """The height and hash of the last block of a node's active chain."""
 
     height: int
     hash: str
@@ -57,90 +60,104 @@ class Runtime(ABC):
 
     @abstractmethod
     def call(self, node: int, method: str, params: Sequence[Any] | dict[str, Any], timeout_s: float) -> Any:
-        """The decoded result of a JSON-RPC call. RpcError for an error, UnansweredError for no answer."""
+        """Call a JSON-RPC method on a node and return the decoded result.
+
+        Raises RpcError if the node returns an error, and UnansweredError if it does not answer.
+        """
 
     @abstractmethod
     def find(self, node: int, address: str) -> list[str]:
-        """Let a node's miner find a block now, and return its hash: nothing if it does not want to mine. What a
-        participant drives decides itself on what it mines, and whom it tells; other nodes pay the address."""
+        """Make a node's miner find a block now. Returns a list with its hash, or an empty list if the miner is idle.
+
+        A node with a strategy chooses the parent and when to publish the block. Any other node mines on its tip and
+        pays `address`.
+        """
 
     @abstractmethod
     def tip(self, node: int) -> Tip:
-        """The end of a node's chain."""
+        """Return the height and hash of a node's tip."""
 
     @abstractmethod
     def url(self, node: int) -> str:
-        """The base URL of a node's API, without a path."""
+        """Return the base URL of a node's API, without a path."""
 
     @abstractmethod
     def login(self, node: int) -> str:
-        """`user:password` for calls to a node's API."""
+        """Return the `user:password` for a node's API."""
 
     @abstractmethod
     def events(self, node: int, kinds: Sequence[str], timeout_s: float) -> AbstractContextManager[Iterator[Event]]:
-        """The events from now on; the iterator ends after a time without any."""
+        """Subscribe to a node's events of these kinds, or all if `kinds` is empty.
+
+        The iterator ends after `timeout_s` without an event.
+        """
 
     @abstractmethod
     def dial(self, node: int, hear: Hear) -> Line:
-        """A connection to a node's port for peers. `hear` gets the node's bytes, None at the end."""
+        """Connect to a node's peer-to-peer port.
+
+        `hear` is called with the node's bytes, and with None when the connection ends.
+        """
 
     @abstractmethod
     def log(self, node: int, lines: int) -> list[str]:
-        """The last lines of a node's log."""
+        """Return the last `lines` lines of a node's log."""
 
     @abstractmethod
     def is_awake(self, node: int) -> bool:
-        """Whether a node runs and is not paused."""
+        """Return True if a node is running and not paused."""
 
     def check_awake(self, node: int) -> None:
-        """UnansweredError unless a node is awake."""
+        """Raise UnansweredError if a node is stopped or paused."""
         if not self.is_awake(node):
             raise UnansweredError(f"node {node} does not run, or is paused")
 
     @abstractmethod
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
-        """Let time pass until a condition holds; False if it does not in time."""
+        """Let the network run until `condition()` is true. Returns False on timeout."""
 
     @abstractmethod
     def now_s(self) -> float:
-        """Seconds since some moment."""
+        """Return the time of a monotonic clock, real or virtual, in seconds."""
 
     @abstractmethod
     def sleep(self, seconds: float) -> None:
-        """Let time pass."""
+        """Let the network run for `seconds`."""
 
     @abstractmethod
     def advance(self, seconds: int) -> None:
-        """Let all clocks show a later time; in the virtual world that time passes."""
+        """Move all clocks forward. Real clocks jump, and a virtual network simulates the interval."""
 
     @abstractmethod
     def partition(self, groups: Iterable[Iterable[int]]) -> None:
-        """Let only the nodes of a group reach each other; those not named are one more group."""
+        """Cut the links between groups of nodes. Nodes that are in no group form one more group."""
 
     @abstractmethod
     def heal(self) -> None:
-        """Let all links work again, without delay."""
+        """Remove all partitions and lag."""
 
     @abstractmethod
     def shape(self, quality: Quality, pairs: Sequence[tuple[int, int]] | None) -> None:
-        """Give the links from one node to another this quality, by default all links in both directions."""
+        """Set the lag, loss and bandwidth for each (sender, receiver) in `pairs`, or for all links if `pairs` is
+        None.
+        """
 
     @abstractmethod
     def kill(self, node: int) -> None:
-        """End a node as a power cut does. This and the next three do nothing where there is nothing to do."""
+        """Kill a node without a clean shutdown. Does nothing if it is not running."""
 
     @abstractmethod
     def restart(self, node: int) -> None:
-        """Start a node on what its disk holds; one that runs is stopped first."""
+        """Start a node again from its stored data. A running node is stopped first."""
 
     @abstractmethod
     def pause(self, node: int) -> None:
-        """Stop a node where it is; its connections stay open."""
+        """Freeze a node, leaving its connections open. Does nothing if it is not running."""
 
     @abstractmethod
     def resume(self, node: int) -> None:
-        """Let a paused node go on."""
+        """Let a paused node continue. Does nothing if it is not paused."""
 
     @abstractmethod
     def close(self) -> None:
-        """End the network, or give its nodes back."""
+        """Shut down the network, or return its nodes to the pool."""

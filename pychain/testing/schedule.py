@@ -1,6 +1,7 @@
-"""A fault schedule: what happens to a network, and when, and what must hold at its end. Data, for both runtimes.
+"""Reads, validates and writes fault schedules.
 
-docs/faults.md describes the file. A schedule that breaks a rule is refused with the line and the key.
+A schedule lists the faults to inject into a network, when to inject them, and what must hold at the end. docs/faults.md
+describes the TOML file. Errors name the line and the key.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ from pychain.testing.runtime import World
 from pychain.testing.steps import MAX_STEPS, Duration, Expect, Index, Lag, NodePlan, Reorg, Schedule, Share, Step
 
 MAX_SCHEDULE_BYTES = 4 << 20
-"""So many steps fit, with comments."""
+"""The size limit of a schedule file, which leaves room for MAX_STEPS steps with comments."""
 MIN_PERIOD_S = 0.001
-"""Without a pause between repetitions, time would never pass."""
+"""The shortest interval of a repeating step. With an interval of zero, time would never advance."""
 MAX_DURATION_S = 366 * 86_400
 
 __all__ = [
@@ -55,15 +56,23 @@ __all__ = [
 
 
 def read_schedule(path: Path, *runtimes: World, plugins: Sequence[Plugin] = (), is_endless: bool = False) -> Schedule:
-    """The schedule in a file, which must be possible in these runtimes. ConfigError names the line and the key that are
-    wrong. is_endless: only a `stop` ends the run, as in a served world."""
+    """Read a schedule file and check that it can run in each of `runtimes`.
+
+    plugins: provide mining strategies that are not registered.
+    is_endless: only a `stop` step ends the run, as in a served simulation.
+
+    Raises ConfigError, naming the file, line and key, if the schedule is invalid.
+    """
     text = read_text(path, MAX_SCHEDULE_BYTES)
     with naming(path):
         return parse_schedule(text, *runtimes, plugins=plugins, is_endless=is_endless)
 
 
 def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = (), is_endless: bool = False) -> Schedule:
-    """The schedule in a text. ConfigError as above."""
+    """Parse a schedule from TOML and check that it can run in each of `runtimes`.
+
+    Raises ConfigError, naming the line and key, if it is invalid.
+    """
     try:
         document = toml_of(text)
     except DecodeError as error:
@@ -80,15 +89,18 @@ def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = (), 
 
 
 def check_world(schedule: Schedule, world: World, plugins: Sequence[Plugin] = (), text: str = "") -> None:
-    """Raise ConfigError where nodes have settings that a world cannot give them."""
+    """Raise ConfigError if a node's `strategy` or `program` is unavailable in `world`.
+
+    `text` is the TOML source, for line numbers.
+    """
     for number, plan in enumerate(schedule.node):
         strategy, program = f".node[{number}].strategy", f".node[{number}].program"
         if world == "real" and plan.strategy:
-            raise _wrong(text, strategy, "processes have none: `pychain sim run` simulates it")
+            raise _wrong(text, strategy, "only simulated nodes can have a strategy: use `pychain sim run`")
         if world == "real" and plan.program and shutil.which(plan.program) is None:
-            raise _wrong(text, program, f"'{plan.program}' is no program that can be run")
+            raise _wrong(text, program, f"'{plan.program}' was not found or is not executable")
         if world == "virtual" and plan.program:
-            raise _wrong(text, program, "all simulated nodes are of this version: `pychain devnet run` starts others")
+            raise _wrong(text, program, "simulated nodes cannot run another program: use `pychain devnet run`")
         if world == "virtual" and plan.strategy:
             try:
                 PARTICIPANTS.named(plan.strategy, plugins)
@@ -118,21 +130,22 @@ def planned_links(schedule: Schedule, seed: int) -> Links:
 
 
 def _check_values(schedule: Schedule, text: str) -> None:
+    """Raise ConfigError if a duration, node index, node setting, step trigger or lag is invalid."""
     _check_duration(text, ".blocks", schedule.blocks, MIN_PERIOD_S)
     _check_duration(text, ".expect.converged_within", schedule.expect.converged_within)
     planned = [plan.node for plan in schedule.node]
     for number, index in enumerate(planned):
         if index >= schedule.nodes or index in planned[:number]:
-            why = "has its settings above" if index < schedule.nodes else f"there are nodes 0 to {schedule.nodes - 1}"
+            why = "already has settings" if index < schedule.nodes else f"there are nodes 0 to {schedule.nodes - 1}"
             raise _wrong(text, f".node[{number}].node", why)
     if sum(bool(plan.strategy) for plan in schedule.node) == schedule.nodes:
-        raise _wrong(text, ".node[0].strategy", "at least one node has none")
+        raise _wrong(text, ".node[0].strategy", "at least one node must have no strategy")
     if len(planned) == schedule.nodes and not any(plan.share for plan in schedule.node):
-        raise _wrong(text, ".node[0].share", "at least one node finds blocks")
+        raise _wrong(text, ".node[0].share", "at least one node must have a share above 0")
     for number, step in enumerate(schedule.at):
         place = f".at[{number}]"
         if [step.time, step.height, step.every].count(None) != 2:
-            raise _wrong(text, place, "a step has one of time, height, every")
+            raise _wrong(text, place, "a step needs exactly one of time, height, every")
         for name, least_s in (("time", 0), ("every", MIN_PERIOD_S)):
             if (duration := getattr(step, name)) is not None:
                 _check_duration(text, f"{place}.{name}", duration, least_s)
@@ -147,17 +160,17 @@ def _check_values(schedule: Schedule, text: str) -> None:
 
 
 def participants_of(schedule: Schedule, plugins: Sequence[Plugin] = ()) -> dict[int, Participant]:
-    """New participants for the nodes that have a strategy."""
+    """Create a participant for each node that has a strategy. Returns them by node index."""
     return {plan.node: PARTICIPANTS.named(plan.strategy, plugins)() for plan in schedule.node if plan.strategy}
 
 
 def quality_of(lag: Lag) -> Quality:
-    """A lag as the links know it."""
+    """Convert a step's `lag` to the `Quality` of a link."""
     return Quality(lag.ms, lag.jitter, lag.loss, lag.bandwidth)
 
 
 def _named(step: Step) -> list[tuple[str, Sequence[int]]]:
-    """The nodes that a step names, by key."""
+    """Return each key of a step that can name nodes, with the node indexes that it names."""
     lag, reorg = step.lag, step.reorg
     return [
         *((name, getattr(step, name)) for name in ("resume", "restart", "kill", "pause")),
@@ -168,6 +181,7 @@ def _named(step: Step) -> list[tuple[str, Sequence[int]]]:
 
 
 def _check_duration(text: str, place: str, duration: Duration, least_s: float = 0) -> None:
+    """Raise ConfigError for the key path `place` if `duration` is malformed, below `least_s`, or longer than a year."""
     try:
         seconds = parse_duration(duration)
     except ConfigError as error:
@@ -179,15 +193,19 @@ def _check_duration(text: str, place: str, duration: Duration, least_s: float = 
 
 
 def _wrong(text: str, place: str, what: str) -> ConfigError:
-    """An error with the line of a place such as `.at[2].lag.ms`."""
+    """Return a ConfigError with the message `what`, prefixed by a key path such as `.at[2].lag.ms` and its line in the
+    TOML `text`.
+    """
     keys = place.strip(".")
     line = f"line {_line_of(text, place)}: " if text else ""
     return ConfigError(f"{line}{keys + ': ' if keys else ''}{what}")
 
 
 def _line_of(text: str, place: str) -> int:
-    """The line of the deepest key of a place that can be found: tables by their headers, in order."""
+    """Return the number of the line in the TOML `text` that best matches a key path such as `.at[2].lag.ms`."""
     lines = text.split("\n")
+    # The TOML parser keeps no positions. Find the table by counting its headers, then search onwards for each key. A
+    # key that is not found leaves the line of its parent.
     found = 0
     for depth, (name, number) in enumerate(re.findall(r"\.?([A-Za-z_]+)(?:\[(\d+)\])?", place)):
         header = re.compile(rf"\s*\[\[?\s*{name}\s*\]\]?")
@@ -201,7 +219,7 @@ def _line_of(text: str, place: str) -> int:
 
 
 def as_toml(schedule: Schedule) -> str:
-    """A schedule as a file, without what is as usual."""
+    """Serialise a schedule as TOML. Default values are omitted, except in `[expect]`."""
     plain: dict[str, Any] = msgspec.to_builtins(schedule)
     usual: dict[str, Any] = msgspec.to_builtins(Schedule(0))  # `nodes` has no default, so it is always written
     lines = [f"{name} = {_toml(value)}" for name, value in plain.items() if name in _PLAIN and value != usual[name]]
@@ -219,7 +237,7 @@ _PLAIN = ("nodes", "topology", "seed", "network", "blocks", "transfers")
 
 
 def _toml(value: Any) -> str:
-    """A value in TOML, which writes most of them as JSON does."""
+    """Format a value as inline TOML. Strings, numbers and booleans are written as in JSON."""
     if isinstance(value, dict):
         return "{ " + ", ".join(f"{key} = {_toml(each)}" for key, each in value.items() if each is not None) + " }"
     if isinstance(value, (list, tuple)):

@@ -1,6 +1,6 @@
-"""Where networks come from: a pool of real nodes that is started on demand, and simulations that cost nothing.
+"""Creates test networks, either from a pool of real nodes that start on demand or as simulations.
 
-What only some tests need is imported where it is used: the first test waits for all of it.
+Modules that only some tests need are imported where they are used, because every import delays the first test.
 """
 
 from __future__ import annotations
@@ -36,18 +36,21 @@ if TYPE_CHECKING:
     from pychain.testing.schedule import Schedule
 
 MEMORY = Path("/dev/shm")
-"""A file system in memory, where there is one: what the nodes of a test write need not survive it."""
+"""A file system in memory, used if it exists. The data of test nodes need not be durable."""
 _PREFIX = "pychain-testing-"
 
 
 class Session:
-    """All networks of one run of tests. Real nodes end with this process, even if it is killed."""
+    """Owns all networks of one test run and reuses real nodes between tests.
+
+    The nodes exit with this process, even if it is killed.
+    """
 
     def __init__(self) -> None:
         self._loop: LoopThread | None = None
         self._directory: Path | None = None
         self._rules: dict[str, ChainSpec] = {}
-        """The specs by name or path, each read once."""
+        """A cache of the chain specs, by name or path."""
         self._free: dict[str, list[PooledDevnet]] = {}
         self._all: list[PooledDevnet] = []
 
@@ -62,10 +65,14 @@ class Session:
         participants: Mapping[int, Participant] | None = None,
         programs: Mapping[int, str] | None = None,
     ) -> Network:
-        """A network of connected nodes with an empty chain. `spec`: `dev`, or a file with a development network.
+        """Return a network of `count` connected nodes whose chain has only the genesis block.
 
-        participants: what drives some simulated nodes. programs: executables of other installations, whose nodes some
-        of the real ones are."""
+        spec: `dev`, or the path of a development network's chain spec.
+        participants: the strategies of simulated nodes, by node index.
+        programs: the `pychain` executables of other installations that real nodes run, by node index.
+
+        Raises ValueError if the world or topology is invalid, or if the spec is not a development network.
+        """
         world, spec = world_named(world), os.fspath(spec)
         if spec not in PACKAGED_NETWORKS and os.path.exists(spec):
             spec = os.path.abspath(spec)  # a test may change the working directory
@@ -73,14 +80,15 @@ class Session:
         if rules is None:
             rules = self._rules[spec] = load_spec(spec)
         if not rules.dev:
-            raise ValueError(f"'{rules.name}' is no development network: its chain cannot be controlled")
+            raise ValueError(f"'{rules.name}' is not a development network: set `dev = true` under [node] in its spec")
         links = links_of(topology, count, seed)
         if world == "virtual":
-            from pychain.testing.virtual import VirtualNetwork  # tests with real nodes start sooner without
+            from pychain.testing.virtual import VirtualNetwork  # real networks do not need the simulator
 
             return Network(VirtualNetwork.connected(rules, count, links, seed, participants))
         if self._loop is None:
             self._loop = LoopThread()
+        # A devnet with other programs bypasses the pool, because later tests expect nodes of this version.
         free = [] if programs else self._free.setdefault(spec, [])
         devnet = free.pop() if free else self._start(spec, rules, count, programs or {})
         self._loop.run(devnet.grow(count))
@@ -88,6 +96,7 @@ class Session:
         return Network(RealNetwork(devnet, count, seed, self._loop, lambda: free.append(devnet)))
 
     def _start(self, spec: str, rules: ChainSpec, count: int, programs: Mapping[int, str]) -> PooledDevnet:
+        """Start a devnet of `count` unconnected nodes in the session's temporary directory."""
         assert self._loop is not None
         if self._directory is None:
             self._directory = _new_directory()
@@ -102,7 +111,7 @@ class Session:
         """Stop all nodes and remove their files."""
         if self._loop is not None:
             for devnet in self._all:
-                devnet.kill_all()  # nothing of theirs is kept
+                devnet.kill_all()  # their data is deleted, so a clean shutdown is wasted time
                 self._loop.run(devnet.stop())
             self._loop.close()
         if self._directory is not None:
@@ -111,7 +120,7 @@ class Session:
 
 
 def _new_directory() -> Path:
-    """A directory for this process; those that killed processes have left are removed."""
+    """Create a temporary directory for this process, and remove those that killed test runs have left behind."""
     place = MEMORY if os.access(MEMORY, os.W_OK) else Path(tempfile.gettempdir())
     for left in place.glob(f"{_PREFIX}*"):
         pid = left.name.removeprefix(_PREFIX).partition("-")[0]
@@ -122,7 +131,10 @@ def _new_directory() -> Path:
 
 
 def _mixed(plan: Plan, programs: Mapping[int, str]) -> Plan:
-    """A plan with nodes of other installations. Where one knows no encrypted connections, all do without."""
+    """Return `plan` with some nodes run by other installations.
+
+    If any of them lacks encryption, all nodes use plaintext.
+    """
     examined = {index: examine(shutil.which(program) or program, plan.network) for index, program in programs.items()}
     if not any(program.is_plain for program in examined.values()):
         return replace(plan, programs=examined)
@@ -133,6 +145,7 @@ def _mixed(plan: Plan, programs: Mapping[int, str]) -> Plan:
 
 
 def _runs(pid: int) -> bool:
+    """Return True if a process with this id exists, even one of another user."""
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -143,7 +156,9 @@ def _runs(pid: int) -> bool:
 
 
 class NetworkContext:
-    """A network for one block of code: `with network(3) as net`, or `async with` for asyncio."""
+    """A context manager that starts a network and shuts it down: `with network(3) as net`, or `async with` for
+    asyncio.
+    """
 
     def __init__(self, make: Callable[[Session], Network]) -> None:
         self._make = make
@@ -163,7 +178,7 @@ class NetworkContext:
         self._session.close()
 
     async def __aenter__(self) -> Any:
-        """The same network with all methods to be awaited."""
+        """Start the network and return a proxy whose methods and properties are awaited."""
         from pychain.testing.async_api import Waiting
 
         self._waiting = Waiting()
@@ -183,15 +198,32 @@ def network(
     spec: str | os.PathLike[str] = "dev",
     seed: int = 0,
 ) -> NetworkContext:
-    """A network of `count` connected nodes that ends with its block. `world`: by default that of pytest's option
-    `--pychain-world` or the variable PYCHAIN_WORLD, or else real."""
+    """Start a network of `count` connected nodes for the duration of a `with` or `async with` block.
+
+        with network(3) as net:
+            net[0].mine(2)
+            net.wait_converged()
+
+    world: `real` for processes or `virtual` for a simulation. The default is pytest's `--pychain-world`, then the
+        variable PYCHAIN_WORLD, then `real`.
+    topology: `mesh`, `line`, `ring`, `star`, `apart` (no links), `random:K` (about K links per node), or a list of
+        pairs of node indexes.
+    spec: `dev`, or the path of a development network's chain spec.
+    seed: seeds a random topology, `Node.misbehave`, and all randomness of a virtual network.
+    """
     chosen = world_named(world)
     return NetworkContext(lambda session: session.network(count, world=chosen, topology=topology, spec=spec, seed=seed))
 
 
 def run_schedule(path: str | os.PathLike[str], *, world: World = "virtual", seed: int | None = None) -> Report:
-    """Run a fault schedule (docs/faults.md) from a file. ConfigError names the line that breaks a rule; what did not
-    come as expected is in the report's `failures`."""
+    """Run the fault schedule in a TOML file (docs/faults.md) and return its report.
+
+    world: `virtual` for a simulation or `real` for processes.
+    seed: overrides the schedule's seed.
+
+    Unmet expectations do not raise, so assert that the report's `failures` is empty. Raises ConfigError, naming the
+    line, if the schedule is invalid.
+    """
     from pychain.testing.schedule import read_schedule
 
     return run(read_schedule(Path(path), world), world=world, seed=seed)
@@ -206,8 +238,13 @@ def run(
     recording: Recording | None = None,
     progress: Callable[[float, float], None] = lambda passed_s, whole_s: None,
 ) -> Report:
-    """The same for a schedule made in Python. plugins: strategies that are not registered. recording: gets what the
-    network view shows of a virtual run. progress: called with the seconds that have passed, and with those of all."""
+    """Run a `Schedule` object on a new network and return its report.
+
+    seed: overrides the schedule's seed.
+    plugins: provide mining strategies that are not registered.
+    recording: receives the events for the network view. It needs a virtual run.
+    progress: called with the elapsed seconds and the planned total.
+    """
     from pychain.testing.running import Run
 
     chosen = schedule.seed if seed is None else seed
@@ -221,7 +258,10 @@ def run(
 
 
 def planned_network(schedule: Schedule, world: World, seed: int, plugins: Sequence[Plugin] = ()) -> NetworkContext:
-    """The network of a schedule at its start. ConfigError if there can be none in this world."""
+    """Return a context manager that starts the network for a schedule.
+
+    Raises ConfigError if the schedule cannot run in `world`.
+    """
     from pychain.testing.schedule import check_schedule, check_world, participants_of, planned_links
 
     check_schedule(schedule)

@@ -1,7 +1,7 @@
-"""Shrinking: a fault schedule that fails is reduced to the fewest steps and nodes that still fail.
+"""Shrinks a failing fault schedule to as few steps and nodes as still make it fail.
 
-Delta debugging (Zeller and Hildebrandt, 2002) over the steps, then over the nodes. Each try is a run in virtual time,
-where the same seed decides the same way.
+The method is delta debugging (Zeller and Hildebrandt, 2002) over the steps, then over the nodes. Each candidate runs in
+virtual time, so the same seed always gives the same result.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pychain.testing.report import Report
 from pychain.testing.schedule import MAX_STEPS, Schedule, Step, as_toml, check_schedule
 
 SEEDS = 4
-"""Seeds tried for each network with a node less."""
+"""The number of seeds tried after removing a node."""
 
 Fails = Callable[[Schedule], bool]
 
@@ -39,10 +39,10 @@ def test_the_schedule_holds():
 
 
 class Failing:
-    """The `fails` for `shrink`, from a function that runs a schedule.
+    """The `fails` predicate for `shrink`, built from a function that runs a schedule.
 
-    A step that never happened is a mistake of the schedule and not the bug, so it does not count. Nor may a smaller
-    schedule have more such steps, because its test would still fail after the repair.
+    A step that never happened is a mistake in the schedule and not the bug, so it does not count as a failure. A
+    smaller schedule may not have more such steps either, because its test would still fail after the bug is fixed.
     """
 
     def __init__(self, run: Callable[[Schedule], Report]) -> None:
@@ -52,6 +52,10 @@ class Failing:
         """The failures of the last schedule that failed."""
 
     def __call__(self, schedule: Schedule) -> bool:
+        """Run the schedule.
+
+        Returns True if it has a real failure and no more missed steps than the last failing schedule.
+        """
         report = self._run(schedule)
         found = [line for line in report.failures if line not in report.missed]
         if not found or len(report.missed) > self._missed:
@@ -61,9 +65,10 @@ class Failing:
 
 
 def shrink(schedule: Schedule, fails: Fails) -> Schedule:
-    """The smallest schedule found that still fails, with its own seed; ConfigError if the given one does not.
+    """Return the smallest schedule found for which `fails` is still true. It may have a different seed.
 
-    If the given one heals its partitions, so must all others: a network that stays apart fails without any bug.
+    If the given schedule heals its partitions, every candidate must too, because a network that stays partitioned fails
+    without any bug. Raises ConfigError if the given schedule does not fail.
     """
     if not fails(schedule):
         raise ConfigError("this schedule does not fail with this seed, or only by a step that never happens")
@@ -85,7 +90,10 @@ def shrink(schedule: Schedule, fails: Fails) -> Schedule:
 
 
 def _heals(schedule: Schedule) -> bool:
-    """Whether the network is whole at the end: a `heal` comes after the last partition."""
+    """Return True if the network is certainly not partitioned at the end.
+
+    That requires a `heal` after the last timed partition, and no partition in a step with `height` or `every`.
+    """
     timed = [step for step in schedule.at if step.time is not None]
     in_order = sorted(timed, key=lambda step: parse_duration(step.time or ""))
     cuts = [step.partition is not None for step in in_order if step.heal or step.partition is not None]
@@ -93,12 +101,15 @@ def _heals(schedule: Schedule) -> bool:
 
 
 def as_test(schedule: Schedule, why: str) -> str:
-    """A pytest file that runs the schedule."""
+    """Return the source of a pytest file that runs the schedule, with `why` as its docstring."""
     return TEST.format(why=why, schedule=as_toml(schedule))
 
 
 def _with_fewer_steps(schedule: Schedule, fails: Fails) -> Schedule:
-    """Leave out ever smaller parts of the steps; the end of mining stays."""
+    """Remove chunks of steps while the schedule still fails, halving the chunk size each round.
+
+    `stop` steps are kept.
+    """
     size = len(schedule.at)
     while size:
         start = 0
@@ -115,7 +126,10 @@ def _with_fewer_steps(schedule: Schedule, fails: Fails) -> Schedule:
 
 
 def _with_fewer_nodes(schedule: Schedule, fails: Fails) -> Schedule:
-    """Leave out one node after the other. Then others mine at other times, so a few seeds are tried."""
+    """Remove one node at a time while the schedule still fails.
+
+    Several seeds are tried, because removing a node changes who mines when.
+    """
     for index in range(schedule.nodes - 1, -1, -1):
         smaller = _without(schedule, index)
         if smaller is None:
@@ -126,7 +140,9 @@ def _with_fewer_nodes(schedule: Schedule, fails: Fails) -> Schedule:
 
 
 def _plainer(schedule: Schedule, fails: Fails) -> Schedule:
-    """Try what is easier to think about: no transfers, all nodes connected, all with the same share."""
+    """Apply each simplification that keeps the schedule failing: no transfers, a full mesh, and no per-node
+    settings.
+    """
     changes: list[dict[str, Any]] = [{"transfers": 0.0}, {"topology": "mesh"}, {"node": []}]
     for change in changes:
         plainer = msgspec.structs.replace(schedule, **change)
@@ -136,7 +152,10 @@ def _plainer(schedule: Schedule, fails: Fails) -> Schedule:
 
 
 def _without(schedule: Schedule, gone: int) -> Schedule | None:
-    """The schedule without a node, the later ones moving up; None if that cannot be."""
+    """Return the schedule without node `gone`, with the higher nodes renumbered.
+
+    Returns None if it is the only node.
+    """
     if schedule.nodes == 1:
         return None
     steps = [_step_without(step, gone, schedule.nodes - 1) for step in schedule.at]
@@ -149,6 +168,11 @@ def _without(schedule: Schedule, gone: int) -> Schedule | None:
 
 
 def _step_without(step: Step, gone: int, left: int) -> Step:
+    """Return the step without references to node `gone`, with the higher nodes renumbered.
+
+    `left` is the new node count.
+    """
+
     def moved(indexes: list[int]) -> list[int]:
         return [index - (index > gone) for index in indexes if index != gone]
 

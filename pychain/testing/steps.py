@@ -1,4 +1,4 @@
-"""The parts of a fault schedule as data. `schedule` reads and checks them, and is where programs import them from."""
+"""The data types of a fault schedule. Programs import them from `schedule`, which also reads and validates them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ Share = Annotated[float, Meta(ge=0, le=1)]
 
 
 class Lag(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The quality of all links, or of the link between two nodes, or (`to`) only of what one of them receives."""
+    """Sets the delay, loss and bandwidth of links. The fields are the arguments of `Network.lag`.
+
+    All links are affected, unless `between` selects one link or `to` selects the traffic that one node receives.
+    """
 
     ms: float = 0.0
     jitter: float = 0.0
@@ -31,7 +34,7 @@ class Lag(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Reorg(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A competing branch, mined at once by one node."""
+    """Replaces the last `depth` blocks with a branch of `depth + add` blocks, which node `on` mines immediately."""
 
     depth: Annotated[int, Meta(ge=1, le=1000)]
     add: Annotated[int, Meta(ge=1, le=1000)] = 1
@@ -39,8 +42,11 @@ class Reorg(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The events at a time after the start, once a height is reached, or again and again. All that one step names
-    happens at once, in the order of these fields."""
+    """One `[[at]]` table of a schedule: a trigger and its actions.
+
+    The trigger is a `time` after the start, a `height`, or an interval (`every`). All actions happen at the same
+    moment, in the order of these fields.
+    """
 
     time: Duration | None = None
     height: Annotated[int, Meta(ge=1)] | None = None
@@ -57,8 +63,12 @@ class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class NodePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The settings of one node. share: of the blocks, compared with the others' 1. strategy: the participant that
-    drives it, in virtual time. program: another installation's `pychain`, for processes."""
+    """The settings of one node in a schedule.
+
+    share: its relative hash rate. The default of each node is 1.
+    strategy: the name of the participant that controls it. Only simulated nodes can have one.
+    program: the `pychain` executable of another installation. Only real nodes can have one.
+    """
 
     node: Index
     share: Annotated[float, Meta(ge=0, le=1e6)] = 1.0
@@ -67,7 +77,7 @@ class NodePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Expect(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The conditions after the end of mining and load."""
+    """The conditions that must hold after mining and load have stopped."""
 
     converged_within: Duration = "30s"
     supply_exact: bool = True
@@ -75,7 +85,13 @@ class Expect(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A whole schedule. blocks: the mean time between blocks of all nodes together. transfers: per second."""
+    """A fault schedule (docs/faults.md).
+
+    blocks: the mean block interval of the whole network.
+    transfers: the transfers sent per second.
+    node: the settings of individual nodes.
+    at: the steps.
+    """
 
     nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)]
     topology: str = "mesh"

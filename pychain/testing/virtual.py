@@ -1,4 +1,4 @@
-"""The virtual world: the nodes are simulated in this process, and waiting moves their time instead of ours."""
+"""The runtime with simulated nodes. They run in this process, and waiting advances virtual time instead of sleeping."""
 
 from __future__ import annotations
 
@@ -45,23 +45,34 @@ if TYPE_CHECKING:
     from pychain.testing.lines import Hear, Line
 
 LATENCY_NS = 1_000_000
-"""As between two processes on one machine, roughly."""
+"""The latency of a link, roughly that between two processes on one machine."""
 HASH_RATE = 1e6
-"""Where the difficulty is fixed, a node that mines finds a block a second at any rate."""
+"""The hash rate of a node.
+
+Its value hardly matters, because at a fixed difficulty a mining node finds one block a second.
+"""
 LOOK_S = 0.005
-"""Virtual time between two looks at a condition. Where programs use the nodes over real connections, as much real time
-passes: they need it."""
+"""The virtual time between two checks of a condition.
+
+If nodes are served on real ports, the same real time passes too, so that the programs that use them can react.
+"""
 PING_S = 300.0
-"""Simulated connections end with an event, not in silence: in a long test, pings would be most of the work."""
+"""A long ping interval.
+
+A simulated connection always ends with an event, and frequent pings would be most of the work in a long test.
+"""
 CONNECT_S = 60.0
 PASSWORD_BYTES = 32
 HEARD = 200
-"""Events of each node that are kept for its log."""
+"""The number of events kept for each node's log."""
 
 
 @contextmanager
 def _without_collections() -> Iterator[None]:
-    """Nothing becomes garbage while a network is made, and looking for it would take as long as the start itself."""
+    """Disable the garbage collector temporarily.
+
+    Building a network creates no garbage, and collections would double its time.
+    """
     was_enabled = gc.isenabled()
     gc.disable()
     try:
@@ -72,15 +83,21 @@ def _without_collections() -> Iterator[None]:
 
 
 class VirtualNetwork(Runtime):
-    """A simulation that tests drive."""
+    """The `Runtime` of a simulated network.
+
+    Calls that run the simulation hold a lock, because its HTTP servers use other threads.
+    """
 
     world = "virtual"
 
     def __init__(
         self, simulation: World, hosts: Sequence[Host] = (), move: Callable[[float], None] | None = None
     ) -> None:
-        """hosts: the nodes, by default all that the simulation has. move: lets time pass, by default that of the
-        simulation alone."""
+        """Wrap a simulation.
+
+        hosts: the nodes of the network. The default is all hosts of the simulation.
+        move: advances time by a number of seconds. The default is the simulation's `run_for`.
+        """
         self.spec = simulation.rulebook.spec
         self.seed = simulation.seed
         self.simulation: World = simulation
@@ -89,11 +106,11 @@ class VirtualNetwork(Runtime):
         self._move = move or simulation.run_for
         self._heard: dict[str, deque[tuple[int, NodeEvent]]] = {host.name: deque(maxlen=HEARD) for host in self._hosts}
         self.password = secrets.token_hex(PASSWORD_BYTES)
-        """For the calls of programs that use the nodes over real connections."""
+        """The API password for programs that use the nodes over real connections."""
         self._turns = Turns()
         self._loop: LoopThread | None = None
         self._sites: dict[int, HostSite] = {}
-        """The nodes that are served on real ports."""
+        """The HTTP servers of the nodes that are served on real ports, by node index."""
         simulation.watchers.append(self)
 
     @classmethod
@@ -101,8 +118,11 @@ class VirtualNetwork(Runtime):
     def connected(
         cls, spec: ChainSpec, count: int, links: Links, seed: int, participants: Mapping[int, Participant] | None = None
     ) -> VirtualNetwork:
-        """New nodes, connected to each other. participants: what drives some of them; they always mine, and find blocks
-        when they are told (`find`)."""
+        """Create a simulation of `count` nodes and run it until all `links` are connected.
+
+        participants: the strategies of some nodes, by index. These nodes always have a block template, but find a block
+            only when `find` is called.
+        """
         rulebook = Rulebook(spec)
         simulation = World(rulebook, seed, LinkModel(latency_ns=LATENCY_NS))
         config = NodeConfig(
@@ -127,6 +147,10 @@ class VirtualNetwork(Runtime):
     # --- calls
 
     def call(self, node: int, method: str, params: Sequence[Any] | dict[str, Any], timeout_s: float) -> Any:
+        """Call a JSON-RPC method, running the simulation until the node answers.
+
+        Errors are converted to those that real nodes raise.
+        """
         api = self._hosts[node].api
 
         def ask() -> Any:
@@ -153,22 +177,23 @@ class VirtualNetwork(Runtime):
         return Tip(tip.height, hash_hex(tip.hash))
 
     def url(self, node: int) -> str:
-        """The node is served on a real port from now on."""
+        """Return the base URL of a node's API. The first call starts its HTTP server on a real port."""
         return f"http://127.0.0.1:{self._site(node).port}"
 
     def login(self, node: int) -> str:
         return self._site(node).login
 
     def serve(self, node: int, port: int) -> None:
-        """Serve a node on a port of choice, before anyone asks for its URL."""
+        """Serve a node's API on `port`. It has no effect if the node is already served, for example after `url`."""
         self._site(node, port)
 
     @property
     def digest(self) -> str:
-        """A hash over all that has happened: the same for the same seed and the same calls."""
+        """A hash of the simulation's history. The same seed and the same calls give the same digest."""
         return self._turns.take(self.simulation.trace.hexdigest)
 
     def _site(self, node: int, port: int = 0) -> HostSite:
+        """Return a node's HTTP server, starting it on `port` if it is not running yet."""
         if self._loop is None:
             self._loop = LoopThread()
         site = self._sites.get(node)
@@ -179,6 +204,10 @@ class VirtualNetwork(Runtime):
 
     @contextmanager
     def events(self, node: int, kinds: Sequence[str], timeout_s: float) -> Iterator[Iterator[Event]]:
+        """Subscribe to a node's events.
+
+        Reading from the iterator runs the simulation until the next event or the timeout.
+        """
         self.check_awake(node)
         api = self._hosts[node].api
         try:
@@ -197,7 +226,7 @@ class VirtualNetwork(Runtime):
         return VirtualLine(self.simulation, self._turns, self._hosts[node], hear)
 
     def log(self, node: int, lines: int) -> list[str]:
-        """The last things that the node has published."""
+        """Return the node's last published events as log lines, each with its virtual time."""
         heard = list(self._heard[self._hosts[node].name])[-lines:]
         return [f"{now_ns / NS:10.3f} s  {describe(event)[1]}" for now_ns, event in heard]
 
@@ -208,6 +237,7 @@ class VirtualNetwork(Runtime):
     # --- time
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
+        """Advance virtual time in small steps until `condition()` is true. Returns False on timeout."""
         until_ns = self.simulation.heap.now_ns + int(timeout_s * NS)
         while not condition():
             if self.simulation.heap.now_ns >= until_ns:
@@ -224,6 +254,7 @@ class VirtualNetwork(Runtime):
         self._pass(seconds)
 
     def _pass(self, seconds: float) -> None:
+        """Advance virtual time by `seconds` while holding the simulation's lock."""
         self._turns.take(lambda: self._move(seconds))
 
     def advance(self, seconds: int) -> None:
@@ -244,7 +275,7 @@ class VirtualNetwork(Runtime):
         self._dial_now()
 
     def _dial_now(self) -> None:
-        """Nodes that have given each other up dial at once."""
+        """Make the nodes redial their peers immediately, instead of waiting for their backoff to end."""
         for host in self._hosts:
             if host.is_running and host.node.queries.networking:
                 host.ask(SetNetworking(True))
@@ -269,6 +300,7 @@ class VirtualNetwork(Runtime):
         self._turns.take(lambda: self._start_again(self._hosts[node]))
 
     def _start_again(self, host: Host) -> None:
+        """Start a host, after resuming it and stopping it cleanly if it is still running."""
         if host.is_running:
             host.resume()
             host.stop()
@@ -283,7 +315,7 @@ class VirtualNetwork(Runtime):
         self._turns.take(self._hosts[node].resume)
 
     def close(self) -> None:
-        """End the servers, if there are any."""
+        """Stop the nodes' HTTP servers, if any were started."""
         if self._loop is not None:
             for site in self._sites.values():
                 self._loop.run(site.close())
@@ -292,12 +324,12 @@ class VirtualNetwork(Runtime):
     # --- the world's watcher
 
     def published(self, host: Host, event: NodeEvent) -> None:
-        """A node published an event."""
+        """Keep an event that a node published, for `log`."""
         if (heard := self._heard.get(host.name)) is not None:
             heard.append((self.simulation.heap.now_ns, event))
 
     def found(self, host: Host, block: object) -> None:
-        """Miners are not logged."""
+        """Ignore a mined block. The watcher interface requires this method."""
 
 
 def _name(index: int) -> str:
@@ -305,4 +337,5 @@ def _name(index: int) -> str:
 
 
 def _is_connected(host: Host, degree: int) -> bool:
+    """Return True if the host has received `hello` from at least `degree` peers."""
     return sum(peer.hello is not None for peer in host.node.queries.peers()) >= degree

@@ -1,4 +1,4 @@
-"""Keys that everybody knows: paying in tests without a wallet file."""
+"""Wallets with publicly known keys, so that tests can pay without a wallet file."""
 
 from __future__ import annotations
 
@@ -16,46 +16,57 @@ from pychain.wallet.keys import DEV_KEYS, PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 
 FEE = 1_000
-"""Base units, more than any development network asks for."""
+"""The default fee in base units, which is above the minimum of any development network."""
 
 
 class Caller(Protocol):
-    """The node that a wallet uses."""
+    """The part of a node that a wallet needs."""
 
     @property
     def spec(self) -> ChainSpec: ...
 
     def call(self, method: str, *params: Any) -> Any:
-        """The result of a JSON-RPC method."""
+        """Call a JSON-RPC method and return its decoded result."""
         ...
 
 
 class Wallet:
-    """An account, used through one node. The genesis of `dev` funds numbers 0 to 9; any other number or name is an
-    account of its own without coins. Amounts are in base units."""
+    """A test account that sends and queries through one node. Get it with `node.wallet(0)`.
+
+    The genesis block of `dev` funds wallets 0 to 9. Any other number or name is an account that starts empty. The keys
+    are publicly known. All amounts are in base units.
+    """
 
     def __init__(self, node: Caller, index: int | str) -> None:
         self._node = node
         self._key = _key_of(index)
         self.index = index
+        """The number or name from which the key is derived."""
         self.address = encode_address(node.spec.hrp, self._key.public_key)
+        """The account's address."""
 
     @property
     def public_key(self) -> bytes:
-        """The account, 32 bytes."""
+        """The 32-byte public key that identifies the account."""
         return self._key.public_key
 
     def signed(self, draft: Draft) -> Draft:
-        """A payment of a shared account with this member's signature."""
+        """Return `draft`, a payment from a multisig account, with this wallet's signature added."""
         return draft.signed(self._key, self._node.spec.genesis_hash)
 
     def balance(self) -> int:
-        """The account's balance in the node's chain, without pending transfers."""
+        """Return the confirmed balance in base units. Transfers in the mempool are not counted."""
         return int(self._node.call("getaccount", self.address)["balance"])
 
     def send(self, to: Wallet | str, amount: int, *, fee: int = FEE, memo: bytes = b"", any_fee: bool = False) -> str:
-        """Pay an address or another wallet; returns the txid. RpcError if the node refuses it, as it does with a fee
-        above 0.1 coins per kilobyte, unless `any_fee` says that it is meant."""
+        """Sign a transfer, submit it to the node, and return its txid. It stays in the mempool until a block is mined.
+
+        to: a wallet or an address.
+        amount, fee: in base units.
+        any_fee: allow a fee above the node's safety limit of 0.1 coins per kilobyte.
+
+        Raises RpcError if the node rejects the transfer.
+        """
         signed = self.sign(to, amount, fee=fee, memo=memo)
         return str(self._node.call("sendrawtransaction", signed, *([0] if any_fee else [])))
 
@@ -68,15 +79,22 @@ class Wallet:
         memo: bytes = b"",
         sequence: int | None = None,
     ) -> str:
-        """A signed transfer in hex that nobody has been sent; `sequence` by default continues the pending ones."""
+        """Sign a transfer and return it in hex, without submitting it.
+
+        `sequence` is the account's nonce. By default it is the next one after the account's transfers in the node's
+        mempool.
+        """
         if sequence is None:
             sequence = int(self._node.call("getaccount", self.address)["pending_sequence"])
         return self.transfer(to, amount, sequence, fee=fee, memo=memo).raw.hex()
 
     def transfer(self, to: Wallet | str, amount: int, sequence: int, *, fee: int = FEE, memo: bytes = b"") -> Transfer:
-        """The same with its txid, without asking the node."""
+        """Sign a transfer with the given sequence number, without calling the node.
+
+        Returns the `Transfer`, which has `raw` and `txid`. Raises TypeError if `amount` is not an integer.
+        """
         if not isinstance(amount, int):
-            raise TypeError(f"{amount!r} is no amount: it is in base units, of which a coin has {COIN:,}")
+            raise TypeError(f"amount {amount!r} must be an integer in base units ({COIN:,} per coin)")
         address = to if isinstance(to, str) else to.address
         recipient = decode_address(self._node.spec.hrp, address)
         return sign_transfer(self._key, self._node.spec.genesis_hash, sequence, Payment(recipient, amount, fee, memo))
@@ -86,8 +104,11 @@ class Wallet:
 
 
 class SharedWallet(Wallet):
-    """An account that several of these wallets hold. `by` says who signs and which way is taken; without it, the first
-    members that suffice for the first way."""
+    """A multisig (shared) account whose members are test wallets. Get it with `node.shared`.
+
+    By default a payment uses the first spending path, signed by as many of its first members as it needs. `by` chooses
+    others.
+    """
 
     def __init__(self, node: Caller, condition: Condition, members: Sequence[Wallet]) -> None:
         self._node = node
@@ -99,7 +120,11 @@ class SharedWallet(Wallet):
         self.address = encode_address(node.spec.hrp, condition.account)
 
     def by(self, *signers: Wallet, way: int = 1, secret: bytes = b"") -> SharedWallet:
-        """The same account, used by these members on one of its ways, with the secret that opens its hash."""
+        """Return a wallet for the same account whose payments are signed by `signers`.
+
+        way: the spending path to use, counted from 1.
+        secret: the preimage, if that path has a hash lock.
+        """
         chosen = SharedWallet(self._node, self.condition, [*self._members.values()])
         chosen._signers, chosen._spend = signers, Spend(self.condition, way - 1, {}, secret)
         return chosen
@@ -109,6 +134,9 @@ class SharedWallet(Wallet):
         return self.condition.account
 
     def transfer(self, to: Wallet | str, amount: int, sequence: int, *, fee: int = FEE, memo: bytes = b"") -> Transfer:
+        """Build a transfer on the chosen spending path and sign it with the chosen members, without calling the
+        node.
+        """
         recipient = decode_address(self._node.spec.hrp, to if isinstance(to, str) else to.address)
         draft = Draft(self.public_key, sequence, Payment(recipient, amount, fee, memo), None, self._spend)
         way = self._spend.way
@@ -119,6 +147,7 @@ class SharedWallet(Wallet):
 
 
 def _key_of(name: int | str) -> PrivateKey:
+    """Return the funded development key for an index below DEV_KEYS, and otherwise a key derived from the name."""
     if isinstance(name, int) and name < DEV_KEYS:
         return dev_key(name)
     return PrivateKey(sha256(b"pychain/test/" + str(name).encode()).digest())

@@ -1,4 +1,7 @@
-"""The payments of a run: sent by the funded keys in turn, followed into blocks, and sent again if a node lost them."""
+"""The transfers of a schedule's run.
+
+The funded keys send them in turn, and they are tracked until they are confirmed.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from pychain.testing.node import Node
 from pychain.wallet.keys import DEV_KEYS
 
 MAX_WALK = 1_000
-"""Blocks searched after a reorganisation."""
+"""The most blocks searched for transfers after one change of a tip."""
 
 
 class _Sent(NamedTuple):
@@ -20,7 +23,10 @@ class _Sent(NamedTuple):
 
 
 class Payments:
-    """Each key uses sequences of its own, so no transfer ever replaces another."""
+    """Sends and tracks the transfers of one run.
+
+    Each key counts its own sequence numbers, so no transfer replaces another.
+    """
 
     def __init__(self, net: Network) -> None:
         self._net = net
@@ -28,13 +34,16 @@ class Payments:
         self._sent: dict[str, _Sent] = {}
         self._searched: dict[str, None] = {}
         self.confirmed_s: dict[str, float] = {}
-        """From sending a transfer to its first block, by txid."""
+        """The seconds from sending each transfer until its first block, by txid."""
 
     def __len__(self) -> int:
         return len(self._sent)
 
     def pay(self, now_s: float) -> None:
-        """One transfer, from the next key, through a node that stays the same as long as it runs."""
+        """Send one transfer from the next funded key.
+
+        A key keeps using the same node while the set of running nodes is unchanged.
+        """
         awake = self._net.awake
         key = len(self._sent) % DEV_KEYS
         if not awake:
@@ -46,7 +55,9 @@ class Payments:
         _offer(node, transfer.raw.hex())
 
     def follow(self, node: Node, tip: str, now_s: float) -> None:
-        """Look for transfers in the blocks that are new since the last time."""
+        """Record the confirmation time of our transfers in the blocks from `tip` back to the first block already
+        searched.
+        """
         block_hash: str | None = tip
         for _ in range(MAX_WALK):
             if block_hash is None or block_hash in self._searched:
@@ -59,7 +70,7 @@ class Payments:
             block_hash = block.get("previousblockhash")
 
     def send_again(self, node: Node) -> int:
-        """Offer a node all transfers that are not on its chain, as wallets do; returns their number."""
+        """Resend every transfer that is not on the node's active chain, as a wallet would. Returns their number."""
         waiting = [txid for txid in self._sent if not _is_mined(node, txid)]
         for txid in waiting:
             _offer(node, self._sent[txid].raw)
@@ -67,7 +78,7 @@ class Payments:
 
 
 def _offer(node: Node, raw: str) -> None:
-    """Send a transfer; one that is refused now is offered again at the end."""
+    """Submit a transfer and ignore errors. Unconfirmed transfers are sent again at the end of the run."""
     try:
         node.call("sendrawtransaction", raw)
     except (RpcError, UnansweredError):
@@ -75,6 +86,7 @@ def _offer(node: Node, raw: str) -> None:
 
 
 def _is_mined(node: Node, txid: str) -> bool:
+    """Return True if the transaction is on the node's active chain."""
     try:
         return int(node.call("getrawtransaction", txid, True).get("confirmations", 0)) > 0
     except RpcError:

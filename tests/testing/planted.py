@@ -1,4 +1,4 @@
-"""Planted bugs, and a swarm of schedules that finds them: each is drawn from its seed."""
+"""Deliberately planted bugs, and the randomly generated fault schedules that find them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ STEPS = 9
 
 
 class Bug(NamedTuple):
-    """A bug: the method that has it, and what is in its place."""
+    """A planted bug: the method to patch, and its faulty replacement."""
 
     owner: type[Any]
     name: str
@@ -28,7 +28,7 @@ class Bug(NamedTuple):
 
 
 def drawn(seed: int) -> Schedule:
-    """Some nodes, and faults at random moments; all are over before the end."""
+    """Generate a schedule with a few nodes and faults at random times. All faults are undone before the end."""
     random = Random(seed)
     nodes = random.randint(4, 6)
     steps, at_s = [], 2.0

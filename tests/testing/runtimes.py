@@ -1,5 +1,4 @@
-"""Both runtimes as a parameter: each test of the kit runs in both, and cannot tell which it is in. And pytest as a
-process, for what only another one can show."""
+"""Helpers that run each test of the kit in both runtimes, and that run pytest as a subprocess."""
 
 from __future__ import annotations
 
@@ -14,7 +13,7 @@ CI_VARIABLES = {"CI", "BUILD_NUMBER"}
 """With one of these set, pytest repeats whole messages in its summary."""
 
 PATIENCE_S = 240.0
-"""Shorter than the time-out of a test, so that what the process has said is shown."""
+"""Shorter than a test's timeout, so that the subprocess's output is shown."""
 
 in_both_runtimes = pytest.mark.parametrize(
     "_world", [pytest.param(world, marks=pytest.mark.pychain(world=world)) for world in ("real", "virtual")]
@@ -22,14 +21,15 @@ in_both_runtimes = pytest.mark.parametrize(
 
 
 def environment() -> dict[str, str]:
-    """For a pytest that prints the same everywhere, and loads no plugins by itself: some that are installed for these
-    tests take seconds to load."""
+    """Makes pytest's output the same everywhere, and disables plugin autoloading because some plugins take seconds to
+    load.
+    """
     kept = {name: value for name, value in os.environ.items() if name not in CI_VARIABLES}
     return {**kept, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
 
 def run_pytest(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    """Run the tests of a directory, with the plugin; their temporary files are there as well."""
+    """Run pytest with the plugin on a directory, which also receives the temporary files."""
     options = ["-p", "no:cacheprovider", "-p", "pychain.testing.plugin", f"--basetemp={directory / 'temporary'}"]
     words = [sys.executable, "-m", "pytest", *options, *arguments]
     return subprocess.run(

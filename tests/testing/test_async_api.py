@@ -1,4 +1,4 @@
-"""The asynchronous twin: the same network for a program of asyncio, whose loop goes on meanwhile."""
+"""The asyncio API of the test kit, which must not block the event loop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker of what a program believes, in the middle of a reorganisation."""
+"""`Consumer` finds a program's outdated data during a reorganisation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The served simulation, as a program in another language uses it: over HTTP alone."""
+"""The served simulation, used only over HTTP as a program in another language would."""
 
 from __future__ import annotations
 

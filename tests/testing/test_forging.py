@@ -34,7 +34,7 @@ def test_a_longer_branch_wins_when_its_last_block_comes(pychain_network: Callabl
 @pytest.mark.pychain(world="virtual")
 def test_a_diagram_must_make_sense(pychain_network: Callable[..., Network]) -> None:
     (node,) = pychain_network(1)
-    with pytest.raises(ConfigError, match="'a1', which is no block of a line above"):
+    with pytest.raises(ConfigError, match="begins with 'a1'"):
         forge(node, "a1 - a2")
-    with pytest.raises(ConfigError, match="'a1' is no new name"):
+    with pytest.raises(ConfigError, match="'a1' is invalid or already used"):
         forge(node, "genesis - a1 - a1")

@@ -1,4 +1,4 @@
-"""Scenarios that are served: they go only as far as they are told, and the same calls give the same run."""
+"""A served scenario advances only on request, and the same calls give the same run."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ GIVEN = {"nodes": 2, "blocks": 8, "transfers": 0}
 
 
 def served(steps: list[float]) -> tuple[str, list[int]]:
-    """A scenario moved in these steps, with a call to a node between them."""
+    """Advance a scenario by these steps, with a call to a node between them."""
     gate = Gate(lambda watch: play(SCENARIOS.named("partition"), 3, GIVEN, watch=watch))
     runtime = VirtualNetwork(gate.world, move=gate.pass_for)
     net, heights = Network(runtime), []

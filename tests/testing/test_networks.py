@@ -20,7 +20,7 @@ MakeNetwork = Callable[..., Network]
 
 @pytest.fixture
 def _world() -> None:
-    """Only the marker of the parameter counts."""
+    """Run each test in both runtimes. The parameter only contributes its marker."""
 
 
 def test_a_node_starts_with_an_empty_chain(pychain_node: Node) -> None:
@@ -145,7 +145,7 @@ def test_a_slow_link_that_does_not_exist(pychain_network: MakeNetwork) -> None:
 
 
 def test_events_without_a_block(pychain_network: MakeNetwork) -> None:
-    """They are heard from the call on, and the listener is an iterator by itself."""
+    """The subscription starts at the call, and the listener is an iterator without a `with` block."""
     (node,) = pychain_network(1)
     tips, either = node.events("tip"), node.events(["tip", "reorg"], timeout_s=0.2)
     hashes = node.mine(2)
@@ -178,7 +178,7 @@ def test_killed_and_paused_nodes_catch_up(pychain_network: MakeNetwork) -> None:
 
 
 def test_faults_of_a_node_that_does_not_run(pychain_network: MakeNetwork) -> None:
-    """A schedule may kill what is dead already."""
+    """A schedule may kill a node that is already stopped."""
     net = pychain_network(2)
     net[1].pause()
     net[1].kill()
@@ -214,7 +214,7 @@ def test_mistakes_are_the_same_errors(pychain_network: MakeNetwork) -> None:
 def test_networks_that_cannot_be(pychain_network: MakeNetwork) -> None:
     with pytest.raises(ValueError, match="at least one node"):
         pychain_network(0)
-    with pytest.raises(ValueError, match="a node would dial 99 others, and can 64"):
+    with pytest.raises(ValueError, match="99 others.* 64"):
         pychain_network(100)
 
 
@@ -241,7 +241,7 @@ def test_a_load_leaves_an_exact_supply(pychain_network: MakeNetwork) -> None:
 def test_what_does_not_come_is_explained(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     net[0].mine()
-    with pytest.raises(WaitError, match=r"height 9 did not come within 0\.1 s\n(.*\n)*node 0: height 1") as error:
+    with pytest.raises(WaitError, match=r"0\.1 s.* height 9\n(.*\n)*node 0: height 1") as error:
         net.wait(lambda: net[0].tip.height == 9, timeout=0.1, what="height 9")
     assert "new tip at height 1" in str(error.value)
 
@@ -259,7 +259,7 @@ def test_a_topology_that_does_not_exist(pychain_network: MakeNetwork, wrong: Any
 
 def test_what_no_test_can_mean_is_refused(pychain_network: MakeNetwork, tmp_path: Path) -> None:
     net = pychain_network(1)
-    with pytest.raises(TypeError, match="base units, of which a coin has 100,000,000"):
+    with pytest.raises(TypeError, match="base units.*100,000,000"):
         net[0].wallet(0).send(net[0].wallet(1), 1.5)  # type: ignore[arg-type]
     with pytest.raises(ValueError, match=r"name the file forks\.svg"):
         net.draw(tmp_path / "forks.png")
@@ -274,7 +274,7 @@ def test_the_chosen_world_counts_without_the_fixtures_too(monkeypatch: pytest.Mo
 
 
 def test_one_node_does_what_a_network_can(pychain_node: Node) -> None:
-    """Whoever tests with one node has nothing else at hand."""
+    """A test with a single node has no network object, so the node offers the network's methods."""
     node = pychain_node
     blocks, before = node.mine(2), node.snapshot()
     replaced = node.reorg(1).blocks
@@ -287,7 +287,7 @@ def test_one_node_does_what_a_network_can(pychain_node: Node) -> None:
 
 
 def test_an_account_for_each_customer(pychain_node: Node) -> None:
-    """Numbers from 10 on and names are accounts without coins; none is the one that the node's blocks pay."""
+    """Numbers from 10 on and names are empty accounts, and none of them receives the node's block rewards."""
     customers = [pychain_node.wallet(name) for name in (9, 10, 11, "Ann", "Ben")]
     assert len({wallet.address for wallet in customers}) == 5
     pychain_node.mine()
@@ -300,7 +300,7 @@ def test_an_account_for_each_customer(pychain_node: Node) -> None:
 
 
 def test_a_saved_chain_to_start_from(pychain_network: MakeNetwork, tmp_path: Path) -> None:
-    """Also one from later than now, as it was made with a clock that was ahead."""
+    """This includes a chain with future timestamps, mined with a clock that was ahead."""
     file = tmp_path / "three blocks.chain"
     with pychain_network(1) as net:
         net[0].wallet(0).send(net[0].wallet("shop"), 700)
@@ -330,7 +330,7 @@ def test_a_saved_chain_may_have_no_blocks(pychain_network: MakeNetwork, tmp_path
 
 
 def test_a_network_is_given_back_once(pychain_network: MakeNetwork) -> None:
-    """Or two tests would get the same nodes."""
+    """Otherwise two tests would get the same nodes."""
     with pychain_network(1) as net:
         pass
     net.close()

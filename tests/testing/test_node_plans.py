@@ -1,4 +1,4 @@
-"""Schedules whose nodes differ: in hash rate, strategy, and the installation that they are of."""
+"""Schedules whose nodes differ in hash rate, strategy or installed version."""
 
 from __future__ import annotations
 
@@ -62,10 +62,10 @@ def test_a_strategy_of_ones_own() -> None:
 @pytest.mark.parametrize(
     ("setting", "world", "says"),
     [
-        ("strategy = 'selfish'", "real", "processes have none"),
+        ("strategy = 'selfish'", "real", "only simulated nodes"),
         ("strategy = 'greedy'", "virtual", "participant 'greedy' is unknown"),
-        ("program = 'pychain'", "virtual", "all simulated nodes are of this version"),
-        ("program = './none'", "real", "'./none' is no program that can be run"),
+        ("program = 'pychain'", "virtual", "simulated nodes cannot"),
+        ("program = './none'", "real", "'./none' was not found"),
     ],
 )
 def test_what_a_world_cannot_do_is_named_with_its_line(setting: str, world: World, says: str) -> None:
@@ -94,7 +94,7 @@ def test_an_older_installation_takes_part(tmp_path: Path) -> None:
 
 
 def test_a_program_that_is_no_node() -> None:
-    with pytest.raises(DevnetError, match=r"is no pychain of version 0\.2\.0 or later"):
+    with pytest.raises(DevnetError, match=r"not pychain 0\.2\.0"):
         examine("true", "dev")
 
 

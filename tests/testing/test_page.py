@@ -30,7 +30,10 @@ def test_the_page(world: str, tmp_path: Path) -> None:
 
 
 def test_its_other_snippets() -> None:
-    """In the order of the page, with one network whose first node is `node`. The one with fixtures is a test file."""
+    """Run the examples in page order on one network, whose first node is `node`.
+
+    The example with fixtures runs as a test file.
+    """
     fixtures, *snippets = re.findall(r"^```python\n(.*?)^```$", PAGE.read_text("utf-8"), re.MULTILINE | re.DOTALL)
     compile(fixtures, PAGE.name, "exec")
     with network(1, world="virtual") as net:

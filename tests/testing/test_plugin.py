@@ -1,4 +1,4 @@
-"""The plugin as strangers use it: in a directory of their own, chosen from outside, and killed."""
+"""The pytest plugin in a user's project: in its own directory, configured from outside, and killed."""
 
 from __future__ import annotations
 
@@ -79,7 +79,10 @@ def test_a_failed_wait_shows_the_state_once(pytester: pytest.Pytester) -> None:
 
 
 def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: pytest.FixtureRequest) -> None:
-    """Not even a paused one, and not while a forked child of pytest lives. The next run removes their files."""
+    """No node survives, even if it is paused or a forked child of pytest is still alive.
+
+    The next run removes their files.
+    """
     pytester.makepyfile(DIES)
     request.addfinalizer((pytester.path / "done").touch)
     run(pytester, "--pychain-world=real", "--capture=no", "-p", "no:faulthandler")

@@ -1,4 +1,4 @@
-"""A scripted peer at nodes of both runtimes."""
+"""A scripted peer connected to real and simulated nodes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = [in_both_runtimes, pytest.mark.usefixtures("_world")]
 
 @pytest.fixture
 def _world() -> None:
-    """Only the marker of the parameter counts."""
+    """Run each test in both runtimes. The parameter only contributes its marker."""
 
 
 def test_a_peer_serves_a_chain(pychain_network: Callable[..., Network]) -> None:
@@ -32,7 +32,7 @@ def test_a_peer_serves_a_chain(pychain_network: Callable[..., Network]) -> None:
         assert node.rpc.getconnectioncount() == 1
         peer.say("want", BLOCK, [blocks[0].hash])
         assert peer.until("block") == [blocks[0].raw]
-        with pytest.raises(WaitError, match=r"'txs' did not come within 0\.05 s; the node has said hello"):
+        with pytest.raises(WaitError, match=r"'txs'.* 0\.05 s.* hello"):
             peer.until("txs", timeout=0.05)
     net.wait(lambda: node.rpc.getconnectioncount() == 0)
 

@@ -1,4 +1,4 @@
-"""Fault schedules: what a file may say, and that both runtimes do it and hold what is expected."""
+"""Fault schedules: which files are valid, and that both runtimes execute them and check their expectations."""
 
 from __future__ import annotations
 
@@ -159,15 +159,18 @@ def test_an_expectation_that_fails() -> None:
         ("nodes = 2\nnode = 3", "line 2: node: Expected `array`"),
         ("nodes = 2\n[[at]]\ntime = '1s'\n[[at]]\ntime = '1 year'", "line 5: at[1].time: '1 year' is no time"),
         ("nodes = 2\n[[at]]\ntime = '1s'\nkill = [2]", "line 4: at[0].kill: there are nodes 0 to 1"),
-        ("nodes = 2\n\n[[at]]\nkill = [1]", "line 3: at[0]: a step has one of time, height, every"),
-        ("nodes = 2\n[[at]]\ntime = '1s'\nlag = { ms = -1 }", "line 4: at[0].lag: lag and jitter are 0 to 60,000 ms"),
+        ("nodes = 2\n\n[[at]]\nkill = [1]", "line 3: at[0]: a step needs exactly one of"),
+        (
+            "nodes = 2\n[[at]]\ntime = '1s'\nlag = { ms = -1 }",
+            "line 4: at[0].lag: lag and jitter must be 0 to 60,000 ms",
+        ),
         ("nodes = 2\ntopology = 'cube'", "line 2: topology: there is no topology 'cube'"),
         ("nodes = 2\n[expect]\nconverged_within = 'soon'", "line 3: expect.converged_within: 'soon' is no time"),
         ("nodes = ", "line 1 is not TOML: Invalid value; write NAME = "),
         ("nodes = 2\n[[node]]\nnode = 2", "line 3: node[0].node: there are nodes 0 to 1"),
-        ("nodes = 2\n[[node]]\nnode = 1\n[[node]]\nnode = 1", "line 5: node[1].node: has its settings above"),
-        ("nodes = 1\n[[node]]\nnode = 0\nshare = 0", "line 4: node[0].share: at least one node finds blocks"),
-        ("nodes = 1\n[[node]]\nnode = 0\nstrategy = 'selfish'", "line 4: node[0].strategy: at least one node has none"),
+        ("nodes = 2\n[[node]]\nnode = 1\n[[node]]\nnode = 1", "line 5: node[1].node: already has settings"),
+        ("nodes = 1\n[[node]]\nnode = 0\nshare = 0", "line 4: node[0].share: at least one node"),
+        ("nodes = 1\n[[node]]\nnode = 0\nstrategy = 'selfish'", "line 4: node[0].strategy: at least one node"),
     ],
 )
 def test_a_mistake_is_named_with_its_line(text: str, says: str) -> None:

@@ -1,4 +1,4 @@
-"""Programs that are not ours reach the nodes of either world over HTTP, at `node.url`."""
+"""Other programs reach real and simulated nodes over HTTP, at `node.url`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MakeNetwork = Callable[..., Network]
 
 @pytest.fixture
 def _world() -> None:
-    """Only the marker of the parameter counts."""
+    """Run each test in both runtimes. The parameter only contributes its marker."""
 
 
 def get(url: str | urllib.request.Request) -> Any:
@@ -95,7 +95,7 @@ def test_an_api_that_misbehaves(pychain_network: MakeNetwork) -> None:
 
 
 def test_faults_by_script(pychain_network: MakeNetwork) -> None:
-    """The next calls of one method fail as it was said; all others are answered."""
+    """The next calls of one method fail as configured, and all other calls succeed."""
     node = pychain_network(1)[0]
 
     def count(method: str = "getblockcount") -> Any:

@@ -1,4 +1,4 @@
-"""Accounts that several people hold, through the API of real and simulated nodes."""
+"""Multisig accounts, used through the API of real and simulated nodes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SECRET = bytes(range(32))
 
 @pytest.fixture
 def _world() -> None:
-    """Only the marker of the parameter counts."""
+    """Run each test in both runtimes. The parameter only contributes its marker."""
 
 
 def test_two_of_three_pay(pychain_network: MakeNetwork) -> None:
@@ -42,7 +42,7 @@ def test_two_of_three_pay(pychain_network: MakeNetwork) -> None:
 
 
 def vault(node: Node) -> SharedWallet:
-    """Alice with the secret, or Bob from block 4 on."""
+    """Alice can spend with the preimage, and Bob can spend from block 4 on."""
     alice, bob = node.wallet(0), node.wallet(1)
     ways = [
         Way(1, (alice.public_key,), digest=sha256(SECRET).digest()),

@@ -1,4 +1,4 @@
-"""The swap of two chains' coins, with its own tests."""
+"""Runs the tests of the atomic swap example."""
 
 from __future__ import annotations
 

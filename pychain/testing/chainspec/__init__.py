@@ -1,8 +1,11 @@
-"""The executable chain specification: every rule as named blocks, a fork diagram, and the answer a chain must give.
+"""The consensus conformance suite. Each case has named blocks, a fork diagram, and the answers that a node must give.
 
-    python -m pychain.testing.chainspec -- COMMAND      # holds any implementation to it, over JSON-RPC
+    python -m pychain.testing.chainspec -- COMMAND      # tests any implementation over JSON-RPC
 
-`limits` restates the bounds, `story` is the language, `cases` has all cases. `driver` says what a chain must be able to
-do, and `play` of `story` plays a case on it; `reference` is one over the specification, `rpc` one over HTTP. In the
-diagrams a chain grows to the right, `*` marks the tip in the end, and a code stands beside the block that earns it.
+`limits` defines the test network, `story` is the language of the cases, and `cases` lists them all. `driver` is the
+interface of a chain under test, which `reference` implements with the specification and `rpc` over HTTP. `story.play`
+runs a case on a driver.
+
+In the diagrams a chain grows to the right, `*` marks the final tip, and a rejection code is written next to the block
+that gets it.
 """

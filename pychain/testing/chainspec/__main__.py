@@ -1,4 +1,4 @@
-"""Holds an implementation to the chain specification: `python -m pychain.testing.chainspec --help`."""
+"""Runs the consensus conformance suite against an implementation: `python -m pychain.testing.chainspec --help`."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from pychain.testing.chainspec.running import Implementation, hold
 
 
 @click.command(context_settings={"max_content_width": 120})
-@click.option("--case", "patterns", multiple=True, metavar="PATTERN", help="Only these cases; may be repeated.")
-@click.option("--list", "listed", is_flag=True, help="Show the cases with their diagrams instead.")
-@click.option("--path", default="/rpc", show_default=True, help="Path of its JSON-RPC.")
-@click.option("--login", default="", metavar="USER:PASSWORD", help="Login for its JSON-RPC.")
+@click.option("--case", "patterns", multiple=True, metavar="PATTERN", help="Run only matching cases; repeatable.")
+@click.option("--list", "listed", is_flag=True, help="List the cases and their diagrams without running them.")
+@click.option("--path", default="/rpc", show_default=True, help="URL path of the node's JSON-RPC.")
+@click.option("--login", default="", metavar="USER:PASSWORD", help="Login for the node's JSON-RPC.")
 @click.option("--cookie", default="", metavar="FILE", help="A file with the login, such as {datadir}/.cookie.")
 @click.argument("command", nargs=-1)
 def main(patterns: tuple[str, ...], listed: bool, path: str, login: str, cookie: str, command: tuple[str, ...]) -> None:
-    """Start an implementation for each case, give it blocks by `submitblock`, and compare its answers and its tip.
+    """Test a node's consensus rules: start it for each case, submit blocks, and check its answers and its tip.
 
     \b
         python -m pychain.testing.chainspec --cookie {datadir}/.cookie -- \\

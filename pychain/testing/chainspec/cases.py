@@ -1,4 +1,4 @@
-"""All cases of the executable chain specification."""
+"""The list of all cases in the conformance suite."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Fork choice: branches, ties, reorganisations, invalid branches, and blocks that come before their parents."""
+"""Cases for fork choice: branches, ties, reorganisations, invalid branches, and blocks that arrive before their
+parents.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ CASES: list[Case] = []
 fork_case = partial(case, into=CASES)
 
 HARDER_BITS = 0x201FFFFF
-"""A fourth of the easy target: four times the work."""
+"""A quarter of the easy target, so a block has four times the work."""
 WORK = replace(NETWORK, start_time=GENESIS_TIME, retarget="bitcoin", retarget_params={"window": 4})
 LENGTH = replace(WORK, fork_choice="longest")
 
@@ -243,7 +245,7 @@ def side_branch_after_an_invalid_one(story: Story) -> None:
 def descendants_of_the_invalid(story: Story) -> None:
     """
     genesis -> b1 -> b2 (claims too much) -> b3 -> b4       bad-prevblk for b3; b4 has no parent here
-                  -> c2*                                    the ancestors of the invalid are fine
+                  -> c2*                                    the ancestors of an invalid block stay valid
     """
     b1 = story.grow("b1", story.genesis)
     b2 = story.block("b2", b1, claim=SUBSIDY + 1)
@@ -283,7 +285,7 @@ def known_block_again(story: Story) -> None:
 @fork_case()
 def child_before_its_parent(story: Story) -> None:
     """
-    genesis -> b1 -> b2*        b2 first: prev-blk-not-found, which is no verdict
+    genesis -> b1 -> b2*        b2 first: prev-blk-not-found, which is not a rejection
     """
     b1 = story.block("b1", story.genesis)
     b2 = story.block("b2", b1)
@@ -306,7 +308,7 @@ def family_in_reverse(story: Story) -> None:
 
 
 def _line(story: Story, prefix: str, length: int) -> list[Forged]:
-    """Blocks in a row on genesis, made and not sent."""
+    """Build a chain of `length` blocks on genesis, named `prefix` plus a number, without submitting them."""
     blocks = [story.genesis]
     for number in range(1, length + 1):
         blocks.append(story.block(f"{prefix}{number}", blocks[-1]))
@@ -344,7 +346,9 @@ def time_is_judged_by_the_branch(story: Story) -> None:
 
 
 def _fast_and_slow(story: Story) -> tuple[list[Forged], list[Forged]]:
-    """Two branches: five blocks of which two are four times as hard, and six easy ones."""
+    """Build two branches on genesis: five blocks, of which the last two have four times the work, and six easy
+    blocks.
+    """
     fast = [story.genesis]
     for number in range(1, 6):
         bits = HARDER_BITS if number >= 4 else None
@@ -387,7 +391,7 @@ def work_beats_length_when_it_comes_second(story: Story) -> None:
 def length_beats_work_where_the_spec_says_longest(story: Story) -> None:
     """
     genesis -> f1 f2 f3 F4 F5
-            -> s1 s2 s3 s4 s5 s6*           the same blocks as in the case before, on another genesis
+            -> s1 s2 s3 s4 s5 s6*           the blocks of the previous case, on another genesis
     """
     fast, slow = _fast_and_slow(story)
     for block in fast:

@@ -1,4 +1,4 @@
-"""Level 3: the ledger. Coinbase, sequences and balances, judged in block order on the parent's state."""
+"""Level 3 cases: the coinbase, sequence numbers and balances, checked in block order against the parent's state."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def subsidy_ends_after_64_halvings(story: Story) -> None:
 def chain_without_subsidy(story: Story) -> None:
     """
     genesis -> b1       claims one unit: bad-cb-amount
-            -> b2*      claims the fee alone
+            -> b2*      claims only the fee
     """
     pay = story.pay(ALICE, 0, BOB, 1, 3)
     story.is_rejected(story.block("b1", story.genesis, claim=1), "bad-cb-amount")
@@ -252,7 +252,7 @@ def replay_on_the_same_chain(story: Story) -> None:
 @ledger_case()
 def to_oneself(story: Story) -> None:
     """
-    genesis -> b1       more than one has: bad-tx-balance, though it would come back
+    genesis -> b1       more than the balance: bad-tx-balance, though it would come back
             -> b2*      all of it but the fee: only the fee moves
     """
     story.is_rejected(story.block("b1", story.genesis, [story.pay(BOB, 0, BOB, BOB_FUNDS + 1)]), "bad-tx-balance")

@@ -1,4 +1,4 @@
-"""The operator's hand: `invalidateblock` and `reconsiderblock`, as in Bitcoin Core."""
+"""Cases for `invalidateblock` and `reconsiderblock`, which work as in Bitcoin Core."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def losing_branch_invalidated(story: Story) -> None:
 def child_of_the_invalidated(story: Story) -> None:
     """
     genesis -> b1 -> b2         b1 invalidated: b2 is bad-prevblk
-            -> c1*              other children of genesis are welcome
+            -> c1*              other children of genesis are accepted
     """
     b1 = story.grow("b1", story.genesis)
     story.invalidate(b1, tip=story.genesis)
@@ -81,7 +81,7 @@ def child_of_the_invalidated(story: Story) -> None:
 @operator_case()
 def reconsidering_a_descendant(story: Story) -> None:
     """
-    genesis -> b1 -> b2 -> b3*      invalidate b2, reconsider b3: the judgement on its ancestor is forgotten too
+    genesis -> b1 -> b2 -> b3*      invalidate b2, reconsider b3: its ancestor's invalid flag is cleared too
     """
     b1 = story.grow("b1", story.genesis)
     b2 = story.grow("b2", b1)
@@ -118,7 +118,7 @@ def reconsidering_does_not_make_valid(story: Story) -> None:
 @operator_case()
 def reconsidering_does_not_verify(story: Story) -> None:
     """
-    genesis -> b1* -> b2 (signed by nobody)     bad-tx-signature, also after it was reconsidered
+    genesis -> b1* -> b2 (has bad signature)     bad-tx-signature, also after it was reconsidered
     """
     b1 = story.grow("b1", story.genesis)
     b2 = story.block("b2", b1, [story.pay(ALICE, 0, BOB, 1)[:-64] + bytes(64)])

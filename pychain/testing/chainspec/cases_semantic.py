@@ -1,4 +1,6 @@
-"""Level 2: proof of work, merkle root, coinbase place and bounds of transfers. One block alone shows them."""
+"""Level 2 cases, which need only the block itself: proof of work, merkle root, coinbase position and transfer
+limits.
+"""
 
 from __future__ import annotations
 
@@ -155,8 +157,8 @@ def header_over_a_mutated_tree(story: Story) -> None:
 @semantic_case()
 def coinbase_missing(story: Story) -> None:
     """
-    genesis -> b1       transfers alone: bad-cb-missing
-            -> b2       the coinbase stands second: bad-cb-missing
+    genesis -> b1       only transfers: bad-cb-missing
+            -> b2       the coinbase comes second: bad-cb-missing
                  -> b3  bad-prevblk
     """
     pay, reward = story.pay(ALICE, 0, BOB, 1), wire.coinbase(1, MINER, SUBSIDY)

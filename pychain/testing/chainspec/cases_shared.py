@@ -1,4 +1,4 @@
-"""Shared accounts: who can pay from them, and when."""
+"""Cases for multisig (shared) accounts: thresholds, spending paths, timelocks, hash locks and their activation."""
 
 from __future__ import annotations
 
@@ -43,7 +43,11 @@ def spend(
     memo: bytes = b"",
     bits: int | None = None,
 ) -> bytes:
-    """A payment to Carol. signers: by the number of the key that each signs for; bits: what the payment says of it."""
+    """Return a raw payment from a multisig account to Carol.
+
+    signers: maps the index of each key in the spending path to the signer that signs for it.
+    bits: overrides the bitmap that says which keys have signed.
+    """
     witness = 2 + SIGNATURE_BYTES * len(signers) + len(preimage)
     body = wire.shared_body(condition, way, witness, sequence, CAROL.key, amount, 1, memo)
     message = wire.shared_signing_message(story.network.genesis_hash, body)
@@ -55,7 +59,7 @@ def spend(
 @shared_case()
 def two_of_three_pay(story: Story) -> None:
     """
-    genesis -> b1       pays 1,000 to an account of which two of three dispose
+    genesis -> b1       pays 1,000 to a 2-of-3 multisig account
                  -> b2  Alice and Carol pay 100 from it, then Bob and Carol
                     -> b3*  the third payment spends what the second in the same block has left
     """
@@ -80,8 +84,8 @@ def exactly_the_needed_sign(story: Story) -> None:
     """
     genesis -> b1* -> one signature, or three: bad-tx-witness
                    -> two, of which one is for another key: bad-tx-signature
-                   -> a bit for a key that is not there: bad-tx-witness
-                   -> a way that is not there: bad-tx-witness
+                   -> a bit for a key that does not exist: bad-tx-witness
+                   -> a spending path that does not exist: bad-tx-witness
                    -> more than the account has: bad-tx-balance
     """
     account = wire.shared_account(TWO_OF_THREE)
@@ -103,8 +107,8 @@ def ways_open(story: Story) -> None:
     """
     genesis -> b1 -> Carol one block early: bad-txns-nonfinal
                   -> Bob before the time: bad-txns-nonfinal
-                  -> Bob with another secret: bad-tx-preimage; without one: bad-tx-witness
-                  -> b2         Bob with the secret
+                  -> Bob with a wrong preimage: bad-tx-preimage; without one: bad-tx-witness
+                  -> b2         Bob with the preimage
                        -> b3*   Carol, from block 3 on
     """
     account = wire.shared_account(VAULT)
@@ -139,8 +143,11 @@ def time_is_the_median_before_the_block(story: Story) -> None:
 
 @shared_case()
 def a_condition_has_bounds(story: Story) -> None:
-    """Each is a block on genesis that is invalid for good: no ways, a key twice, more needed than there are, too many
-    keys, an unknown lock, a hash that is cut off, and a memo that is too long."""
+    """Each block is on genesis and permanently invalid.
+
+    The faults are: no spending paths, a repeated key, a threshold above the number of keys, too many keys, an unknown
+    lock, a truncated hash, and a memo that is too long.
+    """
     keys = tuple([bytes((number,)) * 32 for number in range(1, 18)])
     wrong = {
         "no ways": wire.condition(),

@@ -1,4 +1,7 @@
-"""Level 2: signatures. ZIP-215 exactly, over the domain, the chain and every byte of the transfer."""
+"""Level 2 cases for signatures.
+
+They must follow ZIP-215 exactly, and cover the domain, the chain and every byte of the transfer.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +23,7 @@ _P = 2**255 - 19
 
 
 def _encoding(y: int, sign: int) -> bytes:
+    """Encode an Ed25519 point from its y coordinate and the sign bit of x, without reducing y."""
     return (y | sign << 255).to_bytes(32, "little")
 
 
@@ -40,11 +44,11 @@ SMALL_ORDER = [
     )
     for sign in signs
 ]
-"""All encodings, canonical or not, of the eight points of small order."""
+"""Return every encoding, canonical or not, of the eight points of small order."""
 
 
 def _is_point(y: int) -> bool:
-    """Whether x^2 = (y^2 - 1) / (d y^2 + 1) has a root modulo p (Euler's criterion; RFC 8032, 5.1)."""
+    """Return True if y belongs to a curve point: x^2 = (y^2 - 1) / (d y^2 + 1) has a root modulo p (RFC 8032, 5.1)."""
     d = -121665 * pow(121666, -1, _P)
     square = (y * y - 1) * pow(d * y * y + 1, -1, _P) % _P
     return pow(square, (_P - 1) // 2, _P) in (0, 1)
@@ -71,6 +75,7 @@ RFC_8032_KEYS = (
 
 
 def _resigned(transfer: bytes, signature: bytes) -> bytes:
+    """Return the raw transfer with its signature replaced."""
     return transfer[:-64] + signature
 
 
@@ -164,7 +169,7 @@ def small_order_keys_sign_anything(story: Story) -> None:
 
 
 def _unsigned(key: bytes, sequence: int, r: bytes, s: int) -> bytes:
-    """A transfer of nothing whose signature is R and S as given."""
+    """Return a raw transfer of amount 0 from `key` whose signature is the given R and S."""
     return wire.transfer_body(key, sequence, BOB.key, 0, 0) + r + s.to_bytes(32, "little")
 
 
@@ -185,7 +190,7 @@ def mixed_order_key(story: Story) -> None:
 
 
 def _signed_for_mixed_key(story: Story, key: bytes, scalar: bytes, sequence: int) -> bytes:
-    """Schnorr's equation solved with the key's large-order part: R = [r]B, S = r + k * scalar."""
+    """Return a transfer from `key`, signed with only the key's large-order part: R = [r]B, S = r + k * scalar."""
     body = wire.transfer_body(key, sequence, BOB.key, 0, 0)
     message = wire.signing_message(story.network.genesis_hash, body)
     r = bindings.crypto_core_ed25519_scalar_reduce(sha512(b"r" + message).digest())
@@ -211,7 +216,7 @@ def no_point_of_the_curve(story: Story) -> None:
 @signature_case()
 def recipient_that_is_no_point(story: Story) -> None:
     """
-    genesis -> b1*      alice pays 32 bytes that no key can be: consensus does not look
+    genesis -> b1*      alice pays 32 bytes that are not a valid key: consensus does not check this
     """
     story.grow("b1", story.genesis, [story.pay(ALICE, 0, NO_POINT, 5)])
     story.account(NO_POINT, 5, 0)

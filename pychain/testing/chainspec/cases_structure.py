@@ -1,4 +1,7 @@
-"""Level 1: bytes, counts and sizes. Bytes that are not a block say nothing about the block whose header they carry."""
+"""Level 1 cases: encodings, counts and sizes.
+
+A malformed message must not mark the block with its header as invalid.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ CASES: list[Case] = []
 structure_case = partial(case, into=CASES)
 
 BLOCK_OVERHEAD = 80 + 1 + COINBASE_BYTES + MIN_EXTRA_BYTES
-"""A block with the shortest coinbase and under 253 transactions, its transfers apart."""
+"""The size of a block without its transfers, if it has the shortest coinbase and fewer than 253 transactions."""
 
 
 @structure_case()
@@ -95,7 +98,7 @@ def no_transactions_at_all(story: Story) -> None:
 def transaction_of_a_later_type(story: Story) -> None:
     """
     genesis -> n1 -> n2 -> n3   a transaction of type 2, of type 255, none: needs-newer-version, all three
-            -> b1*              a block of today, though its branch has less work
+            -> b1*              a block under the current rules, though its branch has less work
     """
     reward = wire.coinbase(1, MINER, SUBSIDY)
     n1 = story.block("n1", story.genesis, transactions=[reward, wire.later(2, bytes(MIN_LATER_BYTES - 3))])
@@ -109,7 +112,7 @@ def transaction_of_a_later_type(story: Story) -> None:
 def later_type_beside_broken_rules(story: Story) -> None:
     """
     genesis -> n1, n2, n3       a later type with a transfer that nobody signed, without a coinbase, with a second one:
-                                needs-newer-version, as later versions may judge all that otherwise
+                                needs-newer-version, as later versions may have other rules for these
     """
     reward, later = wire.coinbase(1, MINER, SUBSIDY), wire.later(9, bytes(200))
     unsigned = wire.transfer_body(ALICE.key, 0, BOB.key, 1, 0) + bytes(64)
@@ -194,7 +197,7 @@ def good_block_padded_past_the_greatest_size(story: Story) -> None:
 def memo_at_its_longest(story: Story) -> None:
     """
     genesis -> b1*      memo of 512 bytes
-            -> b2       memo of 513 bytes: bad-tx-memo-length, and the block is invalid for good
+            -> b2       memo of 513 bytes: bad-tx-memo-length, and the block is permanently invalid
                  -> b3  bad-prevblk
     """
     b1 = story.block("b1", story.genesis, [story.pay(ALICE, 0, BOB, 1, memo=bytes(MAX_MEMO_BYTES))])
@@ -222,7 +225,7 @@ def extra_at_its_longest(story: Story) -> None:
 def extra_at_its_shortest(story: Story) -> None:
     """
     genesis -> b1*      extra of 32 bytes
-            -> b2, b3   extra of 31 and of no bytes, beside a transfer: bad-cb-length
+            -> b2, b3   extra of 31 and of no bytes, with a transfer: bad-cb-length
                  -> b4  on b2: bad-prevblk
     """
     pay = story.pay(ALICE, 0, BOB, 1)
@@ -259,7 +262,7 @@ def inner_node_as_a_coinbase(story: Story) -> None:
 
 
 def _block_whose_node_reads_as_coinbase(story: Story) -> Forged:
-    """Two transactions, their free bytes varied until their ids have a zero and an 18 in the right places."""
+    """Grind a block of two transactions until their concatenated txids parse as a coinbase (CVE-2017-12842)."""
     rewards = (wire.coinbase(1, MINER, SUBSIDY, n.to_bytes(MIN_EXTRA_BYTES, "little")) for n in count())
     pays = (story.pay(ALICE, 0, BOB, 1, memo=n.to_bytes(4, "little")) for n in count())
     reward = next(raw for raw in rewards if wire.sha256d(raw)[0] == 0)

@@ -1,4 +1,4 @@
-"""Level 3: time and bits. What a header must be after the headers before it."""
+"""Level 3 cases: the rules for a header's timestamp and difficulty bits, which depend on the headers before it."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def median_of_three(story: Story) -> None:
 def median_of_eleven(story: Story) -> None:
     """
     genesis -> b1 -> ... -> b12 -> old      b7's time, sixth of the last eleven: time-too-old
-                                -> late*    one second after it, though five later headers stand before
+                                -> late*    one second after it, though five of its ancestors have later times
     """
     tip = story.genesis
     for number in range(1, MEDIAN_SPAN + 2):
@@ -104,7 +104,7 @@ def median_forgets_the_twelfth(story: Story) -> None:
 def too_old_for_good(story: Story) -> None:
     """
     genesis -> b1 -> b2         time-too-old
-                       -> b3    its parent was never taken in
+                       -> b3    its parent was never accepted
     """
     b1 = story.grow("b1", story.genesis)
     b2 = story.block("b2", b1, time=b1.time)
@@ -116,7 +116,7 @@ def too_old_for_good(story: Story) -> None:
 def too_far_ahead(story: Story) -> None:
     """
     genesis -> b1*      max_future_s ahead of the clock
-            -> b2       one second further: time-too-new, which is no verdict for good
+            -> b2       one second further: time-too-new, which is not a permanent rejection
     """
     b2 = story.block("b2", story.genesis, time=CLOCK + MAX_FUTURE_S + 1)
     story.is_pending(b2, "time-too-new")
@@ -143,7 +143,7 @@ def too_early_and_later_accepted(story: Story) -> None:
 @time_case()
 def too_early_and_wrong(story: Story) -> None:
     """
-    genesis -> b1       too early, and signed by nobody: no matter what is seen first, in the end bad-tx-signature
+    genesis -> b1       too early, and with a bad signature: whichever is checked first, it ends as bad-tx-signature
     """
     unsigned = story.pay(ALICE, 0, BOB, 1)[:-64] + bytes(64)
     b1 = story.block("b1", story.genesis, [unsigned], time=CLOCK + MAX_FUTURE_S + 1)
@@ -169,7 +169,7 @@ def clock_behind_the_chain(story: Story) -> None:
 def bits_of_another_difficulty(story: Story) -> None:
     """
     genesis -> b1, b2       under `fixed`: harder and easier than genesis, bad-diffbits
-                  -> b3     its parent was never taken in
+                  -> b3     its parent was never accepted
     """
     b1 = story.block("b1", story.genesis, bits=0x203FFFFF)
     story.is_rejected(b1, "bad-diffbits")
@@ -207,7 +207,7 @@ def bitcoin_window(story: Story) -> None:
 @time_case(BITCOIN)
 def bitcoin_counts_one_interval_too_few(story: Story) -> None:
     """
-    genesis -> b1 -> b2 -> b3 -> b4*        blocks on the dot: 3 intervals measured against 4, target * 30 / 40
+    genesis -> b1 -> b2 -> b3 -> b4*        blocks exactly on schedule: 3 intervals measured against 4, target * 30 / 40
     """
     tip = story.genesis
     for number in range(1, 4):
@@ -242,7 +242,7 @@ def asert_half_life_late(story: Story) -> None:
 @time_case(ASERT)
 def asert_starts_any_time(story: Story) -> None:
     """
-    genesis -> b1 -> b2*        b1 comes 80,000 s after genesis, and owes nothing: b1 is the anchor
+    genesis -> b1 -> b2*        b1 comes 80,000 s after genesis, which has no effect because b1 is the anchor
     """
     b1 = story.grow("b1", story.genesis, time=GENESIS_TIME + 80_000)
     b2 = story.grow("b2", b1, bits=0x203FFFFF)

@@ -1,4 +1,4 @@
-"""Upgrades: rules that change at a height, whose block marks them."""
+"""Cases for hard forks: rules that change at an activation height, whose block must have the upgrade's mark."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ FIXED = replace(NETWORK, genesis_bits=0x203FFFFF, max_future_s=10)
 @upgrade_case(_with(NETWORK, SIZE))
 def the_first_block_under_new_rules_marks_them(story: Story) -> None:
     """
-    genesis -> b1 -> b2         no mark, as of miners who have not followed: bad-cb-mark
+    genesis -> b1 -> b2         no mark, as from a miner that has not upgraded: bad-cb-mark
                   -> b3         the mark in an extra that old nodes accept: bad-cb-mark
                   -> b4         the mark of another upgrade: needs-newer-version
                   -> b5*        the mark, and nothing else
@@ -57,7 +57,7 @@ def an_upgrade_at_block_1_has_no_mark(story: Story) -> None:
 def blocks_grow_from_a_height_on(story: Story) -> None:
     """
     genesis -> b1       over the old size: bad-blk-length
-            -> b2 -> b3*    as long, one block later
+            -> b2 -> b3*    the same size, one block later
     """
     pays = [
         story.pay(ALICE, sequence, BOB, 0, memo=bytes(MAX_MEMO_BYTES))

@@ -1,4 +1,4 @@
-"""The interface that a chain must implement for the executable chain specification to run on it."""
+"""The interface that a chain must implement to run the conformance suite."""
 
 from __future__ import annotations
 
@@ -9,8 +9,16 @@ from typing import Protocol
 
 @dataclass(frozen=True)
 class Verdict:
-    """accepted: kept, and not known to be invalid (a block of a losing branch may still prove so). rejected: for good,
-    or these bytes are. pending: not wrong, only too early. The code is the rule's, empty where all is well."""
+    """A chain's answer to a submitted block or transaction.
+
+    `state` is one of:
+
+    - `accepted`: stored and not known to be invalid. A block on a losing branch may still turn out to be invalid.
+    - `rejected`: the block, or at least these bytes for it, can never be valid.
+    - `pending`: it arrived too early and may be accepted later.
+
+    `code` is the code of the violated rule, or empty if the state is `accepted`.
+    """
 
     state: str
     code: str = ""
@@ -28,27 +36,33 @@ def pending(code: str) -> Verdict:
 
 
 class UnsupportedError(Exception):
-    """The chain under test cannot do what a case needs."""
+    """Raised when the chain under test lacks a feature that a case needs."""
 
 
 class ChainDriver(Protocol):
-    """A chain under test, made from a spec's TOML and a clock. An answer of None is not judged: the chain does not say.
-    What it cannot do raises `UnsupportedError`, and the case is left out."""
+    """A chain under test, created from a chain spec in TOML and a clock.
+
+    A method returns None if the chain gives no answer that can be checked. It raises UnsupportedError if the chain
+    lacks the feature, and the case is then skipped.
+    """
 
     def submit(self, raw: bytes) -> Verdict | None:
-        """Check a raw block at all levels and choose the tip again. A known block gets the same result as before."""
+        """Validate a raw block fully and update the tip.
+
+        A block that was already submitted gets the same verdict as before.
+        """
         ...
 
     def submit_transaction(self, raw: bytes) -> Verdict | None:
-        """Check a single transaction at levels 1 and 2, without its funds."""
+        """Check the structure and signatures of a single transaction (levels 1 and 2), but not the sender's funds."""
         ...
 
     def tip(self) -> bytes:
-        """Hash of the active tip."""
+        """Return the hash of the active tip."""
         ...
 
     def account(self, key: bytes) -> tuple[int, int] | None:
-        """(balance, next sequence) at the tip."""
+        """Return the account's (balance, next sequence) at the tip."""
         ...
 
     def set_clock(self, wall_s: int) -> None:
@@ -61,4 +75,4 @@ class ChainDriver(Protocol):
 
 
 DriverFactory = Callable[[str, int], ChainDriver]
-"""(chain spec as TOML, wall clock in Unix seconds) -> a fresh chain at genesis."""
+"""Creates a chain at its genesis block from a chain spec in TOML and the wall clock in Unix seconds."""

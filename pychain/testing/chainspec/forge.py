@@ -1,4 +1,4 @@
-"""Forging blocks, good and bad, byte by byte: a block is valid unless the caller asks for something else."""
+"""Builds valid and invalid blocks byte by byte. A block is valid unless the caller overrides a part of it."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.network import Network
 
 FEES = {1: slice(1 + 32 + 8 + 32 + 8, 1 + 32 + 8 + 32 + 8 + 8), 2: slice(3 + 8 + 32 + 8, 3 + 8 + 32 + 8 + 8)}
-"""Where in a transfer its fee is, by its type."""
+"""The position of the fee in a raw transfer, by the transfer's type byte."""
 MINER = b"\x4d" * 32
 
 
 @dataclass(frozen=True)
 class Forged:
-    """A block as it was made."""
+    """A block built for a case, with the name that it has in the diagram."""
 
     name: str
     header: bytes
@@ -36,11 +36,12 @@ class Forged:
         return wire.sha256d(self.header)
 
     def with_body(self, transactions: Sequence[bytes]) -> bytes:
-        """This header over other transactions."""
+        """Return a raw block with this block's header and different transactions."""
         return wire.block(self.header, transactions)
 
 
 def genesis(network: Network) -> Forged:
+    """Return the network's genesis block as a `Forged`."""
     raw = network.genesis
     return Forged("genesis", raw[:80], (raw[81:],), 0, network.genesis_time, network.genesis_bits)
 
@@ -62,11 +63,16 @@ def forge(
     root: bytes | None = None,
     solved: bool = True,
 ) -> Forged:
-    """A block on `parent`, its proof of work found.
+    """Build and mine a block on `parent` that contains `transfers`.
 
-    Without the keywords it is valid: one spacing after its parent, under its parent's bits, claiming exactly what is
-    due. `name` makes the coinbase, and with it the block, its own. `height` is what the coinbase names; `transactions`
-    replaces all, coinbase included; `root` is written into the header instead of the right one.
+    By default the block is valid. Its time is one block interval after its parent's, it has its parent's bits, and it
+    claims exactly the subsidy and fees.
+
+    name: is hashed into the coinbase, so that sibling blocks differ.
+    claim, height, extra: override the coinbase's amount, height and extra data.
+    transactions: replaces all transactions, including the coinbase.
+    root: overrides the merkle root in the header.
+    solved: if False, the header gets a nonce that fails the proof of work.
     """
     true_height = parent.height + 1
     time = parent.time + network.spacing_s if time is None else time
@@ -83,6 +89,6 @@ def forge(
 
 
 def marked(network: Network, height: int, extra: bytes) -> bytes:
-    """A coinbase's extra with the mark that is due at a height, if any."""
+    """Return the coinbase's `extra` data, prefixed with the upgrade mark if the block at `height` needs one."""
     mark = network.rules_at(height).mark
     return mark + extra.rjust(MAX_EXTRA_BYTES + 1 - len(mark), b"\0") if mark else extra

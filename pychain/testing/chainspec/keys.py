@@ -1,4 +1,4 @@
-"""Keys of the tests: deterministic Ed25519 signers, signing with PyNaCl."""
+"""Deterministic Ed25519 keys for the cases. They sign with PyNaCl, independently of the node."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pychain.testing.chainspec import wire
 
 
 class Signer:
-    """An account that can sign."""
+    """An Ed25519 key pair, derived from a 32-byte seed."""
 
     def __init__(self, seed: bytes) -> None:
         self._key = SigningKey(seed)
         self.seed = seed
         self.key: bytes = self._key.verify_key.encode()
-        """The public key, which is the account."""
+        """The public key, which identifies the account."""
 
     def sign(self, message: bytes) -> bytes:
         return self._key.sign(message).signature
@@ -25,18 +25,18 @@ class Signer:
     def transfer(
         self, genesis_hash: bytes, sequence: int, recipient: bytes, amount: int, fee: int = 0, memo: bytes = b""
     ) -> bytes:
-        """A raw signed transfer from this account."""
+        """Return a raw signed transfer from this account."""
         body = wire.transfer_body(self.key, sequence, recipient, amount, fee, memo)
         return body + self.sign(wire.signing_message(genesis_hash, body))
 
 
 @lru_cache(maxsize=256)
 def signer(name: str) -> Signer:
-    """The signer of a name, the same in every run."""
+    """Return the signer derived from `name`, which is the same in every run."""
     return Signer(sha256(b"pychain/tests/" + name.encode()).digest())
 
 
 @lru_cache(maxsize=16)
 def dev_signer(index: int) -> Signer:
-    """Funded key `index` (0 to 9) of the packaged network `dev`."""
+    """Return the signer for funded key `index` (0 to 9) of the packaged network `dev`."""
     return Signer(sha256(b"pychain/dev/" + str(index).encode()).digest())

@@ -1,4 +1,4 @@
-"""The network on which most cases play, and the sizes of what stands in its blocks."""
+"""The network that most cases use, its funded accounts, and the sizes of its transactions."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
 
 TRANSFER_BYTES = 1 + TRANSFER.size + SIGNATURE_BYTES
-"""A transfer without memo."""
+"""The size of a transfer without a memo."""
 COINBASE_BYTES = 1 + COINBASE.size
-"""A coinbase without extra."""
+"""The size of a coinbase without extra data."""
 SEQUENCE_LIMIT = U64_MAX
 """The one sequence that no transfer may have."""
 
@@ -39,4 +39,4 @@ NETWORK = Network(
     allocations=((ALICE.key, ALICE_FUNDS), (BOB.key, BOB_FUNDS)),
 )
 CLOCK = START_TIME + 100_000
-"""What the node's clock shows when a case begins."""
+"""The time on the node's clock when a case begins."""

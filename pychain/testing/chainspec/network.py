@@ -1,4 +1,4 @@
-"""Networks for cases: the specification's, with easy values, and as the TOML file that a chain under test is given."""
+"""The network parameters of a case, and their conversion to the TOML chain spec that the chain under test loads."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from pychain.consensus.specification.state import subsidy
 
 GENESIS_TIME = 1_700_000_000
 EASY_BITS = 0x207FFFFF
-"""Every second hash is a proof of work."""
+"""A target that every second hash meets."""
 
 
 @dataclass(frozen=True)
 class Network(specification.Network):
-    """The committed fields of a chain spec, with easy values for tests, and its name."""
+    """A network's name and consensus parameters, with defaults that suit tests."""
 
     hrp: str = "spc"
     spacing_s: int = 10
@@ -39,15 +39,15 @@ class Network(specification.Network):
     name: str = "story"
 
     def subsidy(self, height: int) -> int:
-        """The coins that block `height` creates."""
+        """Return the block subsidy at `height` in base units."""
         return subsidy(self, height)
 
     def toml(self) -> str:
-        """The network as a chain spec file."""
+        """Return the network as the text of a chain spec file."""
         return toml_text({"name": self.name, **_file_tables(self.committed()), **self._upgrades_table()})
 
     def _upgrades_table(self) -> dict[str, Any]:
-        """The upgrades as a spec file lists them."""
+        """Return the `[upgrades]` table of the chain spec file, or an empty dictionary if there are no upgrades."""
         tables: dict[str, Any] = {}
         for upgrade in self.upgrades:
             height = {"height": upgrade["height"]}
@@ -61,7 +61,7 @@ class Network(specification.Network):
 
 
 def toml_text(table: dict[str, Any], path: str = "") -> str:
-    """TOML of nested tables, arrays, strings, integers and booleans."""
+    """Serialise nested tables, arrays, strings, integers and booleans as TOML. `path` is the dotted name of `table`."""
     lines, rest = [], []
     for key, value in table.items():
         name = f"{path}.{_string(key)}" if path else _string(key)
@@ -75,7 +75,7 @@ def toml_text(table: dict[str, Any], path: str = "") -> str:
 
 
 def _file_tables(committed: dict[str, Any]) -> dict[str, Any]:
-    """The committed fields as a spec file lays them out: allocations stand under genesis."""
+    """Rearrange the consensus parameters as in a chain spec file, where `allocations` belongs under `genesis`."""
     tables = dict(committed)
     tables["genesis"] = {**tables["genesis"], "allocations": tables.pop("allocations")}
     return tables
@@ -88,5 +88,5 @@ def _scalar(value: object) -> str:
 
 
 def _string(value: str) -> str:
-    """A TOML basic string: JSON's escapes are TOML's too, and TOML wants DEL escaped as well."""
+    """Quote a TOML basic string. TOML has the same escapes as JSON, but also requires DEL to be escaped."""
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

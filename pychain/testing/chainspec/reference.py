@@ -1,5 +1,6 @@
-"""The specification (`pychain.consensus.specification`) as a `ChainDriver`, with which every other chain is
-compared."""
+"""A `ChainDriver` over `pychain.consensus.specification`, the reference with which other implementations are
+compared.
+"""
 
 from __future__ import annotations
 
@@ -42,15 +43,16 @@ class ReferenceChain:
     # --- beyond a driver
 
     def accounts(self) -> dict[bytes, tuple[int, int]]:
-        """All accounts that are not absent, as `account` tells each."""
+        """Return the (balance, next sequence) of every account that exists at the tip, by public key."""
         return {key: (account.balance, account.sequence) for key, account in self.state().accounts.items()}
 
     def state(self) -> State:
-        """All accounts and rewards at the tip."""
+        """Return the accounts and block rewards at the tip."""
         return self.specification.state()
 
 
 def _verdict(code: str | None) -> Verdict:
+    """Convert the specification's rule code, or None for success, to a verdict."""
     if code is None:
         return ACCEPTED
     return pending(code) if code in TOO_EARLY else rejected(code)

@@ -1,7 +1,7 @@
-"""Any implementation as a `ChainDriver`, by JSON-RPC over HTTP.
+"""A `ChainDriver` for any implementation that has JSON-RPC over HTTP.
 
-`submitblock` and `getbestblockhash` are all that it must have, with the answers of BIP 22. What more it has is used:
-`getaccount`, `invalidateblock`, `reconsiderblock` and `setmocktime`.
+The implementation needs only `getbestblockhash`, and `submitblock` with the results of BIP 22. `getaccount`,
+`invalidateblock`, `reconsiderblock` and `setmocktime` are used if it has them.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ class RefusedError(Exception):
 
 
 class RpcChain:
-    """One node at the genesis of a network. has_clock: whether its clock can be set."""
+    """Drives one node, which must be at its genesis block, over JSON-RPC."""
 
     def __init__(self, url: str, login: str, hrp: str) -> None:
-        """login: `user:password`, empty for none. hrp: of the network's addresses."""
+        """Prepare the connection. `login` is `user:password` or empty, and `hrp` is the network's address prefix."""
         parts = urlsplit(url)
         self._path = parts.path or "/"
         self._connection = HTTPConnection(parts.hostname or "", parts.port, timeout=TIMEOUT_S)
@@ -44,10 +44,16 @@ class RpcChain:
             self._headers["Authorization"] = "Basic " + base64.b64encode(login.encode()).decode()
         self._hrp = hrp
         self._verdicts: dict[bytes, Verdict] = {}
-        """The first that each block got, by its bytes, and rejections by its hash."""
+        """Earlier verdicts, for resubmitted blocks.
+
+        Acceptances are keyed by the block's bytes, and rejections by its hash.
+        """
 
     def call(self, method: str, *params: Any) -> Any:
-        """The result of a method. RefusedError for an error, OSError for no answer."""
+        """Call a JSON-RPC method and return its result.
+
+        Raises RefusedError for an error response, and OSError for no response.
+        """
         body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
         try:
             self._connection.request("POST", self._path, body, self._headers)
@@ -70,13 +76,15 @@ class RpcChain:
     # --- the driver
 
     def submit(self, raw: bytes) -> Verdict | None:
+        """Submit a block and convert the BIP 22 result to a verdict. Returns None if the result cannot be checked."""
         block_hash = sha256d(raw[:80])
         try:
             answer = self.call("submitblock", raw.hex())
         except RefusedError as error:
             if error.code == METHOD_NOT_FOUND:
                 raise
-            return None  # bytes that are no block at all: each implementation has its own words for that
+            return None  # the bytes do not decode, and implementations report that in different ways
+        # A `duplicate` result does not repeat the original verdict, so use the remembered one.
         if answer in KNOWN:
             return self._verdicts.get(raw)
         if answer == "duplicate-invalid":
@@ -88,7 +96,7 @@ class RpcChain:
         return verdict
 
     def submit_transaction(self, raw: bytes) -> Verdict | None:
-        """Not asked: a node checks the funds as well."""
+        """Return None without asking the node, because a node would check the sender's funds too."""
         return None
 
     def tip(self) -> bytes:
@@ -111,6 +119,7 @@ class RpcChain:
         self._needed("reconsiderblock", shown(block_hash))
 
     def _needed(self, method: str, *params: Any) -> None:
+        """Call a method that the case cannot do without. Raises UnsupportedError if the node returns an error."""
         try:
             self.call(method, *params)
         except RefusedError as error:

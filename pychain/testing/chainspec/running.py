@@ -1,4 +1,4 @@
-"""Starts an implementation for each case, and plays the case on it over JSON-RPC."""
+"""Starts the implementation under test once for each case, and runs the case on it over JSON-RPC."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from pychain.testing.chainspec.rpc import RefusedError, RpcChain
 from pychain.testing.chainspec.story import Case, Story, WrongAnswerError, play
 
 START_S = 60.0
-"""Time for an implementation to answer."""
+"""The timeout for the implementation's start."""
 STOP_S = 30.0
 SETTLE_S = 5.0
-"""Time for a tip to change after `submitblock` has answered."""
+"""How long the tip may take to change after `submitblock` has returned."""
 POLL_S = 0.02
 DEVELOPMENT = "\n[node]\ndev = true\n"
-"""Advice to the node, no rule: it lets `pychain` set its clock."""
+"""Appended to the chain spec so that `pychain` allows `setmocktime`. It is not a consensus rule."""
 
 
 class Outcome(NamedTuple):
-    """The result of a case, and the reason."""
+    """The result of one case, with the reason if it failed or was skipped."""
 
     case: str
     result: Literal["ok", "FAILED", "left out"]
@@ -34,8 +34,14 @@ class Outcome(NamedTuple):
 
 
 class Implementation(NamedTuple):
-    """How to start it. command: `{spec}`, `{port}` and `{datadir}` stand for the network's file, a free port for its
-    JSON-RPC, and an empty directory. path: of its JSON-RPC. login: `user:password`; cookie: a file with that."""
+    """How to start and reach the implementation under test.
+
+    command: its command line. `{spec}`, `{port}` and `{datadir}` are replaced by the chain spec file, a free port for
+        JSON-RPC, and an empty directory.
+    path: the URL path of its JSON-RPC.
+    login: its `user:password`.
+    cookie: the path of a file that contains `user:password`, used instead of `login`.
+    """
 
     command: Sequence[str]
     path: str = "/rpc"
@@ -44,7 +50,7 @@ class Implementation(NamedTuple):
 
 
 def hold(implementation: Implementation, case: Case) -> Outcome:
-    """Play a case on an implementation that is started for it."""
+    """Start the implementation in a temporary directory, run one case on it, stop it, and return the outcome."""
     story = case.make()
     with tempfile.TemporaryDirectory(prefix="chainspec-") as directory:
         spec, datadir = Path(directory, "network.toml"), Path(directory, "data")
@@ -68,12 +74,13 @@ def hold(implementation: Implementation, case: Case) -> Outcome:
             except OSError as error:
                 output.seek(0)
                 said = output.read().decode("utf-8", "replace").strip().rpartition("\n")[2]
-                return Outcome(case.name, "FAILED", f"{error}; it said last: {said or 'nothing'}")
+                return Outcome(case.name, "FAILED", f"{error}; its last output: {said or 'nothing'}")
             finally:
                 _stop(process)
 
 
 def _filled(word: str, names: dict[str, str]) -> str:
+    """Replace each `{name}` in `word` with its value from `names`."""
     for name, value in names.items():
         word = word.replace(f"{{{name}}}", value)
     return word
@@ -82,7 +89,10 @@ def _filled(word: str, names: dict[str, str]) -> str:
 def _ready(
     implementation: Implementation, story: Story, names: dict[str, str], process: subprocess.Popen[bytes]
 ) -> RpcChain:
-    """The implementation once it answers. OSError if it does not in time, or has ended."""
+    """Wait until the implementation answers JSON-RPC, and return its driver.
+
+    Raises OSError if it exits or times out.
+    """
     give_up = time.monotonic() + START_S
     url = f"http://127.0.0.1:{names['port']}{implementation.path}"
     cookie = Path(_filled(implementation.cookie, names)) if implementation.cookie else None
@@ -102,6 +112,8 @@ def _ready(
 
 
 def _played(case: Case, story: Story, chain: RpcChain) -> Outcome:
+    """Run the case's steps on a started implementation, and return whether it passed, failed or was skipped."""
+
     def started(_: str, wall_s: int) -> RpcChain:
         if story.needs_clock:
             chain.set_clock(wall_s)
@@ -119,7 +131,10 @@ def _played(case: Case, story: Story, chain: RpcChain) -> Outcome:
 
 
 def _settled(chain: ChainDriver, expected: bytes) -> bytes:
-    """The tip, once it is the expected one or time is up: a block that a node has kept for later takes a moment."""
+    """Poll the tip until it equals `expected` or SETTLE_S has passed, and return it.
+
+    A node may connect stored blocks asynchronously.
+    """
     give_up = time.monotonic() + SETTLE_S
     while (tip := chain.tip()) != expected and time.monotonic() < give_up:
         time.sleep(POLL_S)
@@ -127,6 +142,7 @@ def _settled(chain: ChainDriver, expected: bytes) -> bytes:
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:
+    """Stop the process with SIGTERM, and kill it if it has not exited after STOP_S."""
     process.send_signal(signal.SIGTERM)
     try:
         process.wait(STOP_S)

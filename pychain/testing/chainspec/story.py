@@ -1,7 +1,7 @@
-"""The language of the cases: a story forges named blocks and states, step by step, what a chain must answer.
+"""The language of the cases. A `Story` builds named blocks and lists, step by step, what a chain must answer.
 
-A story does not depend on the chain it is played on. Its blocks come from `forge`, which shares no code with the node,
-and its steps are data that `play` puts to any `ChainDriver`.
+A story does not depend on the chain under test. Its blocks come from `forge`, which shares no code with the node, and
+its steps are data that `play` runs on any `ChainDriver`.
 """
 
 from __future__ import annotations
@@ -24,9 +24,10 @@ Answer = Callable[[ChainDriver], Any]
 
 @dataclass(frozen=True)
 class Step:
-    """One question to the chain: the answer that it must give, and the tip that it must have afterwards.
+    """One call to the chain under test, with the expected answer and the expected tip afterwards.
 
-    allowed: the correct answers; empty if the step has no answer. tip: None if it may or may not have moved.
+    allowed: the correct answers, or empty if the answer is not checked.
+    tip: the expected tip, or None if it is not checked.
     """
 
     text: str
@@ -36,13 +37,13 @@ class Step:
 
 
 class Story:
-    """Blocks and steps of one case."""
+    """Collects the blocks and steps of one case. Its methods only record steps, and `play` runs them later."""
 
     def __init__(self, network: Network = NETWORK, clock: int = CLOCK) -> None:
         self.network = network
         self.clock_at_start = clock
         self.genesis = replace(genesis(network), time=max(network.genesis_time, network.start_time - network.spacing_s))
-        """Genesis, its time moved up so that block 1 follows at start_time."""
+        """The genesis block, with its `time` field adjusted so that block 1 gets `start_time` by default."""
         self.steps: list[Step] = []
         self._tip = self.genesis
         self._names: dict[bytes, str] = {self.genesis.hash: "genesis"}
@@ -50,7 +51,10 @@ class Story:
     # --- making
 
     def block(self, name: str, on: Forged, transfers: Sequence[bytes] = (), **unusual: Any) -> Forged:
-        """A block that is valid except for `unusual` (see `forge`). It is made, not submitted."""
+        """Build a block on the parent `on`, without submitting it.
+
+        It is valid unless `unusual` overrides a part of it (see `forge`).
+        """
         made = forge(self.network, name, on, transfers, **unusual)
         assert made.hash not in self._names, f"{name} is the same block as {self._names[made.hash]}"
         self._names[made.hash] = name
@@ -59,71 +63,82 @@ class Story:
     def pay(
         self, sender: Signer, sequence: int, recipient: Signer | bytes, amount: int, fee: int = 0, memo: bytes = b""
     ) -> bytes:
-        """A signed transfer."""
+        """Return a raw signed transfer for this story's network."""
         to = recipient if isinstance(recipient, bytes) else recipient.key
         return sender.transfer(self.network.genesis_hash, sequence, to, amount, fee, memo)
 
-    # --- telling: blocks
+    # --- steps that submit blocks
 
     def grow(self, name: str, on: Forged, transfers: Sequence[bytes] = (), **unusual: Any) -> Forged:
-        """A new block that becomes the tip."""
+        """Build a block, submit it, and expect it to become the tip. Returns the block."""
         made = self.block(name, on, transfers, **unusual)
         self.becomes_tip(made)
         return made
 
     def branch(self, name: str, on: Forged, transfers: Sequence[bytes] = (), **unusual: Any) -> Forged:
-        """A new block that is kept, but does not become the tip."""
+        """Build a block, submit it, and expect it to be accepted without changing the tip. Returns the block."""
         made = self.block(name, on, transfers, **unusual)
         self.is_kept(made)
         return made
 
     def becomes_tip(self, block: Forged) -> None:
-        """Accepted, and the new tip."""
+        """Submit the block and expect it to be accepted as the new tip."""
         self._tip = block
         self._submit(block, block.raw, ACCEPTED)
 
     def arrives(self, block: Forged) -> None:
-        """Accepted; the driver may connect blocks that waited for it at once or later, so the tip is not checked."""
+        """Submit the block and expect it to be accepted.
+
+        The tip is not checked, because a chain may connect waiting descendants now or later.
+        """
         self._submit(block, block.raw, ACCEPTED)
         self.steps[-1] = replace(self.steps[-1], tip=None)
 
     def is_kept(self, block: Forged) -> None:
-        """Accepted, but the tip stays."""
+        """Submit the block and expect it to be accepted without changing the tip."""
         self._submit(block, block.raw, ACCEPTED)
 
     def is_rejected(self, block: Forged, code: str, *, raw: bytes | None = None) -> None:
-        """Rejected with this code, the tip stays; `raw`: other bytes to send than the block's own."""
+        """Submit the block, or `raw` in its place, and expect a rejection with `code` and an unchanged tip."""
         self._submit(block, block.raw if raw is None else raw, rejected(code))
 
     def is_pending(self, block: Forged, code: str) -> None:
+        """Submit the block and expect it to be deferred with `code`, with an unchanged tip."""
         self._submit(block, block.raw, pending(code))
 
     def stays_out(self, block: Forged, *codes: str, pending_as: str = "prev-blk-not-found") -> None:
-        """Not accepted: rejected with one of these codes or pending, depending on what the chain checks first."""
+        """Submit the block and expect either a rejection with one of `codes` or a deferral with `pending_as`, depending
+        on what the chain checks first.
+        """
         self._submit(block, block.raw, pending(pending_as), *[rejected(code) for code in codes])
 
-    # --- telling: the rest
+    # --- other steps
 
     def transaction(self, raw: bytes, code: str | None) -> None:
-        """A transaction outside a block is valid, or rejected with this code."""
+        """Submit a single transaction and expect a rejection with `code`, or acceptance if `code` is None."""
         verdict = ACCEPTED if code is None else rejected(code)
         self._step(f"a lone transaction of {len(raw)} bytes", lambda chain: chain.submit_transaction(raw), verdict)
 
     def account(self, key: Signer | bytes, balance: int, sequence: int) -> None:
-        """The balance of an account at the tip, and its next sequence."""
+        """Expect the account to have this balance and next sequence number at the tip."""
         raw = key if isinstance(key, bytes) else key.key
         self._step(f"account {raw.hex()[:8]}", lambda chain: chain.account(raw), (balance, sequence))
 
     def clock(self, wall_s: int) -> None:
-        """The node's clock moves; the next submission shows the effect on pending blocks."""
+        """Set the node's clock.
+
+        The tip is not checked, because the effect on pending blocks shows only at the next submission.
+        """
         step = Step(f"{CLOCK_SHOWS} {wall_s}", lambda chain: chain.set_clock(wall_s), (), None)
         self.steps.append(step)
 
     def invalidate(self, block: Forged, *, tip: Forged) -> None:
+        """Invalidate the block, as `invalidateblock` does, and expect `tip` to be the tip afterwards."""
         self._tip = tip
         self._step(f"invalidate {block.name}", lambda chain: chain.invalidate(block.hash))
 
     def reconsider(self, block: Forged, *, tip: Forged) -> None:
+        """Undo the block's invalidation, as `reconsiderblock` does, and expect `tip` to be the tip afterwards."""
         self._tip = tip
         self._step(f"reconsider {block.name}", lambda chain: chain.reconsider(block.hash))
 
@@ -135,15 +150,16 @@ class Story:
 
     @property
     def needs_clock(self) -> bool:
-        """Whether the chain's clock must show what the case says, or just any later time."""
+        """True if the case depends on the exact time of the chain's clock. Otherwise any later time will do."""
         early = pending("time-too-new")
         return any(early in step.allowed or step.text.startswith(CLOCK_SHOWS) for step in self.steps)
 
     def name_of(self, block_hash: bytes) -> str:
+        """Return the block's name in this story, or its hash in hex if it has none."""
         return self._names.get(block_hash, block_hash[::-1].hex())
 
     def codes(self) -> set[str]:
-        """The rule codes that steps require, without alternatives."""
+        """Return the rule codes that the story expects in steps that allow only one answer."""
         verdicts = [step.allowed[0] for step in self.steps if len(step.allowed) == 1]
         return {verdict.code for verdict in verdicts if isinstance(verdict, Verdict) and verdict.code}
 
@@ -153,7 +169,7 @@ Tell = Callable[[Story], None]
 
 @dataclass(frozen=True)
 class Case:
-    """A case: its name, its fork diagram, and its story on a network."""
+    """A conformance case: its name, its fork diagram, and a function that builds its story."""
 
     name: str
     diagram: str
@@ -173,6 +189,7 @@ def case(network: Network = NETWORK, *, clock: int = CLOCK, into: list[Case]) ->
 
 
 def _told(tell: Tell, network: Network, clock: int) -> Story:
+    """Create a story on `network`, let the case function `tell` add its steps, and return it."""
     story = Story(network, clock)
     tell(story)
     return story
@@ -182,12 +199,14 @@ TipOf = Callable[[ChainDriver, bytes], bytes]
 
 
 class WrongAnswerError(AssertionError):
-    """A chain did not give the answer, or have the tip, that the specification demands."""
+    """Raised when a chain's answer or tip differs from what the specification requires."""
 
 
 def play(story: Story, make_driver: DriverFactory, tip_of: TipOf = lambda chain, _: chain.tip()) -> None:
-    """Play a story on a chain. WrongAnswerError at the first wrong answer. tip_of: asks for the tip, and gets the
-    expected one, for chains that need time to get there."""
+    """Run a story's steps on a new chain. Raises WrongAnswerError at the first wrong answer or tip.
+
+    tip_of: returns the chain's tip. It also receives the expected tip, so that it can wait for a chain that needs time.
+    """
     chain = make_driver(story.network.toml(), story.clock_at_start)
     if chain.tip() != story.genesis.hash:
         raise WrongAnswerError("the chain begins with another genesis block")

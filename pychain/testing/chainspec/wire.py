@@ -1,7 +1,7 @@
-"""Bytes of headers, transactions and blocks, written by the layouts of `pychain.consensus.specification`.
+"""Serialises headers, transactions and blocks with the layouts of `pychain.consensus.specification`.
 
-The executable chain specification makes all its blocks with it, so a case holds if the specification and the chain
-under test read the same in them. Nothing of the node is imported.
+The conformance suite builds all its blocks here, so a case passes only if the chain under test reads these bytes as the
+specification does. None of the node's code is imported.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from pychain.consensus.specification.transactions import signing_message as sign
 
 
 def shown(digest: bytes) -> str:
-    """A hash as people read it."""
+    """Return a hash in display order: its bytes reversed, in hex."""
     return digest[::-1].hex()
 
 
 def transfer_body(sender: bytes, sequence: int, recipient: bytes, amount: int, fee: int, memo: bytes = b"") -> bytes:
-    """A transfer without its signature."""
+    """Serialise a transfer without its signature."""
     return b"\x01" + TRANSFER.pack(sender, sequence, recipient, amount, fee, len(memo)) + memo
 
 
@@ -34,7 +34,7 @@ def coinbase(height: int, recipient: bytes, amount: int, extra: bytes = bytes(32
 
 
 def condition(*ways: Way, salt: int = 0) -> bytes:
-    """The bytes of a condition."""
+    """Serialise the spending condition of a multisig account from its spending paths."""
     parts = [bytes((salt, len(ways)))]
     for way in ways:
         lock = LOCK.pack(way.lock, way.until, bool(way.digest))
@@ -43,6 +43,7 @@ def condition(*ways: Way, salt: int = 0) -> bytes:
 
 
 def shared_account(raw_condition: bytes) -> bytes:
+    """Return the 32-byte account id of a serialised spending condition."""
     return sha256d(b"pychain/condition/v1" + raw_condition)
 
 
@@ -56,13 +57,16 @@ def shared_body(
     fee: int = 0,
     memo: bytes = b"",
 ) -> bytes:
-    """A payment from a shared account, up to the way that is taken; `witness`: how many bytes follow."""
+    """Serialise a payment from a multisig account, up to and including the index of its spending path (`way`).
+
+    witness: the length of the signatures and preimage that the caller will append.
+    """
     rest = SHARED.pack(sequence, recipient, amount, fee, len(memo)) + memo + raw_condition + bytes((way,))
     return b"\x02" + LATER.pack(len(rest) + witness) + rest
 
 
 def later(kind: int, rest: bytes) -> bytes:
-    """A transaction of a later version."""
+    """Serialise a transaction of a future type `kind`, with `rest` as its length-prefixed body."""
     return bytes((kind,)) + LATER.pack(len(rest)) + rest
 
 
@@ -75,16 +79,19 @@ def block(raw_header: bytes, transactions: Sequence[bytes]) -> bytes:
 
 
 def root_of(transactions: Sequence[bytes]) -> bytes:
-    """The merkle root over the ids of raw transactions."""
+    """Return the merkle root of the txids of raw transactions."""
     return merkle_root([sha256d(transaction) for transaction in transactions])
 
 
 def meets(raw_header: bytes, target: int) -> bool:
+    """Return True if the header's hash is at most `target`."""
     return int.from_bytes(sha256d(raw_header), "little") <= target
 
 
 def solve(version: int, prev_hash: bytes, root: bytes, time: int, bits: int, *, wanted: bool = True) -> bytes:
-    """The header with the first nonce that proves work for `bits` (or the first that does not)."""
+    """Return the header with the first nonce that meets the target of `bits`, or the first that misses it if `wanted`
+    is False.
+    """
     target = target_of(bits)
     attempts = (header(version, prev_hash, root, time, bits, nonce) for nonce in count())
     return next(attempt for attempt in attempts if meets(attempt, target) is wanted)

@@ -1,5 +1,5 @@
-"""The network view: one page that shows a whole network, live or as a recording.
+"""The network view, a web page that shows a whole network live or from a recording.
 
-`recording` is what has happened in a network, as data; `simulated` and `devnet` make one of a simulation and of real
-nodes. `site` serves it with the page in `static`; `document` packs both into one HTML file.
+`recording` holds a network's events as data. `simulated` records a simulation, and `devnet` records real nodes. `site`
+serves a recording with the page in `static`, and `document` packs both into one HTML file.
 """

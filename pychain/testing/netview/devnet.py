@@ -1,7 +1,7 @@
 """Records a devnet from its nodes' event streams.
 
-The links are encrypted, so who told whom follows from the order: a node has a block from the neighbour that had it
-first.
+The links are encrypted, so the path of a block or transfer is inferred: a node is assumed to have received it from the
+neighbour that had it first.
 """
 
 from __future__ import annotations
@@ -31,15 +31,15 @@ from pychain.testing.netview.recording import (
 )
 
 LOOK_S = 0.5
-"""Between two looks at the links, at which nodes run, and at their traffic."""
+"""The interval for polling the links, the nodes' processes and their traffic counters."""
 MAX_FOLLOWED = 5_000
-"""Blocks and transfers whose way is remembered: what is older has long reached all nodes."""
+"""The most blocks and transfers whose propagation is tracked. Older ones have long since reached all nodes."""
 MAX_ANCESTORS = 50
-"""Headers read to join an unknown tip to the known blocks."""
+"""The most blocks fetched to connect an unknown tip to the recorded blocks."""
 
 
 class DevnetRecorder:
-    """Follows the devnet in a directory, whichever process has started it."""
+    """Records the devnet in a directory, whichever process started it."""
 
     def __init__(self, directory: Path, spec: ChainSpec, recording: Recording) -> None:
         self._devnet = Devnet.attach(directory, spec)
@@ -49,7 +49,7 @@ class DevnetRecorder:
         self._links: dict[tuple[int, int], LinkState] = {}
         self._states: dict[int, NodeState] = {}
         self._seen: dict[str, dict[int, float]] = {}
-        """When each node had a block or transfer."""
+        """The time at which each node first had a block or transfer, by hash and node index."""
         self._sent: dict[int, int] = {}
         self._bytes = 0
 
@@ -58,7 +58,7 @@ class DevnetRecorder:
         return rounded(time.monotonic() - self._begun)
 
     async def run(self) -> None:
-        """Record until cancelled, or until the devnet is gone."""
+        """Record until the task is cancelled or the devnet is stopped."""
         for node in self._devnet.nodes:
             self._recording.add(NodeAdded(self._now_s, f"node{node.index}", node.api))
         try:
@@ -74,6 +74,7 @@ class DevnetRecorder:
     # --- one node
 
     async def _listen(self, node: DevnetNode) -> None:
+        """Record a node's events until cancelled, reconnecting whenever the node comes back."""
         while True:
             if node.is_awake:
                 with suppress(ClientError):  # it has ended, or is being restarted
@@ -81,6 +82,7 @@ class DevnetRecorder:
             await asyncio.sleep(LOOK_S)
 
     async def _follow(self, index: int, client: Client) -> None:
+        """Record a node's current tip, and then its new tips and accepted transfers until its event stream ends."""
         await self._tip(index, client, (await client.chain_info()).bestblockhash, 0)
         async for kind, data in client.events("tip", "tx"):
             if kind == "tip":
@@ -89,6 +91,7 @@ class DevnetRecorder:
                 self._arrived(index, data["txid"], None)
 
     async def _tip(self, index: int, client: Client, block_hash: str, left: int) -> None:
+        """Record that node `index` has a new tip, for which it disconnected `left` blocks."""
         if not self._recording.knows(block_hash):
             await self._learn(index, client, block_hash)
         number = self._recording.block(self._now_s, block_hash, 0, "")
@@ -96,7 +99,10 @@ class DevnetRecorder:
         self._recording.add(TipChanged(self._now_s, index, number, left))
 
     async def _learn(self, index: int, client: Client, block_hash: str) -> None:
-        """Add a block, after those of its ancestors that are not known. Its finder had it before all others."""
+        """Fetch and record a block and its unknown ancestors, oldest first.
+
+        Each block's miner is recorded as the first node that had it.
+        """
         blocks: list[dict[str, Any]] = []
         wanted: str | None = block_hash
         while wanted is not None and not self._recording.knows(wanted) and len(blocks) < MAX_ANCESTORS:
@@ -111,7 +117,11 @@ class DevnetRecorder:
             self._arrived(finder, block["hash"], None)
 
     def _arrived(self, index: int, what: str, block: int | None) -> None:
-        """A node has a block, or a transfer."""
+        """Note that node `index` has the block or transfer with hash `what`, and record a hop from the neighbour that
+        had it first.
+
+        block: the block's number in the recording, or None for a transfer.
+        """
         seen = self._seen.get(what)
         if seen is None:
             seen = self._seen[what] = {}
@@ -126,9 +136,13 @@ class DevnetRecorder:
                 self._recording.add(Carried(self._now_s, since_s, source, index, block))
                 return
 
-    # --- what no event tells
+    # --- state that has no events and must be polled
 
     async def _look(self) -> None:
+        """Poll and record the links, the nodes' states and the traffic.
+
+        Raises DevnetError when the devnet is stopped.
+        """
         while True:
             record = await self._devnet.refresh()
             if record.relay is None:
@@ -145,6 +159,7 @@ class DevnetRecorder:
             await asyncio.sleep(LOOK_S)
 
     def _note_state(self, node: DevnetNode) -> None:
+        """Record whether the node is running, paused or down, if that has changed."""
         paused = node.process.identity.is_paused
         state: NodeState = "paused" if paused else "running" if node.process.is_running else "down"
         if self._states.get(node.index, "running") != state:
@@ -152,7 +167,7 @@ class DevnetRecorder:
             self._recording.add(NodeChanged(self._now_s, node.index, state))
 
     async def _count(self, node: DevnetNode) -> None:
-        """Add what a node has sent since the last time; a restarted one counts from zero."""
+        """Add the bytes that a node has sent since the last poll to the total. A restarted node counts from zero."""
         if not node.is_awake:
             return
         try:

@@ -1,4 +1,4 @@
-"""The page as one HTML file: styles, modules and the recording are put into it, and it needs nothing else."""
+"""Bundles the network view's styles, scripts and a recording into one self-contained HTML file."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from importlib.resources import files
 
 PAGE = "index.html"
 PLACES = {"explorer/": ("pychain.api.explorer", "static"), "": ("pychain.testing.netview", "static")}
-"""Where the files are that the page names, by the beginning of their paths."""
+"""Maps a URL prefix to the package and folder that hold its static files."""
 POLICY = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; img-src data:"
 _IMPORT = re.compile(r'^import (\{[^}]*\}) from "([^"]+)";$', re.MULTILINE)
 _EXPORT = re.compile(r"^export (?:async )?(?:function|class|const) (\w+)", re.MULTILINE)
@@ -21,19 +21,23 @@ _ICON = re.compile(r'href="([^"]+\.svg)" type="image/svg\+xml"')
 
 
 def document(recording: bytes) -> bytes:
-    """The page with a recording, as `Recording.since(0)` gives it."""
+    """Return the page as one HTML file with everything inlined. `recording` is the JSON from `Recording.since(0)`."""
     page = _PRELOAD.sub("", _text(PAGE))
     page = page.replace("<head>", f'<head>\n    <meta http-equiv="content-security-policy" content="{POLICY}">', 1)
     page = _ICON.sub(lambda found: f'href="{_image(found[1])}" type="image/svg+xml"', page)
     page = _STYLE.sub(lambda found: f"<style>\n{_text(found[1])}</style>", page)
     page = _SCRIPT.sub(lambda found: f"<script>\n{_text(found[1])}</script>", page)
-    data = recording.decode().replace("<", "\\u003c")  # no text of it can end the element
+    data = recording.decode().replace("<", "\\u003c")  # so that no `</script>` in the data can end the element
     script = f'<script type="application/json" id="recording">{data}</script>\n    <script type="module">\n'
     return _MAIN.sub(lambda found: script + "\n".join(_modules(found[1], {})) + "\n    </script>", page).encode()
 
 
 def _modules(path: str, done: dict[str, str]) -> list[str]:
-    """A module after those that it imports: each is a function that returns its exports."""
+    """Return the JavaScript module at `path` and its imports as inline code, dependencies first.
+
+    Each module becomes a function call that returns its exports. `done` maps the modules already inlined to their
+    variable names.
+    """
     if path in done:
         return []
     done[path] = f"module{len(done)}"
@@ -48,6 +52,7 @@ def _modules(path: str, done: dict[str, str]) -> list[str]:
 
 
 def _joined(path: str, other: str) -> str:
+    """Resolve the import path `other` relative to the module at `path`."""
     return posixpath.normpath(posixpath.join(posixpath.dirname(path), other))
 
 
@@ -56,10 +61,12 @@ def _text(path: str) -> str:
 
 
 def _image(path: str) -> str:
+    """Return the SVG file at `path` as a data URL."""
     return f"data:image/svg+xml;base64,{base64.b64encode(_read(path)).decode()}"
 
 
 def _read(path: str) -> bytes:
+    """Read the static file that the page refers to as `path`."""
     start = next(start for start in PLACES if path.startswith(start))
     package, folder = PLACES[start]
     return (files(package) / folder / path.removeprefix(start)).read_bytes()

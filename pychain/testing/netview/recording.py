@@ -1,8 +1,8 @@
-"""A recording: what has happened in a network, in order, as the page reads it.
+"""A recording: the events of a network in order, in the form that the network view reads.
 
-Each happening is a JSON array: its kind, its time in seconds, and its fields in the order of their declaration. Nodes
-and blocks are named by their numbers: that of a node is its place among the `node` happenings, that of a block its
-place among the `block` ones.
+Each event is a JSON array of its kind, its time in seconds, and its fields in declaration order. Nodes and blocks are
+referred to by number. A node's number is its position among the `node` events, and a block's number is its position
+among the `block` events.
 """
 
 from __future__ import annotations
@@ -17,34 +17,40 @@ import msgspec
 from pychain.base.errors import ConfigError
 
 MAX_HAPPENINGS = 1_000_000
-"""About 40 MB as JSON: an hour of fifty busy nodes. Then the older half is reduced to what later ones build on."""
+"""The number of events at which the older half is compacted.
+
+It is about 40 MB of JSON, or an hour of fifty busy nodes.
+"""
 DIGITS = 4
-"""Of times: a tenth of a millisecond."""
+"""The decimal places of a time in seconds, which gives a tenth of a millisecond."""
 
 FRAME_PX = 640
 """The height of the page in a notebook."""
 _NODES = {"node", "finder", "source", "target", "one", "other"}
-"""Fields that are numbers of nodes."""
+"""The event fields that hold a node's number."""
 
 LinkState = Literal["open", "cut", "closed"]
 NodeState = Literal["running", "paused", "down"]
 
 
 class Happening(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """Base of all happenings."""
+    """The base class of recorded events. `at` is the time in seconds."""
 
     at: float
 
 
 class NodeAdded(Happening, tag="node", frozen=True, gc=False):
-    """A node; url: of its explorer, empty if nobody serves it."""
+    """A node joined the recording. `url` is its explorer's URL, or empty if it is not served."""
 
     name: str
     url: str
 
 
 class BlockKnown(Happening, tag="block", frozen=True, gc=False):
-    """A block is first known. parent: its hash; finder: the node that found it, if that is known."""
+    """A block was seen for the first time.
+
+    `parent` is the parent's hash, and `finder` is the node that mined it, if known.
+    """
 
     hash: str
     height: int
@@ -53,7 +59,7 @@ class BlockKnown(Happening, tag="block", frozen=True, gc=False):
 
 
 class TipChanged(Happening, tag="tip", frozen=True, gc=False):
-    """A node has a new tip. left: blocks that it disconnected for it."""
+    """A node has a new tip. `left` is the number of blocks that it disconnected."""
 
     node: int
     block: int
@@ -61,7 +67,10 @@ class TipChanged(Happening, tag="tip", frozen=True, gc=False):
 
 
 class Carried(Happening, tag="hop", frozen=True, gc=False):
-    """A message has arrived that told a node of a block for the first time, or (block is None) of transfers."""
+    """A message that `source` sent at time `sent` reached `target`.
+
+    It brought a block that was new to `target`, or transfers if `block` is None.
+    """
 
     sent: float
     source: int
@@ -70,7 +79,7 @@ class Carried(Happening, tag="hop", frozen=True, gc=False):
 
 
 class LinkChanged(Happening, tag="link", frozen=True, gc=False):
-    """Two nodes are connected, cut off, or no longer connected."""
+    """The link between two nodes was opened, cut or closed."""
 
     one: int
     other: int
@@ -78,20 +87,24 @@ class LinkChanged(Happening, tag="link", frozen=True, gc=False):
 
 
 class NodeChanged(Happening, tag="state", frozen=True, gc=False):
-    """A node runs, is paused, or is down."""
+    """A node is now running, paused or down."""
 
     node: int
     state: NodeState
 
 
 class Traffic(Happening, tag="bytes", frozen=True, gc=False):
-    """The bytes that all nodes have sent each other so far."""
+    """The total bytes that all nodes have sent each other so far."""
 
     total: int
 
 
 class _News(msgspec.Struct):
-    """An answer to the page. count: of all happenings so far. whole: these are all that are kept, not only the new."""
+    """A response to the page's poll.
+
+    count: the number of events recorded so far.
+    whole: `happenings` holds all retained events, not only the new ones.
+    """
 
     title: str
     live: bool
@@ -102,23 +115,25 @@ class _News(msgspec.Struct):
 
 
 class Recording:
-    """A recording that grows."""
+    """The growing list of a network's events. A notebook displays it as the network view."""
 
     def __init__(self, title: str, *, live: bool = False) -> None:
-        """live: whether more may come after the page has been loaded."""
+        """Create an empty recording. `live` means that more events may arrive after the page has loaded."""
         self.title = title
         self.live = live
         self.now_s = 0.0
         self.count = 0
-        """Of all happenings so far, also those that are no longer kept."""
+        """The number of events recorded so far, including those that compaction has dropped."""
         self._happenings: list[Happening] = []
         self._most = MAX_HAPPENINGS
         self._whole_from = 0
-        """Whoever knows less than this many must read everything again."""
+        """A reader that has seen fewer events than this must reload everything, because compaction has changed the
+        list.
+        """
         self._blocks: dict[str, int] = {}
 
     def add(self, happening: Happening) -> None:
-        """Add the latest happening."""
+        """Append an event, and compact the recording if it has grown too large."""
         self._happenings.append(happening)
         self.count += 1
         self.now_s = max(self.now_s, happening.at)
@@ -126,11 +141,11 @@ class Recording:
             self._reduce()
 
     def knows(self, block_hash: str) -> bool:
-        """Whether a block was added."""
+        """Return True if the block has been recorded."""
         return block_hash in self._blocks
 
     def block(self, at_s: float, block_hash: str, height: int, parent: str, finder: int | None = None) -> int:
-        """The number of a block, which is added if it is new."""
+        """Return a block's number in the recording. A new block is recorded first, with the given details."""
         number = self._blocks.get(block_hash)
         if number is None:
             number = self._blocks[block_hash] = len(self._blocks)
@@ -138,14 +153,19 @@ class Recording:
         return number
 
     def since(self, count: int) -> bytes:
-        """All that has happened after the first `count` happenings, as JSON."""
+        """Return the events after the first `count` as JSON.
+
+        Returns all retained events if `count` is out of range or was compacted.
+        """
         whole = not self._whole_from <= count <= self.count
         fresh = self._happenings if whole else self._happenings[len(self._happenings) - (self.count - count) :]
         return msgspec.json.encode(_News(self.title, self.live, self.now_s, self.count, whole or count == 0, fresh))
 
     def rows(self, kind: str) -> list[dict[str, Any]]:
-        """All happenings of a kind (`tip`, `block`, `hop`, `link`, `state`, `bytes`) by the names of their fields, with
-        nodes by name and blocks by height: a time series."""
+        """Return the events of one kind (`tip`, `block`, `hop`, `link`, `state` or `bytes`) as dictionaries, in order.
+
+        Node numbers are replaced by names, and a block's number by its `height`.
+        """
         nodes = [each.name for each in self._happenings if isinstance(each, NodeAdded)]
         heights = [each.height for each in self._happenings if isinstance(each, BlockKnown)]
         found = [msgspec.structs.asdict(each) for each in self._happenings if each.__struct_config__.tag == kind]
@@ -157,15 +177,15 @@ class Recording:
         return found
 
     def frame(self, kind: str) -> Any:
-        """The same as a data frame of pandas or polars, whichever is installed."""
+        """Return `rows(kind)` as a pandas or polars data frame. Raises ConfigError if neither library is installed."""
         for library in ("pandas", "polars"):
             if find_spec(library) is not None:
                 return import_module(library).DataFrame(self.rows(kind))
         raise ConfigError("a data frame needs pandas or polars; `rows` gives plain rows")
 
     def _repr_html_(self) -> str:
-        """The page itself, in a notebook."""
-        from pychain.testing.netview.document import document  # only for pictures
+        """Return the network view in an iframe, which notebooks display."""
+        from pychain.testing.netview.document import document  # only notebooks need it
 
         page = escape(document(self.since(0)).decode())
         return f'<iframe srcdoc="{page}" width="100%" height="{FRAME_PX}" style="border: 0"></iframe>'
@@ -174,10 +194,14 @@ class Recording:
         return f"<Recording of {self.title}, {self.now_s:g} s, {len(self._blocks)} blocks>"
 
     def _reduce(self) -> None:
-        """Forget the journeys in the older half, and all tips there but each node's last."""
+        """Compact the older half of the events.
+
+        Drop its hops and traffic samples, and all tip changes but each node's last.
+        """
         half = len(self._happenings) // 2
         tips = {each.node: each for each in self._happenings[:half] if isinstance(each, TipChanged)}
         last = {id(tip) for tip in tips.values()}
+        # Node and block events must stay, because later events refer to them by position.
         kept = [
             each
             for each in self._happenings[:half]
@@ -185,9 +209,10 @@ class Recording:
         ]
         self._whole_from = self.count - (len(self._happenings) - half)
         self._happenings[:half] = kept
+        # Raise the limit if little could be dropped, so that compaction does not run again on every event.
         self._most = max(MAX_HAPPENINGS, 2 * len(self._happenings))
 
 
 def rounded(seconds: float) -> float:
-    """A time as recordings have it."""
+    """Round a time to the precision of recordings."""
     return round(seconds, DIGITS)

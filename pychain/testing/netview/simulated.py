@@ -1,4 +1,7 @@
-"""Records a simulation: which message first told a node of a block is read from the bytes between the hosts."""
+"""Records a simulation for the network view.
+
+It decodes the bytes between hosts to find which message first brought a block to each node.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ from pychain.testing.netview.recording import (
 )
 
 LOOK_NS = NS // 4
-"""Between two looks at what no event tells: the traffic, and which hosts run."""
+"""The shortest interval between two samples of the traffic and of the hosts' states, which have no events."""
 CARRIERS = frozenset(
     {
         messages.MessageType.HEADERS,
@@ -48,7 +51,10 @@ CARRIERS = frozenset(
 def record(
     scenario: Scenario[Any], seed: int, given: Mapping[str, Value] = MappingProxyType({})
 ) -> tuple[Report, Recording]:
-    """Play a scenario, and record what the view shows of it."""
+    """Run a scenario and record it for the network view. Returns the scenario's report and the recording.
+
+    given: values for the scenario's parameters, by name.
+    """
     recording = Recording(scenario.name)
 
     def watch(world: World) -> None:
@@ -58,21 +64,21 @@ def record(
 
 
 class _Line:
-    """The bytes on their way to one end of a connection."""
+    """Tracks the bytes in flight towards one end of a connection, to find out when each message was sent."""
 
     def __init__(self, limit: int) -> None:
         self.reader = FrameReader(limit)
         self.sent: deque[tuple[int, int]] = deque()
-        """Bytes up to the end of each write, and when that was, in ns."""
+        """For each write, the stream offset at its end and its time in nanoseconds."""
         self.sent_bytes = 0
         self.read_bytes = 0
 
 
 class SimulationRecorder:
-    """Watches a world from now on; time 0 is that of the world."""
+    """Records a simulation from the moment it is created. Times are those of the simulation's clock."""
 
     def __init__(self, world: World, recording: Recording, urls: Mapping[str, str] = MappingProxyType({})) -> None:
-        """urls: of the explorers of hosts that are served, by the hosts' names."""
+        """Start recording. `urls` maps the names of served hosts to the URLs of their explorers."""
         self._world = world
         self._urls = urls
         self._recording = recording
@@ -81,16 +87,17 @@ class SimulationRecorder:
         self._names: list[str] = []
         self._states: dict[str, NodeState] = {}
         self._ends: dict[tuple[int, int], int] = {}
-        """Open ends of connections between two nodes."""
+        """The number of open connection ends between each pair of nodes."""
         self._links: dict[tuple[int, int], LinkState] = {}
         self._lines: dict[tuple[str, int], _Line] = {}
         self._told: dict[tuple[bytes, int], None] = {}
-        """Which node has heard of which block."""
+        """The (block hash, node number) pairs for which the node has already received or mined the block."""
         self._bytes = 0
         self._looked_ns = -LOOK_NS
         self._begin()
 
     def _begin(self) -> None:
+        """Record the current tips and connections, and subscribe to the simulation's events and traffic."""
         world = self._world
         self._look()
         for host in world.hosts.values():
@@ -110,13 +117,13 @@ class SimulationRecorder:
     # --- the world's watcher
 
     def published(self, host: Host, event: Event) -> None:
-        """A node published an event."""
+        """Record a node's new tip if `event` is one, and sample the hosts' states if that is due."""
         self._look()
         if isinstance(event, NewTip):
             self._tip(host, event.header, event.height, len(event.disconnected))
 
     def found(self, host: Host, block: Block) -> None:
-        """A host's miner found a block."""
+        """Record a block that a host has mined."""
         finder = self._number(host)
         self._told[block.hash, finder] = None
         self._block(block.header, host, finder)
@@ -124,15 +131,15 @@ class SimulationRecorder:
     # --- its tap
 
     def opened(self, one: Host, other: Host) -> None:
-        """Two hosts are connected."""
+        """Record a new connection between two hosts."""
         self._count(one, other, 2)
 
     def closed(self, one: Host, other: Host) -> None:
-        """An end of a connection is closed."""
+        """Record that one end of a connection has closed."""
         self._count(one, other, -1)
 
     def sent(self, target: Host, end: int, size: int) -> None:
-        """Remember when these bytes left."""
+        """Count `size` bytes sent towards connection end `end` of `target`, and remember when they were sent."""
         self._bytes += size
         if end == NO_END:
             return
@@ -143,7 +150,7 @@ class SimulationRecorder:
         line.sent.append((line.sent_bytes, self._world.heap.now_ns))
 
     def delivered(self, source: Host, target: Host, end: int, data: bytes) -> None:
-        """Read the messages that these bytes complete."""
+        """Decode the messages that `data` completes, and record a hop for those that contain blocks or transfers."""
         line = self._lines.get((target.name, end))
         if line is None:  # it was sent before the recording began
             return
@@ -153,15 +160,17 @@ class SimulationRecorder:
         except DecodeError:  # the recording began in the middle of a message
             del self._lines[target.name, end]
             return
+        # Drop the writes that have been read past. The first remaining write contains the last byte of `data`, and
+        # gives the send time.
         while len(line.sent) > 1 and line.sent[0][0] < line.read_bytes:
             line.sent.popleft()
         for payload in payloads:
             self._carried(payload, line.sent[0][1], source, target)
 
-    # --- what it means
+    # --- recording
 
     def _carried(self, payload: bytes, sent_ns: int, source: Host, target: Host) -> None:
-        """A message with blocks or transfers has arrived."""
+        """Record a hop for a message with transfers, or for each block in the message that is new to `target`."""
         at_s, sent_s = self._now_s, rounded(sent_ns / NS)
         ends = self._number(source), self._number(target)
         if payload[0] == messages.MessageType.TXS:
@@ -174,17 +183,24 @@ class SimulationRecorder:
                 self._recording.add(Carried(at_s, sent_s, *ends, number))
 
     def _tip(self, host: Host, header: Header, height: int, left: int) -> None:
+        """Record that `host` has a new tip, for which it disconnected `left` blocks."""
         number = self._recording.block(self._now_s, hash_hex(header.hash), height, hash_hex(header.prev_hash))
         self._recording.add(TipChanged(self._now_s, self._number(host), number, left))
 
     def _block(self, header: Header, host: Host, finder: int | None = None) -> int:
-        """The number of a block on a parent that a host knows."""
+        """Return a block's number in the recording, adding the block if it is new.
+
+        Its height comes from its parent in `host`'s block tree.
+        """
         parent = host.node.queries.entry(header.prev_hash)
         height = 0 if parent is None else parent.height + 1
         return self._recording.block(self._now_s, hash_hex(header.hash), height, hash_hex(header.prev_hash), finder)
 
     def _number(self, host: Host) -> int:
-        """The number of a host; new ones are numbered in the order in which they were added to the world."""
+        """Return a host's number in the recording.
+
+        New hosts are recorded in the order in which they were added to the world.
+        """
         if host.name not in self._nodes:
             for name in self._world.hosts:
                 if name not in self._nodes:
@@ -194,17 +210,19 @@ class SimulationRecorder:
         return self._nodes[host.name]
 
     def _count(self, one: Host, other: Host, ends: int) -> None:
+        """Add `ends` to the number of open connection ends between two hosts, and update their link's state."""
         first, second = sorted((self._number(one), self._number(other)))
         self._ends[first, second] = self._ends.get((first, second), 0) + ends
         self._look_at_link((first, second))
 
-    # --- what no event tells
+    # --- state that has no events and must be polled
 
     def _look_at_links(self) -> None:
         for pair in self._ends:
             self._look_at_link(pair)
 
     def _look_at_link(self, pair: tuple[int, int]) -> None:
+        """Record whether the link between a pair of nodes is cut, open or closed, if that has changed."""
         is_cut = self._world.network.is_cut(self._names[pair[0]], self._names[pair[1]])
         state: LinkState = "cut" if is_cut else "open" if self._ends[pair] > 0 else "closed"
         if self._links.get(pair, "closed") != state:
@@ -212,6 +230,10 @@ class SimulationRecorder:
             self._recording.add(LinkChanged(self._now_s, *pair, state))
 
     def _look(self) -> None:
+        """Record the total traffic and any host that was started, paused or stopped.
+
+        Does nothing if the last sample is recent.
+        """
         now_ns = self._world.heap.now_ns
         if now_ns - self._looked_ns < LOOK_NS:
             return
@@ -226,7 +248,9 @@ class SimulationRecorder:
 
 
 def _headers(payload: bytes) -> list[Header]:
-    """The headers of the blocks in a message."""
+    """Return the block headers in a `headers`, `compact_block` or `block` message, and an empty list for any other
+    message.
+    """
     message = messages.decode(payload)
     match message:
         case messages.Headers(headers):

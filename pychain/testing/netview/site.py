@@ -1,4 +1,4 @@
-"""Serves the page: its files, what has happened since the page last asked, and all of it as one HTML file."""
+"""Serves the network view: its static files, the events since the page last polled, and a download as one HTML file."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ FILE = "network.html"
 
 
 def routes(recording: Recording) -> Iterator[RouteDef]:
-    """The routes of the page, at the root of a site."""
+    """Yield the routes that serve the network view of `recording` at the root of a site."""
 
     def news(request: Request) -> Response:
         after = parse_qs(request.target.partition(b"?")[2].decode("ascii", "replace")).get("after", ["0"])[0]
@@ -45,7 +45,7 @@ def routes(recording: Recording) -> Iterator[RouteDef]:
 
 
 class ViewSite:
-    """A site of its own, on loopback, which only reads."""
+    """A read-only HTTP server on loopback for the network view."""
 
     def __init__(self, recording: Recording) -> None:
         router = Router(HostGuard(), BasicAuth({}), RateLimiter(0), open_reads=True)
@@ -54,11 +54,11 @@ class ViewSite:
         self.url = ""
 
     async def start(self, port: int = 0) -> None:
-        """Serve on a port, by default on any free one."""
+        """Listen on a loopback port and set `url`. Port 0 chooses a free port."""
         listener = socket.create_server(("127.0.0.1", port))
         self.url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
         await self._server.start(listener)
 
     async def close(self) -> None:
-        """End the server."""
+        """Stop the server."""
         await self._server.close()

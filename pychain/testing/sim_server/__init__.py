@@ -1,6 +1,8 @@
-"""Served: simulated nodes on real ports, so that programs in any language can use them as they use a daemon.
+"""Serves simulated nodes on real ports, so that programs in any language can use them like a daemon.
 
-`hosts` has the nodes' HTTP servers, `turns` lets one caller at a time move the world. Time stands still between calls:
-a call runs the world until its answer is there, and only those that wait for a block stay open until the world is told
-to go on.
+`hosts` has the nodes' HTTP servers, `WorldLock` lets one thread at a time run the simulation, and `gate` runs a
+scenario step by step.
+
+Virtual time stands still between requests. A request runs the simulation until its response is ready. Only a request
+that waits for a block stays open, until something else advances time.
 """

@@ -1,4 +1,7 @@
-"""A scenario that is served: it moves its own world, but only as far as it is told."""
+"""Runs a scenario step by step, for a served simulation.
+
+A scenario normally advances time by itself until it is done.
+"""
 
 from __future__ import annotations
 
@@ -13,16 +16,25 @@ Watch = Callable[[World], None]
 
 
 class _Closed(BaseException):
-    """Ends the scenario's thread; no handler of errors may take it for one."""
+    """Unwinds the scenario's thread.
+
+    It is a BaseException so that `except Exception` in the scenario does not catch it.
+    """
 
 
 class Gate:
-    """Runs a scenario in a thread of its own, which waits wherever the time ends that it was given. It never runs at
-    the same time as its caller, so the same calls give the same run."""
+    """Runs a scenario in its own thread, and blocks that thread whenever it has used up the virtual time allowed so
+    far.
+
+    The scenario and the caller hand control to each other with two semaphores and never run at the same time, so the
+    same calls always give the same run.
+    """
 
     def __init__(self, play: Callable[[Watch], object]) -> None:
-        """`play` plays the whole scenario, and calls its argument with the world before that has any hosts. Returns
-        when the hosts have started."""
+        """Start the scenario, and return when it first needs time to advance.
+
+        play: runs the whole scenario. It must call its argument with the world before adding any hosts.
+        """
         self._world: World | None = None
         self._allowed_ns = 0
         self._has_ended = False
@@ -34,27 +46,29 @@ class Gate:
 
     @property
     def world(self) -> World:
-        """The world of the scenario. ConfigError if it has made none."""
+        """The scenario's world. Raises ConfigError if the scenario has not created one."""
         if self._world is None:
             raise ConfigError("the scenario opened no world")
         return self._world
 
     def pass_for(self, duration_s: float) -> None:
-        """Let time pass, for the scenario as long as it lasts."""
+        """Advance virtual time by `duration_s`, running the scenario if it has not finished."""
         self._allowed_ns = self.world.heap.now_ns + seconds(duration_s)
         if not self._has_ended:
             self._go.release()
             self._back.acquire()
+        # The nodes keep running after the scenario has finished.
         while self.world.heap.step(self._allowed_ns):
             pass
 
     def close(self) -> None:
-        """End the scenario where it is."""
+        """Abort the scenario and wait for its thread."""
         self._is_closed = True
         self._go.release()
         self._thread.join()
 
     def _play(self, play: Callable[[Watch], object]) -> None:
+        """Run the scenario on its thread, and hand control back to the caller when it finishes or fails."""
         try:
             play(self._opened)
         except _Closed:
@@ -64,11 +78,14 @@ class Gate:
             self._back.release()
 
     def _opened(self, world: World) -> None:
+        """Remember the scenario's new world, and route its steps through this gate."""
         self._world = world
         world.step = self._step
 
     def _step(self, until_ns: int) -> bool:
-        """As `EventHeap.step`, once that much time is allowed."""
+        """Run the next event like `EventHeap.step`, but first block until the caller has allowed that much virtual
+        time.
+        """
         heap = self.world.heap
         while min(until_ns, until_ns if heap.next_ns is None else heap.next_ns) > self._allowed_ns:
             heap.step(self._allowed_ns)

@@ -1,4 +1,7 @@
-"""The HTTP server of a simulated node: real connections in front of the same routes that a daemon serves."""
+"""The HTTP server of a simulated node.
+
+It accepts real connections and forwards the requests to the node's usual routes.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ MAX_BODY_BYTES = 130_000_000
 EVENTS = f"{ROOT}/events"
 USER = "__cookie__"
 WAITING = {"waitfornewblock", "waitforblock", "waitforblockheight"}
-"""Calls that stay open until the world is told to go on."""
+"""The long-polling methods. They do not advance virtual time, and stay open until something else does."""
 
 
 class _Call(msgspec.Struct):
@@ -35,7 +38,10 @@ class _Call(msgspec.Struct):
 
 
 class HostSite:
-    """One node's site. As with a daemon, everyone on this machine may read, and calls need the login."""
+    """The HTTP server of one simulated node.
+
+    As with a daemon, GET requests are open to this machine, and POST requests need the login.
+    """
 
     def __init__(self, host: Host, turns: Turns, password: str) -> None:
         self._host = host
@@ -53,7 +59,7 @@ class HostSite:
         self.port = 0
 
     async def start(self, port: int = 0) -> None:
-        """Serve on a port of loopback, by default on any free one."""
+        """Listen on a loopback port. Port 0 chooses a free port."""
         listener = socket.create_server(("127.0.0.1", port))
         self.port = listener.getsockname()[1]
         self._server = HttpServer(self._router)
@@ -64,6 +70,7 @@ class HostSite:
             await self._server.close()
 
     async def _serve(self, request: Request) -> Outcome:
+        """Forward an HTTP request to the simulated node and return its response, or status 503 if the node is down."""
         loop = asyncio.get_running_loop()
         answer: asyncio.Future[Response] = loop.create_future()
 
@@ -73,6 +80,7 @@ class HostSite:
         waits = _method(request) in WAITING
         request.caller.waits(waits)
         try:
+            # Use a worker thread, because waiting for the lock and running the simulation would block the event loop.
             pending = await asyncio.to_thread(self._turns.serve, self._host, request, answered, waits=waits)
         except HostDownError as error:
             return line(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
@@ -85,7 +93,8 @@ class HostSite:
             raise
 
     async def _listen(self, request: Request) -> Outcome:
-        request.headers[OPERATOR] = b"1"  # streams are served whole here
+        """Open the node's event stream for a real connection. Returns status 503 if the node is down."""
+        request.headers[OPERATOR] = b"1"  # injected API faults do not apply to streams here
         try:
             server, outcome = await asyncio.to_thread(self._turns.take, lambda: self._host.api.stream(request))
         except HostDownError as error:
@@ -94,7 +103,7 @@ class HostSite:
 
 
 class _Stream:
-    """A node's events on a real connection."""
+    """Connects a simulated node's event stream to a real connection."""
 
     def __init__(self, server: Server, stream: EventStream, turns: Turns) -> None:
         self._server = server
@@ -104,23 +113,23 @@ class _Stream:
         self.headers = stream.headers
 
     def opened(self, sink: Sink) -> None:
-        """As in `Stream`."""
+        """Start sending the node's events to the connection's `sink`."""
         across = self._across = _Across(asyncio.get_running_loop(), sink)
         self._turns.take(lambda: self._server.connect(self._stream, across))
 
     def paused(self, paused: bool) -> None:
-        """As in `Stream`."""
+        """Pass the connection's backpressure on to the node's stream."""
         self._turns.take(lambda: self._stream.paused(paused))
 
     def gone(self) -> None:
-        """As in `Stream`."""
+        """Unsubscribe from the node's events, because the client has disconnected."""
         across = self._across
         if across is not None:
             self._turns.take(lambda: self._server.disconnect(across))
 
 
 class _Across:
-    """A sink that the world's thread writes to."""
+    """A thread-safe sink. The thread that runs the simulation writes to it, and the event loop does the real writes."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, sink: Sink) -> None:
         self._loop = loop
@@ -137,6 +146,7 @@ class _Across:
 
 
 def _settle(answer: asyncio.Future[Response], pending: Pending[Response]) -> None:
+    """Copy the result or exception of the finished `pending` call to the future, unless the future is already done."""
     if answer.done():
         return
     try:
@@ -146,7 +156,7 @@ def _settle(answer: asyncio.Future[Response], pending: Pending[Response]) -> Non
 
 
 def _method(request: Request) -> str:
-    """The method of a JSON-RPC call, empty for anything else."""
+    """Return the method name of a JSON-RPC request, or an empty string for any other request."""
     try:
         return msgspec.json.decode(request.body, type=_Call).method if request.body else ""
     except msgspec.MsgspecError:

@@ -1,4 +1,4 @@
-"""Turns: a simulation is one thread's work, and its callers come from many."""
+"""The lock around a simulation, which is single-threaded but is called from many threads."""
 
 from __future__ import annotations
 
@@ -13,19 +13,24 @@ from pychain.sim.host import Host
 T = TypeVar("T")
 
 ANSWER_S = 60.0
-"""Virtual time that a call may run the world for its answer: any answer of a node that need not wait comes within
-some hundredths of a second, thousands of blocks on demand within this."""
+"""The most virtual time that a request may run the simulation for its response.
+
+Most responses take some hundredths of a second, and this is enough to mine thousands of blocks on demand.
+"""
 
 
 class Turns:
-    """Lets one thread at a time move a world, and answers the calls that wait when it has moved."""
+    """Lets one thread at a time use a simulation, and afterwards completes the open requests that have finished."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._open: dict[Pending[Response], Callable[[Pending[Response]], None]] = {}
 
     def take(self, action: Callable[[], T]) -> T:
-        """Do something with the world."""
+        """Call `action` while holding the lock and return its result.
+
+        Then run the callbacks of all requests that have finished.
+        """
         with self._lock:
             try:
                 return action()
@@ -36,8 +41,12 @@ class Turns:
     def serve(
         self, host: Host, request: Request, answered: Callable[[Pending[Response]], None], *, waits: bool
     ) -> Pending[Response]:
-        """Put a request to a host; `answered` is called with the call once it is done. HostDownError if the host does
-        not run. waits: leave it to others to move the world."""
+        """Forward an HTTP request to a simulated host and return the pending call. Raises HostDownError if the host is
+        not running.
+
+        answered: called with the pending call when it has finished.
+        waits: the request is a long poll, so do not run the simulation for it.
+        """
 
         def begin() -> Pending[Response]:
             pending = host.api.forward(request)
@@ -49,7 +58,7 @@ class Turns:
         return self.take(begin)
 
     def cancel(self, pending: Pending[Response]) -> None:
-        """The caller has gone."""
+        """Cancel a pending request whose client has disconnected."""
         with self._lock:
             self._open.pop(pending, None)
             pending.cancel()

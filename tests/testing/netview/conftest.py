@@ -1,4 +1,4 @@
-"""The browser of the explorer's tests."""
+"""Reuses the browser fixtures of the explorer's tests."""
 
 from tests.integration.explorer.conftest import chromium
 

@@ -1,4 +1,4 @@
-"""Short recordings to look at."""
+"""Short recordings for the tests of the network view."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from pychain.testing.netview.simulated import record
 
 
 class Recorded(NamedTuple):
-    """A run, its recording, and that as the page gets it."""
+    """A run, its recording, and the recording as the page receives it."""
 
     report: Report
     recording: Recording
     news: Any
 
     def of_kind(self, kind: str) -> list[list[Any]]:
-        """The happenings of a kind, without its name."""
+        """Return the events of one kind, without the kind's tag."""
         return [fields for found, *fields in self.news["happenings"] if found == kind]
 
 
 def recorded(scenario: str, seed: int = 1, **given: int) -> Recorded:
-    """A scenario, played and recorded."""
+    """Run and record a scenario."""
     report, recording = record(SCENARIOS.named(scenario), seed, given)
     return Recorded(report, recording, msgspec.json.decode(recording.since(0)))

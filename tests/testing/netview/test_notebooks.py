@@ -1,4 +1,6 @@
-"""The example notebook, cell by cell in a running event loop as Jupyter does it, and what recordings are in one."""
+"""Runs the example notebook cell by cell inside an event loop, as Jupyter does, and checks how recordings are
+displayed.
+"""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ def run() -> Recorded:
 
 @pytest.fixture(scope="module")
 def page(run: Recorded, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The same as one file."""
+    """The recording of the healing partition as one HTML file."""
     file = tmp_path_factory.mktemp("view") / "partition.html"
     file.write_bytes(document(run.recording.since(0)))
     return file.as_uri()
@@ -40,7 +40,7 @@ def page(run: Recorded, tmp_path_factory: pytest.TempPathFactory) -> str:
 
 @pytest.fixture
 def browser(chromium: Browser) -> Iterator[Browser]:
-    """A desktop. Fails if the page asked for anything but itself, or the console has errors."""
+    """A desktop browser page. The test fails if the page requests anything else or logs console errors."""
     chromium.view(DESKTOP)
     chromium.complaints()
     chromium.requests()
