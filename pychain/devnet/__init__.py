@@ -1,10 +1,12 @@
-"""Devnet: a local network of real nodes, each in its own process with its own data directory.
+"""A devnet is a local network of real nodes, each with its own process and data directory.
 
-It starts daemons and talks to their API; it shares no code with them. `network.Devnet` is the network and its faults,
-`processes` its processes, `record` and `directory` let other shells find them. `links` are the links as data, `relay`
-is the process that carries them, `control` its control socket. `observer` collects the state of all nodes, `view` and
-`watch` show it, `status` shows it once; `traffic` and `load` make transfers, `session` is a devnet in the foreground,
-`audit` the check at its end.
+This package starts daemons and controls them through their API. It does not import the daemon's code.
+
+- `network.Devnet` starts the network and injects faults, and `processes` manages the processes.
+- `record` and `directory` let commands in other shells find a running devnet.
+- `links` describes the links as data, `relay` is the process that forwards their bytes, and `control` is its client.
+- `observer` polls the nodes, `view` and `watch` display their state continuously, and `status` reports it once.
+- `load` sends transfers, `session` runs a devnet in the foreground, and `audit` checks it at the end.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A stopped devnet as one file: its rules, its topology and each node's chain, to go on with elsewhere.
+"""Exports a stopped devnet to one file and imports it elsewhere.
 
-A compressed tar archive of `devnet.json`, the chain spec if it is not a packaged one, and the nodes' stores. Keys and
-passwords stay behind: nodes with a copied key would take each other for themselves.
+The file is a gzipped tar archive of `devnet.json`, the chain spec (unless it is a packaged one) and the nodes' stores.
+Node keys and passwords are left out, because two nodes with the same key would mistake each other for themselves.
 """
 
 from __future__ import annotations
@@ -32,17 +32,20 @@ from pychain.system.irreplaceable import refuse_irreplaceable
 
 SPEC_FILE = "network.toml"
 STORES = ("blocks", "state")
-"""The directories of a node that make up its chain."""
+"""The subdirectories of a node that hold its chain."""
 MAX_FILE_BYTES = 64 << 30
-"""No file of a store is larger; a database file may have holes, which compress well."""
+"""The size limit of an imported file. It is generous because a database file may be sparse."""
 _STORED = re.compile(r"node\d{1,2}/(?:blocks|state)/[A-Za-z0-9_.-]{1,64}")
 
 
 def export_devnet(directory: Path, file: Path) -> int:
-    """Write the devnet of a directory to a file; returns the number of nodes. DevnetError if it runs, or is none."""
+    """Write the devnet in `directory` to an archive and return its number of nodes.
+
+    Raises DevnetError if there is no devnet or if it is running.
+    """
     record = the_record(directory)
     if is_up(directory):
-        raise DevnetError(f"a devnet runs in {directory}; stop it first, so that its files are at rest")
+        raise DevnetError(f"a devnet runs in {directory}; stop it first, so that its files do not change")
     kept = msgspec.structs.replace(
         record, nodes=[NodeRecord(node.directory) for node in record.nodes], links=[], relay=None, owner=None
     )
@@ -60,7 +63,10 @@ def export_devnet(directory: Path, file: Path) -> int:
 
 
 def import_devnet(file: Path, directory: Path) -> Record:
-    """Unpack a devnet into an empty directory; `Devnet.start` goes on with it. DevnetError if the file is none."""
+    """Unpack an archive into `directory` and return its record. `Devnet.start` can then continue the devnet.
+
+    Raises DevnetError if the directory already has a devnet or if the file is not a valid archive.
+    """
     if read_record(directory) is not None:
         raise DevnetError(f"there is a devnet in {directory} already")
     make_directory(directory)
@@ -78,6 +84,7 @@ def import_devnet(file: Path, directory: Path) -> Record:
 
 
 def _stored(directory: Path, record: Record) -> Iterator[Path]:
+    """Yield the files of every node's block store and state database."""
     for node in record.nodes:
         for store in STORES:
             yield from sorted(path for path in (directory / node.directory / store).glob("*") if path.is_file())
@@ -90,7 +97,10 @@ def _add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
 
 
 def _unpack(archive: tarfile.TarFile, directory: Path) -> Record:
-    """Write the files that belong to a devnet, and no others, wherever the archive comes from."""
+    """Extract the archive into `directory` and return its record.
+
+    Raises TarError for an entry that is not part of a devnet.
+    """
     first = archive.next()
     content = None if first is None or first.name != RECORD_FILE else archive.extractfile(first)
     if content is None:
@@ -99,6 +109,8 @@ def _unpack(archive: tarfile.TarFile, directory: Path) -> Record:
     for entry in archive:
         if entry.name == RECORD_FILE:
             continue
+        # The archive is untrusted. Accept only regular files with expected names, so that no link or `..` can write
+        # outside the directory.
         source = archive.extractfile(entry) if entry.isfile() else None
         allowed = entry.name == SPEC_FILE or _STORED.fullmatch(entry.name)
         if source is None or not allowed or entry.size > MAX_FILE_BYTES:

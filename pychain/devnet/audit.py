@@ -1,4 +1,6 @@
-"""The end of a race: mining has stopped, all nodes have one tip, and the accounts hold exactly what was issued."""
+"""The final checks of a devnet: after mining stops, all nodes must reach one tip, and the balances must equal the
+supply.
+"""
 
 from __future__ import annotations
 
@@ -16,16 +18,16 @@ from pychain.devnet.observer import Observer, Picture
 
 POLL_S = 0.2
 MAX_READS = 20
-"""Attempts to read a node whose tip moves meanwhile: mining has stopped, so one more block may still arrive."""
+"""The attempts to read a node's balances at one tip. A last block may still arrive after mining has stopped."""
 TIE_S = 5.0
-"""By then all blocks have arrived everywhere: nodes that still differ have chains of equal work."""
+"""After this time all blocks have propagated, so nodes that still disagree have chains of equal work."""
 
 
 async def settle(devnet: Devnet, observer: Observer, timeout_s: float) -> Picture:
-    """Stop all miners and wait until all running nodes have one tip and keep it. DevnetError if that takes too long.
+    """Stop all miners, wait until all running nodes agree on a tip, and return the network's state.
 
-    A block found just before the end may still be on its way to a disk, so the agreement must last. If two chains of
-    equal work remain, each seen first by some nodes, one node mines on until the tie is broken."""
+    Raises DevnetError if a node stops or if the nodes still disagree after `timeout_s`.
+    """
     expected = [node.index for node in devnet.nodes if node.is_awake]
     await devnet.rest()
     begin = time.monotonic()
@@ -42,11 +44,14 @@ async def settle(devnet: Devnet, observer: Observer, timeout_s: float) -> Pictur
         if agreed is not None and breaking:
             await devnet.rest()
             breaking = False
+        # Require the same tip in two consecutive polls, because a block found just before mining stopped may still be
+        # being written.
         elif agreed is not None and agreed == before:
             return picture
         if time.monotonic() > give_up:
             tips = "; ".join(f"{tip[:16]} on {_names(nodes)}" for tip, nodes in picture.tips)
             raise DevnetError(f"the nodes do not agree {timeout_s:g} s after the end of mining: {tips}")
+        # Nodes keep the first of two chains with equal work, so one node mines until the tie is broken.
         if agreed is None and not breaking and time.monotonic() > begin + TIE_S:
             breaking = True
             await devnet.mine(expected[:1])
@@ -54,8 +59,11 @@ async def settle(devnet: Devnet, observer: Observer, timeout_s: float) -> Pictur
 
 
 async def audit(devnet: Devnet) -> int:
-    """Add up, separately on each node, what the miners' accounts hold, immature rewards included; returns the sum in
-    base units. DevnetError if it is not exactly what the rules have issued. Valid only if nobody else was ever paid."""
+    """Check on every running node that the miners' balances, including immature rewards, add up to the issued supply.
+
+    Returns that supply in base units, without genesis allocations to other keys. Raises DevnetError on a mismatch. The
+    check is valid only if no other account has ever sent or received coins.
+    """
     spec = devnet.plan.spec
     keys = [node_key(index).public_key for index in range(devnet.plan.count)]
     elsewhere = sum(amount for key, amount in spec.allocations if key not in keys)
@@ -66,12 +74,15 @@ async def audit(devnet: Devnet) -> int:
         height, held = await _read(node.client, [encode_address(spec.hrp, key) for key in keys])
         supply = issued(spec, height) - elsewhere
         if held != supply:
-            raise DevnetError(f"node{node.index} holds {held} base units at height {height}, issued were {supply}")
+            raise DevnetError(f"node{node.index} holds {held} base units at height {height}, but {supply} were issued")
     return supply
 
 
 async def _read(client: Client, addresses: Sequence[str]) -> tuple[int, int]:
-    """A node's height, and what these accounts hold there, all at the same tip."""
+    """Return the node's height and the total balance of `addresses`, including immature rewards.
+
+    Retries if the tip changes meanwhile.
+    """
     for _ in range(MAX_READS):
         before = await client.chain_info()
         accounts = [await client.account(address) for address in addresses]
@@ -81,7 +92,7 @@ async def _read(client: Client, addresses: Sequence[str]) -> tuple[int, int]:
 
 
 def _common_tip(picture: Picture, expected: Sequence[int]) -> str | None:
-    """The one tip that all nodes have, None if they differ or one of those expected is silent."""
+    """Return the tip that all answering nodes share, or None if they disagree or an `expected` node did not answer."""
     silent = set(expected) - {node.index for node in picture.alive}
     return picture.tips[0][0] if picture.standing == "agree" and picture.tips and not silent else None
 

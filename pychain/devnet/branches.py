@@ -1,4 +1,4 @@
-"""The latest blocks of all branches that were seen: who mined them, and where the branches part."""
+"""Tracks the recent blocks of every observed branch, with their miners and fork points."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import msgspec
 from pychain.client import Client
 
 RECENT_BLOCKS = 512
-"""Blocks whose miners are remembered; a longer chain is followed only from there."""
+"""The number of recent blocks that are tracked."""
 CALL_TIMEOUT_S = 5.0
 
 
@@ -25,22 +25,28 @@ class MinedBlock:
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """The blocks of a competing branch, the lowest first: from the first that the active chain lacks up to its tip.
-    nodes: which nodes are on it; none on a stale one."""
+    """A branch that competes with the best chain.
+
+    blocks: from the first block after the fork point up to the branch's tip.
+    nodes: the indexes of the nodes on this branch. It is empty if the branch is stale.
+    """
 
     blocks: tuple[MinedBlock, ...]
     nodes: tuple[int, ...]
 
 
 class Branches:
-    """Blocks by their hashes, each asked for once."""
+    """A cache of recent blocks and their parents, so that each block is fetched only once."""
 
     def __init__(self) -> None:
         self._blocks: dict[str, MinedBlock] = {}
         self._parents: dict[str, str | None] = {}
 
     async def learn(self, client: Client, tip: str) -> None:
-        """Ask a node for the blocks between a tip and those already known. ClientError if it does not answer."""
+        """Fetch the blocks from `tip` back to the first cached block, at most RECENT_BLOCKS.
+
+        Raises ClientError if the node does not answer.
+        """
         fresh: dict[str, _Block] = {}
         block_hash: str | None = tip
         while block_hash is not None and block_hash not in self._blocks and len(fresh) < RECENT_BLOCKS:
@@ -49,12 +55,14 @@ class Branches:
                 break
             fresh[block_hash] = block
             block_hash = block.previousblockhash
-        for each, block in fresh.items():  # only now: an interrupted walk must be repeated
+        for each, block in fresh.items():  # cached last, so an interrupted walk leaves no gap
             self._blocks[each] = MinedBlock(block.height, each, block.tx[0].recipient)
             self._parents[each] = block.previousblockhash
 
     def chain(self, tip: str) -> tuple[MinedBlock, ...]:
-        """The known blocks up to a tip, the lowest first, at most RECENT_BLOCKS; all that are lower are forgotten."""
+        """Return up to RECENT_BLOCKS cached blocks that end at `tip`, in ascending height, and evict all lower
+        blocks.
+        """
         found = self._up_to(tip, {})[-RECENT_BLOCKS:]
         if found:
             for block in [block for block in self._blocks.values() if block.height < found[0].height]:
@@ -62,7 +70,10 @@ class Branches:
         return tuple(found)
 
     def competing(self, chain: Sequence[MinedBlock], tips: Sequence[tuple[str, tuple[int, ...]]]) -> tuple[Branch, ...]:
-        """The branches that are not in a chain, the highest first; tips: which nodes are on which tip."""
+        """Return the cached branches that are not part of `chain`, highest tip first.
+
+        `tips` pairs each tip's hash with the nodes on it.
+        """
         active = {block.hash: None for block in chain}
         others = [block for block in self._blocks.values() if block.hash not in active]
         extended = {self._parents[block.hash]: None for block in others}
@@ -79,7 +90,9 @@ class Branches:
         return tuple(branches)
 
     def _up_to(self, tip: str, known: dict[str, None]) -> list[MinedBlock]:
-        """The blocks from above the first in `known` to a tip, the lowest first."""
+        """Return the cached blocks that end at `tip`, in ascending height, starting after the nearest ancestor in
+        `known`.
+        """
         blocks = []
         block_hash: str | None = tip
         while block_hash is not None and block_hash not in known and block_hash in self._blocks:

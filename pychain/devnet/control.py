@@ -1,4 +1,4 @@
-"""The relay as its users see it: start its process, find it again, and set its links."""
+"""The client of a devnet's relay: starts its process, finds it again, and configures its links."""
 
 from __future__ import annotations
 
@@ -19,27 +19,29 @@ from pychain.devnet.relay import CONTROL_SOCKET, MAX_CONTROL_BYTES, Answer
 
 RELAY_LOG = "links.log"
 START_TIMEOUT_S = 30.0
-"""Time for the relay to answer: a tenth of a second on an idle machine."""
+"""The timeout for the relay's start, which takes a tenth of a second on an idle machine."""
 ANSWER_TIMEOUT_S = 10.0
 _POLL_S = 0.02
 _SHORT_BYTES = 60
-"""Of a directory in which a link to the socket can lie: a socket's path has room for 104 bytes on macOS and 108 on
-Linux, and those of data directories are longer."""
+"""The longest temporary directory path in which the symlink to the control socket is created."""
 
 
 class RelayProcess(Process):
-    """The relay of a devnet."""
+    """The process that forwards the links of a devnet."""
 
     @classmethod
     def start(cls, directory: Path, pipe: int | None = None, kept: Collection[int] = ()) -> RelayProcess:
-        """Start the relay of a devnet's directory; `ready` waits for it. `pipe`, `kept`: as in `start_process`."""
-        (directory / CONTROL_SOCKET).unlink(missing_ok=True)  # of a killed relay
+        """Start the relay for the devnet in `directory`.
+
+        Await `ready` before using it. `start_process` describes `pipe` and `kept`.
+        """
+        (directory / CONTROL_SOCKET).unlink(missing_ok=True)  # left by a killed relay
         log = Log.next(directory / RELAY_LOG)
         identity, child = start_python("pychain.devnet.relay", [str(directory)], log, pipe, kept)
         return cls(identity, log, child)
 
     async def ready(self, directory: Path) -> None:
-        """Wait until it accepts commands. DevnetError if it ends instead."""
+        """Wait until the relay accepts commands. Raises DevnetError if it exits or the start times out."""
         give_up = time.monotonic() + START_TIMEOUT_S
         while True:
             try:
@@ -52,13 +54,16 @@ class RelayProcess(Process):
 
 
 def find_relay(directory: Path, identity: Identity | None) -> RelayProcess | None:
-    """The relay that the record of a directory names, None if it has ended."""
+    """Return the relay process with this identity, or None if it is not running."""
     relay = None if identity is None else RelayProcess(identity, Log(directory / RELAY_LOG))
     return relay if relay is not None and relay.is_running else None
 
 
 async def set_links(directory: Path, links: Iterable[Link] = ()) -> list[Link]:
-    """Make the relay of a directory set these links; returns all links as they are afterwards."""
+    """Send link settings to the relay and return all of its links. Without `links`, it only reads them.
+
+    Raises DevnetError if the relay does not answer or rejects the settings.
+    """
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
             line = await _tell(directory, msgspec.json.encode(list(links)))
@@ -66,11 +71,14 @@ async def set_links(directory: Path, links: Iterable[Link] = ()) -> list[Link]:
     except (OSError, ValueError, msgspec.MsgspecError) as error:
         raise DevnetError(f"the relay of {directory} does not answer: {error}") from None
     if answer.error:
-        raise DevnetError(f"the relay of {directory} cannot do that: {answer.error}")
+        raise DevnetError(f"the relay of {directory} cannot set the links: {answer.error}")
     return answer.links
 
 
 async def _tell(directory: Path, line: bytes) -> bytes:
+    """Send one line to the relay's control socket and return the reply line."""
+    # A Unix socket's path is limited to 104 bytes on macOS and 108 on Linux. A devnet's directory can be longer, so
+    # connect through a short symlink.
     usual = tempfile.gettempdir()
     place = usual if len(os.fsencode(usual)) <= _SHORT_BYTES else "/tmp"
     with tempfile.TemporaryDirectory(prefix="pychain-", dir=place) as short:

@@ -1,4 +1,4 @@
-"""A devnet's directory as any shell finds it: what runs there, how to stop it, how to clear it for another."""
+"""Operations on a devnet's directory that work from any shell: find its processes, stop them, and remove its files."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pychain.devnet.stores import remove_stores
 
 
 def running_nodes(directory: Path) -> list[NodeProcess]:
-    """The running nodes of the devnet in a directory."""
+    """Return the processes of the running nodes of the devnet in `directory`."""
     record = read_record(directory)
     found = [
         NodeProcess(node.process, directory / node.directory, node.log_start)
@@ -28,21 +28,29 @@ def running_nodes(directory: Path) -> list[NodeProcess]:
 
 
 def is_up(directory: Path) -> bool:
-    """Whether any process of a devnet runs: its nodes may all have been killed, and can still be restarted."""
+    """Return True if the relay or any node is running.
+
+    A devnet whose nodes were all killed is still up, because they can be restarted.
+    """
     record = read_record(directory)
     return record is not None and (find_relay(directory, record.relay) is not None or bool(running_nodes(directory)))
 
 
 async def take_down(directory: Path) -> int:
-    """Stop the nodes of the devnet in a directory; returns how many there were. DevnetError if there is no devnet."""
+    """Stop the devnet in `directory` and return how many nodes were running.
+
+    Raises DevnetError if there is no devnet.
+    """
     the_record(directory)
     async with exclusive(directory):
         return await _stop_all(directory)
 
 
 async def make_room(directory: Path) -> None:
-    """Stop nodes that a killed process has left in a directory; for holders of its turn. DevnetError if a devnet runs
-    there."""
+    """Stop the processes that a killed owner has left in `directory`. The caller must hold the `exclusive` lock.
+
+    Raises DevnetError if a devnet is running there that is detached or whose owner is alive.
+    """
     record = read_record(directory)
     if record is None or not is_up(directory):
         return
@@ -52,6 +60,7 @@ async def make_room(directory: Path) -> None:
 
 
 async def _stop_all(directory: Path) -> int:
+    """Stop the nodes and then the relay, and update the record. Returns how many nodes were running."""
     relay = find_relay(directory, the_record(directory).relay)
     nodes = running_nodes(directory)
     await asyncio.gather(*(process.stop() for process in nodes))
@@ -62,13 +71,13 @@ async def _stop_all(directory: Path) -> int:
 
 
 def stopped(record: Record) -> Record:
-    """A record after its processes were stopped."""
+    """Return `record` as it is after a shutdown, without processes, links or owner."""
     nodes = [NodeRecord(node.directory) for node in record.nodes]
     return msgspec.structs.replace(record, nodes=nodes, relay=None, links=[], owner=None, ending=False)
 
 
 def clear(directory: Path) -> None:
-    """Remove the files of a stopped devnet from a directory, and nothing else."""
+    """Remove the data directories and relay files of the stopped devnet in `directory`. Other files are kept."""
     record = read_record(directory)
     if record is None:
         return

@@ -6,8 +6,11 @@ from pychain.base.errors import ConfigError, PychainError
 
 
 class DevnetError(PychainError):
-    """The network cannot be started, found, or brought to agree; one line says why."""
+    """Raised when a devnet cannot be started, found or changed, or when its nodes do not agree.
+
+    The message is one line.
+    """
 
 
 class WrongNodesError(DevnetError, ConfigError):
-    """A node that does not exist, groups that overlap, or a lag out of range."""
+    """Raised for an unknown node index, overlapping partition groups, or link settings that are out of range."""

@@ -1,7 +1,7 @@
-"""The guard of a process that does not end by itself with the one that it belongs to.
+"""A watchdog for nodes of old versions, which do not exit by themselves when the devnet's owner exits.
 
-`python -m pychain.devnet.guard PID STARTED` has the parent's pipe as standard input, and kills exactly that process at
-its end. The command returns at once: nobody has to wait for the guard.
+`python -m pychain.devnet.guard PID STARTED` gets the owner's pipe as standard input, and kills the given process when
+that pipe closes. The command forks and returns immediately, so nobody has to reap the watchdog.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ READ_BYTES = 4096
 
 
 def main() -> None:
-    """Wait for the end of standard input."""
+    """Fork a watchdog that waits for the end of standard input and then kills the process named by the arguments."""
     guarded = Identity(int(sys.argv[1]), sys.argv[2])
     if os.fork():
         return

@@ -1,4 +1,4 @@
-"""Recognising our own processes: the system may have given a process id to another process meanwhile."""
+"""Identifies a process by its id and start time, because the operating system reuses process ids."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ from msgspec import Struct
 
 
 class Identity(Struct, frozen=True):
-    """A process: its id, and its start time as the system reports it (any text that no later process can have)."""
+    """A process id and its start time. `started` is opaque text that differs for any later process with the same id."""
 
     pid: int
     started: str
 
     @property
     def is_running(self) -> bool:
-        """Whether this same process still runs."""
+        """True if this process is still running, and its id has not been reused."""
         return identify(self.pid) == self
 
     @property
     def is_paused(self) -> bool:
-        """Whether this same process is stopped by a signal."""
+        """True if this process is stopped by a signal such as SIGSTOP."""
         look = _look(self.pid)
         return look is not None and look.started == self.started and look.state in _PAUSED
 
     def send(self, number: signal.Signals) -> bool:
-        """Send a signal to this same process; False if it is gone."""
+        """Send a signal to this process. Returns False if it has exited, even if another process now has its id."""
         if not self.is_running:
             return False
         try:
@@ -41,13 +41,13 @@ class Identity(Struct, frozen=True):
 
 
 def identify(pid: int) -> Identity | None:
-    """The process that has an id now, None if there is none, or if it is a zombie."""
+    """Return the identity of the process with id `pid`, or None if it does not exist or is a zombie."""
     look = _look(pid)
     return None if look is None else Identity(pid, look.started)
 
 
 class _Look(NamedTuple):
-    """The system's report on a process: the letter of its state, and its start time."""
+    """A process's state letter, as `ps` shows it, and its start time."""
 
     state: str
     started: str
@@ -60,12 +60,13 @@ _PAUSED = "Tt"
 
 
 def _look(pid: int) -> _Look | None:
-    """None if there is no such process, or if it has ended."""
+    """Return the state and start time of a process, or None if it does not exist or has exited."""
     look = _look_linux(pid) if sys.platform == "linux" else _look_posix(pid)
     return None if look is None or look.state in _ENDED else look
 
 
 def _look_linux(pid: int) -> _Look | None:
+    """Read a process's state and start time from /proc. Returns None if it does not exist."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text("ascii", "replace")
         boot = Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()
@@ -73,10 +74,12 @@ def _look_linux(pid: int) -> _Look | None:
         return None
     fields = stat[stat.rindex(")") + 2 :].split()  # the name before it may contain anything; see proc(5)
     state, threads, start_ticks = fields[0], int(fields[17]), fields[19]
+    # The start time counts ticks since boot, so the boot id is needed to make it unique.
     return _Look(_ENDING if state in _ENDED and threads > 1 else state, f"{boot}/{start_ticks}")
 
 
 def _look_posix(pid: int) -> _Look | None:
+    """Read a process's state and start time with `ps`. Returns None if it does not exist."""
     # `ps` prints the start time in the caller's time zone and language, and every caller must get the same text.
     environment = os.environ | {"TZ": "UTC", "LC_ALL": "C"}
     command = ["ps", "-o", "state=,lstart=", "-p", str(pid)]

@@ -1,4 +1,7 @@
-"""The keys that the nodes of a devnet mine to: publicly known, since the coins are play money."""
+"""The keys that receive the block rewards of a devnet's nodes.
+
+They are publicly known, because the coins have no value.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +13,14 @@ from pychain.wallet.keys import DEV_KEYS, PrivateKey, dev_key
 
 
 def node_key(index: int) -> PrivateKey:
-    """The key of a node: the well-known dev key of that number, beyond those sha256("pychain/devnet/" + number)."""
+    """Return the private key of node `index`: the funded development key of that number, or a derived key for higher
+    indexes.
+    """
     if index < DEV_KEYS:
         return dev_key(index)
     return PrivateKey(sha256(b"pychain/devnet/" + str(index).encode()).digest())
 
 
 def node_address(spec: ChainSpec, index: int) -> str:
-    """The address of a node's rewards."""
+    """Return the address that receives the block rewards of devnet node `index` on the network `spec`."""
     return encode_address(spec.hrp, node_key(index).public_key)

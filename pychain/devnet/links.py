@@ -1,4 +1,4 @@
-"""Links between nodes as data: which exist, which are cut, how slow each is, and the effect of a partition."""
+"""The links between a devnet's nodes as data, and pure functions that partition, slow, heal and describe them."""
 
 from __future__ import annotations
 
@@ -9,20 +9,24 @@ import msgspec
 from pychain.devnet.errors import DevnetError, WrongNodesError
 
 Groups = tuple[tuple[int, ...], ...]
-"""Nodes that reach each other; no node is in two groups."""
+"""Disjoint groups of node indexes. The nodes of a group can reach each other."""
 
 MAX_LAG_MS = 60_000.0
-"""A minute each way. Nodes disconnect a peer that is silent for 45 s, so a slower link would be a cut one."""
+"""The longest one-way delay. Nodes disconnect a peer that is silent for 45 s, so a slower link is as good as cut."""
 
 MAX_LOSS = 0.5
-"""With more, TCP gives up."""
+"""The highest packet loss. With more, TCP would give up."""
 MS = 1_000_000
 """Nanoseconds in a millisecond."""
 
 
 class Quality(msgspec.Struct, frozen=True):
-    """The quality of a link in one direction. lag_ms: the delay of bytes; jitter_ms: the maximum random extra delay.
-    loss: the share of packets that are lost, which TCP sends again. bandwidth: bytes per second, 0 for no limit.
+    """The conditions on one direction of a link.
+
+    lag_ms: the fixed delay.
+    jitter_ms: the maximum random extra delay.
+    loss: the fraction of packets that are lost. TCP retransmits them, so loss only adds delay.
+    bandwidth: the limit in bytes per second, or 0 for no limit.
     """
 
     lag_ms: float = 0.0
@@ -43,10 +47,13 @@ IDEAL = Quality()
 
 
 class Link(msgspec.Struct, frozen=True):
-    """A link of two nodes, the lower index first; the higher one dials. It runs through the relay.
+    """A link between two nodes that runs through the relay.
 
-    target: where the lower one listens. port: the relay's port to dial; 0 for any free one. lag_ms, jitter_ms, loss,
-    bandwidth: its `Quality` in both directions; `reverse`: what the lower one receives, if that is different.
+    one, other: the node indexes, lower first. Node `other` dials, and node `one` listens.
+    target: the address on which node `one` listens.
+    port: the relay's port that node `other` dials. 0 lets the relay choose.
+    lag_ms, jitter_ms, loss, bandwidth: the `Quality` of both directions, unless `reverse` is set.
+    reverse: the quality of the direction towards node `one`, if it differs.
     """
 
     one: int
@@ -61,12 +68,12 @@ class Link(msgspec.Struct, frozen=True):
     reverse: Quality | None = None
 
     def towards(self, index: int) -> Quality:
-        """The quality of what one of the two nodes receives."""
+        """Return the quality of the direction in which node `index` receives."""
         both = Quality(self.lag_ms, self.jitter_ms, self.loss, self.bandwidth)
         return both if index == self.other or self.reverse is None else self.reverse
 
     def shaped(self, to_one: Quality, to_other: Quality) -> Link:
-        """The same link with another quality in each direction."""
+        """Return a copy of the link with the given quality towards each of its nodes."""
         return msgspec.structs.replace(
             self, **msgspec.structs.asdict(to_other), reverse=None if to_one == to_other else to_one
         )
@@ -82,8 +89,10 @@ class Link(msgspec.Struct, frozen=True):
 
 
 def complete(groups: Iterable[Iterable[int]], count: int) -> Groups:
-    """The groups of a partition, with all unnamed nodes as one more group. WrongNodesError if a node does not exist, or
-    is in two groups."""
+    """Return the groups of a partition of `count` nodes, adding one group for the nodes that are not named.
+
+    Raises WrongNodesError if a node does not exist or is in two groups.
+    """
     named: list[tuple[int, ...]] = []
     seen: dict[int, None] = {}
     for group in groups:
@@ -100,31 +109,34 @@ def complete(groups: Iterable[Iterable[int]], count: int) -> Groups:
 
 
 def check_index(index: int, count: int) -> None:
-    """WrongNodesError if a devnet with `count` nodes does not have this one."""
+    """Raise WrongNodesError if a network of `count` nodes has no node `index`."""
     if not 0 <= index < count:
-        there = f"there are node0 to node{count - 1}" if count > 1 else "there is node0 alone"
+        there = f"there are node0 to node{count - 1}" if count > 1 else "the only node is node0"
         raise WrongNodesError(f"there is no node{index}: {there}")
 
 
 def partition(links: Iterable[Link], groups: Groups) -> list[Link]:
-    """The links with those between groups cut, and all others restored."""
+    """Return the links with those between groups cut and all others restored."""
     side = {index: number for number, group in enumerate(groups) for index in group}
     return [msgspec.structs.replace(link, cut=side[link.one] != side[link.other]) for link in links]
 
 
 def heal(links: Iterable[Link]) -> list[Link]:
-    """The links without cuts and lag."""
+    """Return the links with all cuts, lag, loss and bandwidth limits removed."""
     return [msgspec.structs.replace(link, cut=False).shaped(IDEAL, IDEAL) for link in links]
 
 
 def shape(links: Sequence[Link], quality: Quality, pairs: Iterable[tuple[int, int]] | None = None) -> list[Link]:
-    """The links with another quality: all of them, or those from one node to another. DevnetError if there is no such
-    link."""
+    """Return the links with `quality` set for each (sender, receiver) in `pairs`, or everywhere if `pairs` is None.
+
+    Raises DevnetError if a pair has no link, and WrongNodesError if the quality is out of range.
+    """
     check_quality(quality)
     if pairs is None:
         return [link.shaped(quality, quality) for link in links]
     changed = {link.nodes: link for link in links}
     for source, target in pairs:
+        # `find` on no links only serves to raise its error.
         link = changed.get((min(source, target), max(source, target))) or find((), source, target)
         kept = link.towards(source)
         changed[link.nodes] = link.shaped(*((quality, kept) if target == link.one else (kept, quality)))
@@ -132,17 +144,18 @@ def shape(links: Sequence[Link], quality: Quality, pairs: Iterable[tuple[int, in
 
 
 def check_quality(quality: Quality) -> None:
-    """WrongNodesError if no link can be like that."""
+    """Raise WrongNodesError if the lag, jitter, loss or bandwidth is out of range."""
     if not (0 <= quality.lag_ms <= MAX_LAG_MS and 0 <= quality.jitter_ms <= MAX_LAG_MS):
-        raise WrongNodesError(f"lag and jitter are 0 to {MAX_LAG_MS:,.0f} ms")
+        given = f"{quality.lag_ms:g} and {quality.jitter_ms:g}"
+        raise WrongNodesError(f"lag and jitter must be 0 to {MAX_LAG_MS:,.0f} ms, not {given}")
     if not 0 <= quality.loss <= MAX_LOSS:
-        raise WrongNodesError(f"the loss is 0 to {MAX_LOSS:g}, a share of all packets")
+        raise WrongNodesError(f"the loss must be a fraction from 0 to {MAX_LOSS:g}, not {quality.loss:g}")
     if quality.bandwidth < 0:
-        raise WrongNodesError("the bandwidth is in bytes per second, 0 for no limit")
+        raise WrongNodesError(f"the bandwidth must be 0 (no limit) or more bytes per second, not {quality.bandwidth}")
 
 
 def find(links: Iterable[Link], one: int, other: int) -> Link:
-    """The link of two nodes, in either order. DevnetError if they have none."""
+    """Return the link between two nodes, given in either order. Raises DevnetError if they have no link."""
     for link in links:
         if set(link.nodes) == {one, other}:
             return link
@@ -150,7 +163,9 @@ def find(links: Iterable[Link], one: int, other: int) -> Link:
 
 
 def reachable(links: Iterable[Link], count: int) -> Groups:
-    """Which nodes reach each other over links that are not cut, directly or through others."""
+    """Return the connected components: the groups of nodes that reach each other over uncut links, directly or
+    indirectly.
+    """
     group = list(range(count))
     for link in links:
         if not link.cut:
@@ -160,7 +175,7 @@ def reachable(links: Iterable[Link], count: int) -> Groups:
 
 
 def describe(links: Sequence[Link], count: int) -> list[str]:
-    """The faults of the links, in words: none if no link is cut or slow."""
+    """Return lines of text that describe the cut and slowed links. The list is empty if all links are healthy."""
     lines = []
     groups = reachable(links, count)
     cut = [link for link in links if link.cut]
@@ -182,6 +197,7 @@ def describe(links: Sequence[Link], count: int) -> list[str]:
 
 
 def _describe(quality: Quality) -> str:
+    """Format a link's quality, for example `100 to 120 ms, 0.01 lost`."""
     jitter = f" to {quality.lag_ms + quality.jitter_ms:g}" if quality.jitter_ms else ""
     loss = f", {quality.loss:.3g} lost" if quality.loss else ""
     return f"{quality.lag_ms:g}{jitter} ms{loss}" + (f", {quality.bandwidth:,} bytes/s" if quality.bandwidth else "")

@@ -1,11 +1,16 @@
-"""The network: start, connect, partition, slow, kill, pause, restart and stop nodes, all by their processes, their API,
-and the relay that carries their links.
+"""`Devnet` starts a local network of node processes, connects them, and injects faults.
 
-    devnet = Devnet(plan)           # or Devnet.attach(directory, spec): one that runs already, from any shell
+    devnet = Devnet(plan)           # or Devnet.attach(directory, spec) for one that is already running
     await devnet.start()
     await devnet.partition([[0, 1], [2, 3]])
     ...
     await devnet.heal()
+
+Nodes never connect directly. Every link runs through a relay process, which can cut or delay it without root
+privileges.
+
+Several shells may control one devnet, so the shared state is the record in its directory, not this object. A method
+that changes processes or links first takes the directory's lock and rereads the record.
 """
 
 from __future__ import annotations
@@ -40,22 +45,29 @@ from pychain.system.files import make_directory
 from pychain.system.processes import ParentPipe, open_parent_pipe
 
 PARENT_PIPE = "session.pipe"
-"""Open until the process ends that the devnet belongs to; absent if it is detached."""
+"""A named pipe that stays open until the devnet's owner exits. A devnet that was started detached has none."""
 MAX_NODES = 64
-"""Nodes on one machine: each takes 60 MB, and the miners share its cores."""
+"""The most nodes in a devnet. Each needs 60 MB, and their miners share the machine's cores."""
 KILL_TIMEOUT_S = 30.0
 NUDGE_TIMEOUT_S = 5.0
-"""Time for a node to take a hint to dial; it would find its peers again without it."""
+"""The timeout for asking a node to redial. If the request fails, the node redials later by itself."""
 ALREADY_ADDED = -23
 """The API's code for a manual peer that was already added."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The plan of a devnet. `network` is a name or a file, as for `pychain node`; `spec` is what it means.
+    """The configuration of a devnet. Raises DevnetError unless `count` is 1 to 64.
 
-    threads: mining threads per node. options: more options for every node. programs: nodes of other installations;
-    a command of another shell restarts them with its own.
+    directory: holds the devnet's record and one data directory for each node.
+    network: a network's name or the path of a chain spec, as for `pychain node --network`.
+    spec: the chain spec that `network` refers to.
+    count: the number of nodes.
+    topology: `mesh`, `line`, `ring`, `star`, `apart` (no links) or `random:K` (about K links per node).
+    threads: the mining threads of each node.
+    options: extra command-line options for every node.
+    programs: other installations of pychain that run some nodes, by node index. They are not recorded, so a restart
+        from another shell uses that shell's installation.
     """
 
     directory: Path
@@ -74,22 +86,31 @@ class Plan:
 
     @property
     def links(self) -> Links:
+        """The pairs of node indexes that the topology connects, lower index first."""
         return named_links(self.topology, self.count)
 
 
 class Devnet:
-    """A network. `start` it and always `stop` it; or `attach` to a running one and `leave` it."""
+    """A local network of node processes.
+
+    Either `start` a new devnet and always `stop` it, or `attach` to a running one and `leave` it when you are done.
+    """
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
+        """The devnet's configuration."""
         self.nodes: list[DevnetNode] = []
+        """All nodes, running or not, in index order. The list is empty before `start`."""
         self._relay: RelayProcess | None = None
         self._parent_pipe: ParentPipe | None = None
         self._ports = Ports()
 
     @classmethod
     def attach(cls, directory: Path, spec: ChainSpec) -> Devnet:
-        """The devnet in a directory, whichever process started it. DevnetError if there is none."""
+        """Return a handle on the devnet that is running in `directory`, whichever process started it.
+
+        Raises DevnetError if there is no devnet or if it was stopped.
+        """
         record = the_record(directory)
         options = tuple(record.options)
         plan = Plan(directory, record.network, spec, len(record.nodes), record.topology, record.threads, options)
@@ -103,16 +124,18 @@ class Devnet:
 
     @property
     def record(self) -> Record:
-        """The record that all shells share."""
+        """The current contents of `devnet.json`, the record that all shells share. Each access reads the file."""
         return the_record(self.plan.directory)
 
     # --- life cycle
 
     async def start(self, *, fresh: bool = False, detached: bool = False) -> None:
-        """Start all nodes on free ports and connect them by the topology; mining does not start yet.
+        """Start all nodes on free ports and connect them according to the topology. Call `mine` to start mining.
 
-        fresh: remove what an earlier devnet has left in the directory. All processes end with this one, even if it is
-        killed, unless they are `detached`. DevnetError if a devnet runs there.
+        fresh: first delete the data that an earlier devnet left in the directory.
+        detached: keep the nodes running after this process exits. By default they exit with it, even if it is killed.
+
+        Raises DevnetError if a devnet is already running in the directory or if a node fails to start.
         """
         directory = self.plan.directory
         make_directory(directory)
@@ -120,7 +143,7 @@ class Devnet:
             await make_room(directory)
             if fresh:
                 clear(directory)
-            (directory / PARENT_PIPE).unlink(missing_ok=True)  # of a killed session
+            (directory / PARENT_PIPE).unlink(missing_ok=True)  # left by a killed owner
             if not detached:
                 self._parent_pipe = ParentPipe(directory / PARENT_PIPE)
             processes: list[NodeProcess] = []
@@ -132,6 +155,10 @@ class Devnet:
                 raise
 
     async def _start(self, processes: list[NodeProcess]) -> None:
+        """Write the record, start the relay and the nodes, and connect them.
+
+        Each node is added to `processes` as it is spawned.
+        """
         plan = self.plan
         records = [NodeRecord(_node_directory(index)) for index in range(plan.count)]
         owner = identify(os.getpid())
@@ -141,14 +168,18 @@ class Devnet:
             Record(plan.network, plan.topology, records, threads=plan.threads, options=options, owner=owner),
         )
         for index in range(plan.count):
-            self._ports.of(index)  # the relay keeps them too, so that they are held as long as the devnet is there
+            self._ports.of(index)  # reserved first, so that the relay inherits them and holds them while it runs
         relay = self._start_relay()
         await self._start_nodes(range(plan.count), processes)
         await relay.ready(plan.directory)
         await self._connect(plan.links)
 
     async def _start_nodes(self, indexes: Sequence[int], processes: list[NodeProcess]) -> None:
-        """Start new nodes; `processes` gets them at once, to be stopped if one fails."""
+        """Start the nodes in parallel and wait until they are ready.
+
+        processes: an empty list that receives the new processes before the wait, so that the caller can stop them if
+            one fails.
+        """
         processes += [self._spawn(index, *self._ports.of(index)) for index in indexes]
         for index, process in zip(indexes, processes, strict=True):
             ready = await process.ready()
@@ -163,35 +194,48 @@ class Devnet:
             await self._stop_all([node.process for node in self.nodes])
 
     async def detach(self) -> None:
-        """Let the nodes run on when this process ends; `take_down` ends them."""
+        """Give up ownership of the devnet and close the connections to its nodes. `pychain devnet down` stops it later.
+
+        The nodes outlive this process only if the devnet was started with `detached=True`.
+        """
         change_record(self.plan.directory, lambda record: msgspec.structs.replace(record, owner=None))
         await self.leave()
 
     async def leave(self) -> None:
-        """Close the connections to the nodes; `attach` returns to them."""
+        """Close this object's API connections and release its reserved ports. The nodes keep running."""
         for node in self.nodes:
             await node.close()
         self._ports.close()
 
     def kill_all(self) -> None:
-        """Kill everything at once."""
+        """Send SIGKILL to every node and to the relay, without waiting for them to exit."""
         relay = self._find_relay()
         for process in [*running_nodes(self.plan.directory), *([] if relay is None else [relay])]:
             process.kill()
 
     def close_to_others(self) -> None:
-        """From now on, commands from other shells change nothing."""
+        """Mark the devnet as shutting down.
+
+        From then on no shell, including this one, can change its links or inject faults.
+        """
         change_record(self.plan.directory, lambda record: msgspec.structs.replace(record, ending=True))
 
     def refresh(self) -> Refreshed:
-        """Learn what commands from other shells have changed. Await it for the record."""
+        """Reread the record to pick up changes made from other shells.
+
+        Returns the list of nodes that were restarted. Awaiting the result closes their old API connections and gives
+        the record.
+        """
         self._find_relay()
         record = self.record
         return Refreshed(record, [node for node, now in zip(self.nodes, record.nodes, strict=True) if node.follow(now)])
 
     @asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
-        """Change the processes or the links, while no other command does. DevnetError if the devnet was stopped."""
+        """Hold the devnet's lock, with a freshly read record, while changing processes or links.
+
+        Raises DevnetError if the devnet was stopped.
+        """
         async with exclusive(self.plan.directory):
             record = await self.refresh()
             if record.ending or not any(node.process for node in record.nodes):
@@ -201,25 +245,28 @@ class Devnet:
     # --- links
 
     async def links(self) -> list[Link]:
-        """All links as they are now. DevnetError if the relay is gone."""
+        """Return the current settings of all links. Raises DevnetError if the relay does not answer."""
         return await set_links(self.plan.directory)
 
     async def link(self, one: int, other: int) -> None:
-        """Connect two nodes: make a link, or restore theirs."""
+        """Connect two nodes, by creating a link or restoring their cut link."""
         async with self._turn():
             await self._revive_relay()
             await self._connect(((min(one, other), max(one, other)),))
 
     async def cut(self, one: int, other: int) -> None:
-        """Cut the link of two nodes. DevnetError if they have none."""
+        """Cut the link between two nodes. Raises DevnetError if they have no link."""
         async with self._turn():
             await self._revive_relay()
             link = wiring.find(await self.links(), one, other)
             await self._wire([msgspec.structs.replace(link, cut=True)])
 
     async def partition(self, groups: Iterable[Iterable[int]]) -> wiring.Groups:
-        """Cut all links between groups of nodes, and restore those within each; unnamed nodes are one more group.
-        Returns all groups. WrongNodesError if they overlap or name a node that does not exist."""
+        """Cut all links between groups of nodes, and restore the links within each group.
+
+        Nodes that are in no group form one more group. Returns all groups, including that one. Raises WrongNodesError
+        if groups overlap or name an unknown node.
+        """
         whole = wiring.complete(groups, self.plan.count)
         async with self._turn():
             await self._revive_relay()
@@ -228,7 +275,10 @@ class Devnet:
         return whole
 
     async def heal(self) -> bool:
-        """Restore all links and remove all lag; False if there was nothing to do. Paused or killed nodes stay so."""
+        """Restore all links and remove all lag.
+
+        Returns False if nothing had to change. Paused and killed nodes stay as they are.
+        """
         async with self._turn():
             await self._revive_relay()
             before = await self.links()
@@ -237,7 +287,10 @@ class Devnet:
         return after != before
 
     async def shape(self, quality: Quality, pairs: Sequence[tuple[int, int]] | None = None) -> None:
-        """Give all links a quality, or only those from one node to another. WrongNodesError if it is out of range."""
+        """Set the lag, loss and bandwidth for each (sender, receiver) in `pairs`, or for all links if `pairs` is None.
+
+        Raises WrongNodesError if a value or index is out of range, and DevnetError if a pair has no link.
+        """
         for index in (index for pair in pairs or () for index in pair):
             wiring.check_index(index, self.plan.count)
         async with self._turn():
@@ -245,20 +298,26 @@ class Devnet:
             await self._wire(wiring.shape(await self.links(), quality, pairs))
 
     async def lag(self, lag_ms: float, jitter_ms: float = 0.0, between: tuple[int, int] | None = None) -> None:
-        """Delay all links, or that of two nodes, in both directions: `shape` for programs of version 0.1."""
+        """Delay all links, or the link `between` two nodes, by `lag_ms` plus up to `jitter_ms` in each direction.
+
+        `shape` also sets loss and bandwidth, and can affect a single direction.
+        """
         await self.shape(Quality(lag_ms, jitter_ms), None if between is None else (between, between[::-1]))
 
     # --- mining
 
     async def mine(self, indexes: Sequence[int] | None = None) -> None:
-        """Let nodes mine, each to its own key; by default all running nodes."""
+        """Start continuous mining on the given nodes, by default on all running nodes.
+
+        Each node mines to its `node_address`.
+        """
         awake = [node.index for node in self.nodes if node.is_awake]
         for index in awake if indexes is None else indexes:
             await self.nodes[index].client.call("setmining", node_address(self.plan.spec, index))
             self._record_node(index, mines=True)
 
     async def rest(self) -> None:
-        """Stop all mining."""
+        """Stop mining on all running nodes. Killed nodes will not mine after a restart either."""
         for node in self.nodes:
             self._record_node(node.index, mines=False)
         await asyncio.gather(*(node.client.call("setmining", None) for node in self.nodes if node.is_awake))
@@ -266,29 +325,32 @@ class Devnet:
     # --- faults
 
     async def kill(self, index: int) -> None:
-        """Kill one node, as a power cut would. DevnetError if it does not run."""
+        """Kill a node with SIGKILL and wait until it has exited. Raises DevnetError if it is not running."""
         async with self._turn():
             node = self._running(index)
             await node.close()
+            # Record the kill first, so that a shell that watches the devnet does not report it as a crash.
             self._record_node(index, absent="killed")
             node.process.kill()
             await node.process.wait(KILL_TIMEOUT_S)
 
     async def pause(self, index: int) -> None:
-        """Pause one node; its connections stay open. DevnetError if it does not run."""
+        """Freeze a node with SIGSTOP. Its connections stay open. Raises DevnetError if it is not running."""
         async with self._turn():
             node = self._running(index)
             await self._revive_relay()  # only the relay can resume the node if the devnet's owner is killed
             await node.process.pause()
 
     async def resume(self, index: int) -> None:
-        """Resume a paused node. DevnetError if it does not run."""
+        """Resume a paused node. Raises DevnetError if it was killed or has exited."""
         async with self._turn():
             self._running(index).process.resume()
 
     async def restart(self, index: int) -> None:
-        """Restart a node on its old data, ports and links, mining if it did; one that still runs is stopped cleanly
-        first."""
+        """Restart a node with its old data, ports and links.
+
+        It resumes mining if it was mining. A running node is stopped cleanly first.
+        """
         async with self._turn():
             node = self._node(index)
             await node.close()
@@ -297,13 +359,15 @@ class Devnet:
             await self._revive_relay()
             await self._start_again(node)
             links = [link for link in await self.links() if index in link.nodes]
+            # The new process must be given the peers that it dials. Peers that dial it still have its address, but are
+            # backing off.
             await self._dial(link for link in links if link.other == index)
             await self._nudge(link for link in links if link.one == index)
             if node.record.mines:
                 await self.mine([index])
 
     async def _start_again(self, node: DevnetNode) -> None:
-        """Start a node that has ended, on its old ports."""
+        """Start a new process for a stopped node on its old ports, and wait until it is ready."""
         ports = [each.rpartition(":")[2] or "0" for each in (node.p2p, node.api, node.stratum)]
         node.process = self._spawn(node.index, *ports)
         await node.process.ready()
@@ -311,16 +375,19 @@ class Devnet:
     # --- the parts
 
     def _node(self, index: int) -> DevnetNode:
+        """Return node `index`. Raises WrongNodesError if it does not exist."""
         wiring.check_index(index, self.plan.count)
         return self.nodes[index]
 
     def _running(self, index: int) -> DevnetNode:
+        """Return node `index`, which may be paused. Raises DevnetError if its process has exited."""
         node = self._node(index)
         if not node.process.is_running:
             raise DevnetError(f"node{index} does not run; `restart` starts it")
         return node
 
     def _spawn(self, index: int, p2p_port: str, api_port: str, stratum_port: str) -> NodeProcess:
+        """Start the process of node `index` and record it, without waiting until it is ready."""
         plan = self.plan
         options = [
             *("--connect-only", "--allow-slow"),
@@ -336,13 +403,14 @@ class Devnet:
         return process
 
     def _record_node(self, index: int, **changes: object) -> NodeRecord:
-        """Record what has changed about a node."""
+        """Update fields of a node's entry in the record, on disk and in memory. Returns the new entry."""
         record = change_record(self.plan.directory, lambda record: record.with_node(index, **changes)).nodes[index]
         if index < len(self.nodes):
             self.nodes[index].record = record
         return record
 
     def _start_relay(self) -> RelayProcess:
+        """Start the relay process and record it, without waiting until it is ready."""
         with self._open_parent_pipe() as pipe:
             relay = self._relay = RelayProcess.start(self.plan.directory, pipe, self._ports.descriptors)
         change_record(self.plan.directory, lambda record: msgspec.structs.replace(record, relay=relay.identity))
@@ -350,7 +418,9 @@ class Devnet:
 
     @contextmanager
     def _open_parent_pipe(self) -> Iterator[int]:
-        """The pipe with which the process ends that the devnet belongs to, wherever that runs."""
+        """Yield the descriptor for a child's standard input: the pipe that closes when the devnet's owner exits, or
+        DETACHED if there is no such pipe.
+        """
         try:
             pipe = open_parent_pipe(self.plan.directory / PARENT_PIPE)
         except FileNotFoundError:
@@ -362,26 +432,29 @@ class Devnet:
             os.close(pipe)
 
     def _find_relay(self) -> RelayProcess | None:
-        """The running relay: another shell may have started a new one."""
+        """Return the running relay, or None.
+
+        It consults the record, because another shell may have started a new relay.
+        """
         if self._relay is None or not self._relay.is_running:
             self._relay = find_relay(self.plan.directory, self.record.relay)
         return self._relay
 
     async def _revive_relay(self) -> None:
-        """If the relay is gone, start another on its ports, with the links as they were."""
+        """If the relay has exited, start a new one with the recorded links and ports."""
         if self._find_relay() is not None:
             return
         await self._start_relay().ready(self.plan.directory)
         await set_links(self.plan.directory, self.record.links)
 
     async def _wire(self, links: Iterable[Link]) -> list[Link]:
-        """Set links on the relay; returns all links."""
+        """Apply link settings on the relay and save them in the record. Returns all links."""
         after = await set_links(self.plan.directory, links)
         change_record(self.plan.directory, lambda record: msgspec.structs.replace(record, links=after))
         return after
 
     async def _connect(self, pairs: Links) -> None:
-        """Make or restore links, and let the nodes dial them."""
+        """Create or restore the links between these pairs, and make the nodes dial them."""
         there = {link.nodes: link for link in await self.links()}
         wanted = [there.get(pair) or Link(*pair, target=self.nodes[pair[0]].p2p) for pair in pairs]
         after = await self._wire(msgspec.structs.replace(link, cut=False) for link in wanted)
@@ -389,29 +462,34 @@ class Devnet:
         await self._nudge(there[pair] for pair in pairs if pair in there)
 
     async def _change(self, before: Sequence[Link], after: Sequence[Link]) -> None:
-        """Change links, and let the nodes dial those that are no longer cut at once."""
+        """Apply the links `after`, and make nodes redial immediately the links that were cut `before` and no longer
+        are.
+        """
         await self._wire(after)
         await self._nudge(link for link, was in zip(after, before, strict=True) if was.cut and not link.cut)
 
     async def _dial(self, links: Iterable[Link]) -> None:
-        """Make nodes keep connections over these links."""
+        """Add each link's relay address as a manual peer of its dialling node, which then keeps the connection up."""
         for link in links:
             await _unless(ALREADY_ADDED, self.nodes[link.other].client.call("addnode", link.dialled, "add"))
 
     async def _nudge(self, links: Iterable[Link]) -> None:
-        """Make nodes dial these links now: by themselves they wait longer after each failure, up to half a minute."""
+        """Make the dialling nodes retry these links now. By themselves they back off for up to half a minute."""
         for index in dict.fromkeys(link.other for link in links):
             node = self.nodes[index]
             if not node.is_awake:
                 continue
             try:
                 async with asyncio.timeout(NUDGE_TIMEOUT_S):
+                    # Enabling the network again triggers the redial. Skip a node whose network was switched off on
+                    # purpose.
                     if (await node.client.connections()).networkactive:
                         await node.client.call("setnetworkactive", True)
             except (ClientError, TimeoutError):
                 continue
 
     async def _stop_all(self, processes: Sequence[NodeProcess]) -> None:
+        """Stop the given nodes and the relay, close the owner's pipe, and record the devnet as stopped."""
         await asyncio.gather(*(process.stop() for process in processes))
         if self._relay is not None:
             await self._relay.stop()
@@ -426,7 +504,7 @@ def _node_directory(index: int) -> str:
 
 
 async def _unless(code: int, call: Awaitable[object]) -> None:
-    """Make a call; the given error code means that it was not needed."""
+    """Await a JSON-RPC call and ignore the error with this `code`. Any other error is raised."""
     try:
         await call
     except RefusedError as error:

@@ -1,4 +1,4 @@
-"""One node of a devnet: its process, its record, and a client of its API."""
+"""One node of a devnet: its process, its record, and a client for its API."""
 
 from __future__ import annotations
 
@@ -11,51 +11,53 @@ from pychain.devnet.record import NodeRecord, Record
 
 
 class DevnetNode:
-    """One node of a devnet, running or not."""
+    """One node of a devnet, running or not. Get it from `Devnet.nodes`."""
 
     def __init__(self, index: int, process: NodeProcess, record: NodeRecord) -> None:
         self.index = index
+        """The node's position in the devnet, from 0."""
         self.process = process
-        """The latest: a restarted node has a new one."""
+        """The node's most recent process. A restart replaces it."""
         self.record = record
+        """The node's entry in the devnet's record, as last read."""
         self._client: Client | None = None
         self._last_client: Client | None = None
-        """Of a process that has ended."""
+        """The client of the previous process, kept until `close` closes it."""
 
     @property
     def p2p(self) -> str:
-        """The address at which peers find it, whenever it runs."""
+        """The `host:port` on which the node accepts peers. It stays the same after a restart."""
         return self.record.p2p
 
     @property
     def api(self) -> str:
-        """The URL of its API and explorer, whenever it runs."""
+        """The URL of the node's API and explorer. It stays the same after a restart."""
         return self.record.api
 
     @property
     def stratum(self) -> str:
-        """The address at which miners find it, whenever it runs."""
+        """The address of the node's Stratum server. It stays the same after a restart."""
         return self.record.stratum
 
     def addresses(self) -> str:
-        """Where people find it."""
+        """Return one line for display with the node's name, API URL and Stratum address."""
         return f"node{self.index}  explorer and API {self.api}  Stratum {self.stratum}"
 
     @property
     def client(self) -> Client:
-        """A client of its API. UnreachableError if it does not run."""
+        """A client for the node's API, created on first use. Raises UnreachableError if the node is not running."""
         if self._client is None:
             self._client = self.process.client()
         return self._client
 
     @property
     def is_awake(self) -> bool:
-        """Whether it runs, serves its API, and is not paused."""
+        """True if the node is running, has finished starting, and is not paused."""
         process = self.process
         return process.is_running and process.where() is not None and not process.identity.is_paused
 
     def absence(self) -> str | None:
-        """Why it does not run, in words; None if it does."""
+        """Return a sentence that says why the node is paused or not running, or None if it is running."""
         if self.process.identity.is_paused:
             return f"node{self.index} is paused"
         if self.process.is_running:
@@ -65,10 +67,13 @@ class DevnetNode:
         return f"node{self.index} " + ("was killed" if self.record.killed else "is being restarted")
 
     def follow(self, record: NodeRecord) -> bool:
-        """Learn what another command has recorded. True if it has started another process, with which this continues:
-        `close` the connections to the old one."""
+        """Adopt a newer record of this node, which another shell may have written.
+
+        Returns True if the node was restarted and `process` is now the new process. Call `close` then, to close the
+        connections to the old one.
+        """
         self.record = record
-        has_ended = not self.process.is_running  # and is reaped, as only its parent can
+        has_ended = not self.process.is_running  # this also reaps the process, which only its parent can do
         if not has_ended or record.process in (None, self.process.identity):
             return False
         self.process = NodeProcess(record.process, self.process.datadir, record.log_start)
@@ -76,7 +81,7 @@ class DevnetNode:
         return True
 
     async def close(self) -> None:
-        """Close the connections to its API."""
+        """Close the connections to the node's API. The node keeps running."""
         for client in (self._client, self._last_client):
             if client is not None:
                 await client.close()
@@ -84,7 +89,10 @@ class DevnetNode:
 
 
 class Refreshed(list[DevnetNode]):
-    """The nodes that another shell has started again. Awaited, it is the devnet's record."""
+    """The result of `Devnet.refresh`: a list of the nodes that another shell has restarted.
+
+    Awaiting it closes the old connections of these nodes and returns the devnet's record.
+    """
 
     def __init__(self, record: Record, nodes: Iterable[DevnetNode]) -> None:
         super().__init__(nodes)

@@ -1,6 +1,7 @@
-"""The state of all nodes of a devnet, compared: do they agree, who mined what, which blocks were disconnected.
+"""Polls all nodes of a devnet and compares them: whether they agree, who mined which blocks, and which nodes
+reorganised.
 
-Every picture needs one batch of calls to each node, and the blocks that are new since the last one.
+Each poll sends one batch of calls to every node and fetches the blocks that are new since the last poll.
 """
 
 from __future__ import annotations
@@ -25,8 +26,10 @@ _POLL = (Call("getblockchaininfo"), Call("getmininginfo"), Call("getnetworkinfo"
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
-    """One node at one moment. Rates in hashes per second; `reorganisations` and `deepest` since the start of the
-    watch."""
+    """The state of one node at one poll.
+
+    `hash_rate` is in hashes per second. `reorganisations` and `deepest` (the greatest depth) count from the first poll.
+    """
 
     index: int
     height: int
@@ -46,12 +49,16 @@ Standing = Literal["agree", "behind", "fork"]
 
 @dataclass(frozen=True, slots=True)
 class Picture:
-    """The whole network at one moment. `nodes` has None for a node that did not answer.
+    """The state of the whole network at one poll.
 
-    standing: `agree` if all have one tip, `behind` if some only lack its last blocks, `fork` if there are competing
-    branches. tips: which nodes are on which tip, the heaviest first. recent: the last blocks of the heaviest branch.
-    mined: how many of them each miner found. competing: the other branches at those heights, stale ones included. news:
-    what happened since the last picture.
+    nodes: each node's state, or None for a node that did not answer.
+    standing: `agree` if all nodes have the same tip, `behind` if some only lack the latest blocks, and `fork` if they
+        are on competing branches.
+    tips: each tip's hash with the nodes on it, most work first.
+    recent: the latest blocks of the branch with the most work.
+    mined: how many of the `recent` blocks each address mined.
+    competing: the other branches at those heights, including stale ones.
+    news: messages about forks and reorganisations since the previous poll.
     """
 
     nodes: tuple[NodeState | None, ...]
@@ -64,17 +71,18 @@ class Picture:
 
     @property
     def alive(self) -> list[NodeState]:
+        """The states of the nodes that answered."""
         return [node for node in self.nodes if node is not None]
 
     @property
     def leader(self) -> NodeState | None:
-        """The node with the most work."""
+        """The node with the most chain work (the lowest index in a tie), or None if no node answered."""
         return max(self.alive, key=lambda node: (node.chain_work, -node.index), default=None)
 
 
 @dataclass(slots=True)
 class _Watched:
-    """Memory about a node between two pictures."""
+    """What the observer remembers about a node between polls."""
 
     tip: str | None = None
     reorganisations: int = 0
@@ -82,7 +90,7 @@ class _Watched:
 
 
 class _Header(msgspec.Struct):
-    """The part of `getblockheader` that follows a branch back to the active chain."""
+    """The fields of `getblockheader` that are needed to walk a branch back to the active chain."""
 
     confirmations: int
     height: int
@@ -90,7 +98,10 @@ class _Header(msgspec.Struct):
 
 
 class Observer:
-    """Watches `count` nodes. client: that of a node at this moment, None if the node cannot answer."""
+    """Polls `count` nodes.
+
+    `client` returns the current API client for a node index, or None if that node cannot answer.
+    """
 
     def __init__(self, count: int, client: Callable[[int], Client | None]) -> None:
         self._client = client
@@ -101,7 +112,7 @@ class Observer:
         self._forked = False
 
     async def look(self) -> Picture:
-        """Query every node, and follow their branches."""
+        """Query every node, fetch new blocks, and return a snapshot of the network."""
         nodes = tuple(await asyncio.gather(*(self._look_at(index) for index in range(len(self._watched)))))
         alive = [node for node in nodes if node is not None]
         grouped: dict[str, list[int]] = {}
@@ -122,14 +133,16 @@ class Observer:
         )
 
     async def _compare(self, tips: Sequence[tuple[str, tuple[int, ...]]]) -> Standing:
-        """Follow the chain of the heaviest tip and the branches of those that it lacks."""
+        """Fetch the blocks of the best tip and of any competing tips, and return whether the nodes agree, lag behind or
+        have forked.
+        """
         if not tips:
             return "agree"
         best, (first, *_) = tips[0]
         leader = self._client(first)
-        if leader is None:  # it has ended just now
+        if leader is None:  # the node has just exited
             return "behind"
-        with suppress(ClientError):  # the next picture tries again
+        with suppress(ClientError):  # the next poll tries again
             await self._branches.learn(leader, best)
             self._chain = self._branches.chain(best)
         others = [tip for tip, _ in tips[1:]]
@@ -142,6 +155,7 @@ class Observer:
         return "fork" if lacking else "behind" if others else "agree"
 
     async def _look_at(self, index: int) -> NodeState | None:
+        """Query one node and count a reorganisation if it had one. Returns None if the node does not answer."""
         client, watched = self._client(index), self._watched[index]
         if client is None:
             return None
@@ -168,7 +182,7 @@ class Observer:
         )
 
     async def _note_reorganisation(self, index: int, client: Client, watched: _Watched) -> None:
-        """The tip has changed: was the old one disconnected, or extended?"""
+        """If the node's previous tip has left its active chain, count the reorganisation and add a message about it."""
         left: list[_Header] = []
         block_hash = watched.tip
         with suppress(RefusedError):  # a development node may have forgotten the block
@@ -185,6 +199,10 @@ class Observer:
             self._news.append(f"node{index} left {blocks} of its own branch at height {left[0].height:,}")
 
     def _note_fork(self, standing: Standing, alive: Sequence[NodeState]) -> None:
+        """Add a message when a fork appears or is resolved.
+
+        A fork counts as resolved only when all nodes agree again.
+        """
         if standing == "fork" and not self._forked:
             self._news.append(f"fork: the nodes are on different branches at height {_top(alive):,}")
         elif standing == "agree" and self._forked:
@@ -193,6 +211,10 @@ class Observer:
 
 
 def _converted(answers: Sequence[object]) -> tuple[ChainInfo, MiningInfo, Connections, MempoolInfo]:
+    """Convert the results of the `_POLL` batch to their types.
+
+    Raises ClientError if one is an error or is malformed.
+    """
     for answer in answers:
         if isinstance(answer, RefusedError):
             raise answer
@@ -208,11 +230,12 @@ def _converted(answers: Sequence[object]) -> tuple[ChainInfo, MiningInfo, Connec
 
 
 def _top(alive: Sequence[NodeState]) -> int:
+    """Return the greatest height among the nodes, or 0 if there are none."""
     return max((node.height for node in alive), default=0)
 
 
 async def _lacking(leader: Client, hashes: Sequence[str]) -> list[str]:
-    """Those hashes that are no blocks of the leader's active chain."""
+    """Return the `hashes` that are not on the leader's active chain, or all of them if the leader does not answer."""
     try:
         answers = await leader.batch([Call("getblockheader", [each]) for each in hashes], timeout_s=POLL_TIMEOUT_S)
     except ClientError:

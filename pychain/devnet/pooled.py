@@ -1,7 +1,7 @@
-"""A devnet whose nodes serve one test after another: given back clean, which is fifty times faster than a new start.
+"""A devnet whose nodes are reused from test to test. Resetting a node is fifty times faster than starting one.
 
-Each node takes a snapshot of its empty chain at its start. After a test it returns there and forgets what came since.
-A node that cannot, as it was killed or has lost the snapshot, is started afresh.
+Each node takes a snapshot of its empty chain before its first test, and reverts to it after every test. A node that
+cannot revert, because it was killed or has lost the snapshot, is restarted with an empty data directory.
 """
 
 from __future__ import annotations
@@ -23,25 +23,29 @@ from pychain.devnet.stores import remove_stores
 from pychain.devnet.topology import Links
 
 CONNECT_TIMEOUT_S = 30.0
-"""Time for all nodes to be connected: some hundredths of a second on an idle machine."""
+"""The timeout for connecting all nodes, which takes some hundredths of a second on an idle machine."""
 CLEAN_TIMEOUT_S = 10.0
 _POLL_S = 0.002
 
 
 class PooledDevnet(Devnet):
-    """Start it with the topology `apart`, on a development network; then `connect` and `clean` in turn."""
+    """A reusable devnet.
+
+    Start it on a development network with the topology `apart`, then call `connect` before each test and `clean` after
+    it.
+    """
 
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan)
         self._clean: dict[int, int] = {}
-        """Each node's snapshot of its empty chain."""
+        """The id of each node's snapshot of its empty chain."""
         self._dialled: dict[tuple[int, int], Link] = {}
-        """The links that are in use."""
+        """The links that their dialling node currently has as a manual peer."""
         self._known: dict[tuple[int, int], Link] = {}
-        """All links as they are: nobody else changes them."""
+        """A copy of the relay's links. It stays accurate because no other process changes them."""
 
     async def grow(self, count: int) -> None:
-        """Start more nodes, up to `count` in all."""
+        """Start more nodes until there are at least `count`."""
         if count <= len(self.nodes):
             return
         async with self._turn():
@@ -59,13 +63,17 @@ class PooledDevnet(Devnet):
         return after
 
     async def shape(self, quality: Quality, pairs: Sequence[tuple[int, int]] | None = None) -> None:
-        """As for any devnet, but pairs without a link stay as they are: a random topology has others for each seed."""
+        """Like `Devnet.shape`, but ignore pairs without a link, because a random topology has different links for each
+        seed.
+        """
         if pairs is not None:
             pairs = [pair for pair in pairs if (min(pair), max(pair)) in self._known]
         await super().shape(quality, pairs)
 
     async def connect(self, pairs: Links, count: int) -> None:
-        """Connect exactly these pairs of the first `count` nodes, and wait until they are."""
+        """Connect exactly these pairs of the first `count` nodes over healthy links, and wait until the connections are
+        up.
+        """
         for node in self.nodes:
             if node.index not in self._clean:
                 self._clean[node.index] = await node.client.call("dev_snapshot", result=int)
@@ -80,11 +88,12 @@ class PooledDevnet(Devnet):
         await self._dial(added)
         self._dialled.update((link.nodes, link) for link in added)
         degrees = Counter(index for pair in pairs for index in pair)
-        for index in range(count):  # the lower one of each pair listens, so it comes first
+        for index in range(count):  # in ascending order, because the lower node of each pair must be listening
             await self.nodes[index].client.call("setnetworkactive", True)
         await self._until_connected(degrees)
 
     async def _until_connected(self, degrees: Counter[int]) -> None:
+        """Wait until each node has at least `degrees[index]` peers. Raises DevnetError on timeout."""
         give_up = time.monotonic() + CONNECT_TIMEOUT_S
         for index, degree in degrees.items():
             while await self.nodes[index].client.call("getconnectioncount", result=int) < degree:
@@ -93,7 +102,10 @@ class PooledDevnet(Devnet):
                 await asyncio.sleep(_POLL_S)
 
     async def clean(self, indexes: Iterable[int]) -> None:
-        """Return nodes to their empty chain, without peers; those that cannot are started afresh."""
+        """Reset the given nodes to their empty chain, without peers.
+
+        Nodes that cannot revert are restarted with empty data.
+        """
         nodes = [self.nodes[index] for index in indexes]
         reverted = await asyncio.gather(*map(self._revert, nodes))
         used = [node for node, is_clean in zip(nodes, reverted, strict=True) if not is_clean]
@@ -106,7 +118,10 @@ class PooledDevnet(Devnet):
             await self._renew(node)
 
     async def _revert(self, node: DevnetNode) -> bool:
-        """Whether a node is as it was at its start."""
+        """Reset a node's mining, bans and API faults, revert it to its empty chain, and take a new snapshot.
+
+        Returns False if that fails.
+        """
         if not node.is_awake:
             return False
         try:
@@ -129,10 +144,11 @@ class PooledDevnet(Devnet):
         return True
 
     async def _renew(self, node: DevnetNode) -> None:
-        """Start a node that has ended, with an empty data directory."""
+        """Delete the data directory of a stopped node and start the node again."""
         async with self._turn():
             self._clean.pop(node.index, None)
             remove_stores(node.process.datadir)
             await self._start_again(node)
+        # The new process has no manual peers, so `connect` must add them again.
         for pair in [pair for pair in self._dialled if pair[1] == node.index]:
             del self._dialled[pair]

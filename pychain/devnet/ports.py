@@ -1,7 +1,7 @@
-"""Ports that stay with a node while it is down.
+"""Reserves a node's ports while the node is down.
 
-A killed node listens on its old ports again when it is restarted. Without this the system might have given one of them
-to any other program meanwhile, even to a connection.
+A restarted node listens on its old ports. Without a reservation, the operating system could meanwhile give one of them
+to another program, or use it for an outgoing connection.
 """
 
 from __future__ import annotations
@@ -10,18 +10,24 @@ import socket
 import sys
 
 PER_NODE = 3
-"""For peers, the API and miners."""
+"""A node has one port each for peers, the API and Stratum."""
 
 
 class Ports:
-    """The ports of a devnet's nodes. Each is held by a socket that is bound and never listens: on Linux a program that
-    names the port can listen on it all the same, and no other is given it. Elsewhere nothing is held."""
+    """The reserved ports of a devnet's nodes.
+
+    Each port is held by a socket that is bound with SO_REUSEADDR but never listens. Linux still lets the node listen on
+    that port, but never assigns it to anybody automatically. On other systems nothing is reserved.
+    """
 
     def __init__(self) -> None:
         self._held: dict[int, list[socket.socket]] = {}
 
     def of(self, node: int) -> list[str]:
-        """The ports of a node; "0" where the node has to find one itself."""
+        """Return a node's three ports, reserving them on first use.
+
+        Outside Linux each is "0", so the node chooses free ports.
+        """
         if sys.platform != "linux":
             return ["0"] * PER_NODE
         if node not in self._held:
@@ -30,11 +36,11 @@ class Ports:
 
     @property
     def descriptors(self) -> list[int]:
-        """The sockets, for a process that keeps them too."""
+        """The file descriptors of the reserving sockets, for a child process to inherit."""
         return [each.fileno() for held in self._held.values() for each in held]
 
     def close(self) -> None:
-        """Hold nothing any more."""
+        """Close this process's reserving sockets."""
         for held in self._held.values():
             for each in held:
                 each.close()
@@ -42,6 +48,7 @@ class Ports:
 
 
 def _bound() -> socket.socket:
+    """Return a socket that is bound to a free loopback port and does not listen."""
     holder = socket.socket()
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     holder.bind(("127.0.0.1", 0))

@@ -1,7 +1,7 @@
-"""Processes of a devnet: started detached from the terminal, awaited, paused, stopped, found again by their identity.
+"""Starts, pauses, stops and finds the processes of a devnet. They run detached from the terminal.
 
-A node's log and data are in its data directory, where earlier processes have left theirs: what a process has written
-is told from that by its process id, and by where the log ended when it started.
+A restarted node reuses its data directory, which still has the files of earlier processes. So `ready.json` counts only
+if it has the current process id, and the log is read only from the offset at which the current process started.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from pychain.system.processes import STOP_ON_EOF, isolated_python, parent_pipe
 LOG_FILE = "output.log"
 READY_FILE = "ready.json"
 DETACHED = subprocess.DEVNULL
-"""The standard input of a process that outlives the one that starts it."""
+"""The standard input for a process that must outlive its parent."""
 START_TIMEOUT_S = 60.0
-"""Time for a node to start: half a second on an idle machine."""
+"""The timeout for a node's start, which takes half a second on an idle machine."""
 STOP_TIMEOUT_S = 30.0
-"""Time for a node to stop cleanly, before it is killed."""
+"""How long a node may take to stop cleanly before it is killed."""
 PAUSE_TIMEOUT_S = 10.0
-"""Time for a process to pause: at once, unless it waits for a disk."""
+"""The timeout for pausing a process, which is immediate unless the process is waiting for a disk."""
 LOG_TAIL_BYTES = 4096
 _POLL_S = 0.01
 _KEPT_VARIABLES = ("PYCHAIN_KERNEL",)
@@ -52,22 +52,26 @@ class Ready(msgspec.Struct, frozen=True):
 
 
 class Log(NamedTuple):
-    """The output of one process: its file from a byte on, since earlier processes have written to it too."""
+    """The output of one process: a log file from byte offset `start`, because earlier processes wrote to the same
+    file.
+    """
 
     path: Path
     start: int = 0
 
     @classmethod
     def next(cls, path: Path) -> Log:
-        """The log of the next process that writes to a file."""
+        """Return the log for a process that is about to start and will append to `path`."""
         return cls(path, path.stat().st_size if path.exists() else 0)
 
     def last_line(self) -> str:
-        """The last line that the process printed, empty if there is none."""
+        """Return the last non-empty line that the process printed, or an empty string."""
         return next(iter(self.last_lines(1)), "")
 
     def last_lines(self, count: int) -> list[str]:
-        """The last lines that the process printed, without empty ones."""
+        """Return up to `count` of the last non-empty lines that the process printed, from the last 4 KiB of the
+        file.
+        """
         try:
             with self.path.open("rb") as file:
                 file.seek(max(self.start, file.seek(0, os.SEEK_END) - LOG_TAIL_BYTES))
@@ -78,7 +82,10 @@ class Log(NamedTuple):
 
 
 class Process:
-    """A process that was started here (`child`), or is known only by its identity."""
+    """A handle on a process.
+
+    `child` is set if this process started it, and otherwise it is known only by its identity.
+    """
 
     def __init__(self, identity: Identity, log: Log, child: subprocess.Popen[bytes] | None = None) -> None:
         self.identity = identity
@@ -87,11 +94,13 @@ class Process:
 
     @property
     def is_running(self) -> bool:
-        """Whether it runs; a child that has ended is reaped."""
+        """True if the process has not exited. Reading this reaps a child that has exited."""
         return self.identity.is_running if self._child is None else self._child.poll() is None
 
     def last_words(self) -> str:
-        """How it has ended, as far as that is known, and the last line that it printed."""
+        """Return the last line that the process printed, and the signal that killed it if that is known, for an error
+        message.
+        """
         said = self.log.last_line()
         code = None if self._child is None else self._child.poll()
         if code is not None and code < 0:
@@ -100,11 +109,11 @@ class Process:
         return said or "it printed nothing"
 
     def kill(self) -> None:
-        """Kill it at once, as a power cut would."""
+        """Send SIGKILL to the process, without waiting for it to exit."""
         self.identity.send(signal.SIGKILL)
 
     async def pause(self) -> None:
-        """Pause it, and wait until it is paused."""
+        """Send SIGSTOP and wait until the process is paused or has exited. Raises DevnetError on timeout."""
         self.identity.send(signal.SIGSTOP)
         give_up = time.monotonic() + PAUSE_TIMEOUT_S
         while self.is_running and not self.identity.is_paused:
@@ -113,11 +122,11 @@ class Process:
             await asyncio.sleep(_POLL_S)
 
     def resume(self) -> None:
-        """Resume it."""
+        """Send SIGCONT to resume the process."""
         self.identity.send(signal.SIGCONT)
 
     async def wait(self, timeout_s: float) -> bool:
-        """Wait until it has ended; False if it still runs after the timeout."""
+        """Wait until the process has exited. Returns False on timeout."""
         give_up = time.monotonic() + timeout_s
         while self.is_running:
             if time.monotonic() > give_up:
@@ -126,8 +135,9 @@ class Process:
         return True
 
     async def stop(self) -> None:
-        """Stop it cleanly, even if paused, or kill it if that takes too long."""
+        """Stop the process with SIGTERM and wait for it. It is killed if it takes longer than STOP_TIMEOUT_S."""
         self.identity.send(signal.SIGTERM)
+        # A paused process cannot handle SIGTERM.
         self.resume()
         if not await self.wait(STOP_TIMEOUT_S):
             self.kill()
@@ -135,7 +145,7 @@ class Process:
 
 
 class NodeProcess(Process):
-    """A node of a devnet."""
+    """The process of one devnet node."""
 
     def __init__(
         self, identity: Identity, datadir: Path, log_start: int = 0, child: subprocess.Popen[bytes] | None = None
@@ -152,9 +162,13 @@ class NodeProcess(Process):
         pipe: int | None = None,
         program: Program | None = None,
     ) -> NodeProcess:
-        """Run `pychain node` on a data directory. `pipe`: as in `start_process`. `program`: another installation's."""
+        """Start `pychain node` on a data directory, without waiting until it is ready.
+
+        pipe: the pipe whose closing stops the node, as in `start_process`.
+        program: another installation to run instead of this one.
+        """
         make_directory(datadir)
-        (datadir / READY_FILE).unlink(missing_ok=True)  # of a killed run
+        (datadir / READY_FILE).unlink(missing_ok=True)  # left by a killed node
         log = Log.next(datadir / LOG_FILE)
         if program is None:
             arguments = ["node", "--network", network, "--datadir", str(datadir), "--no-live", *options]
@@ -163,14 +177,15 @@ class NodeProcess(Process):
             arguments = ["node", "--network", program.network, "--datadir", str(datadir), "--no-live"]
             own = [*arguments, *program.options([*options, *_end_with(pipe)])]
             identity, child = start_process([program.path, *own], log, pipe)
+            # An old version does not exit when the pipe closes, so a watchdog has to kill it.
             if not program.is_guarded and pipe != DETACHED:
                 guard = isolated_python("pychain.devnet.guard")
                 _, started = start_process([*guard, str(identity.pid), identity.started], log, pipe)
-                started.wait()  # the guard itself goes on
+                started.wait()  # returns at once, because the watchdog forks
         return cls(identity, datadir, log.start, child)
 
     def where(self) -> Ready | None:
-        """Where it listens; None until it has said so. An earlier process may have left its file."""
+        """Return the addresses from the node's `ready.json`, or None if this process has not written the file yet."""
         try:
             ready = msgspec.json.decode((self.datadir / READY_FILE).read_bytes(), type=Ready)
         except (FileNotFoundError, msgspec.MsgspecError):
@@ -178,10 +193,13 @@ class NodeProcess(Process):
         return ready if ready.pid == self.identity.pid else None
 
     async def ready(self, timeout_s: float = START_TIMEOUT_S) -> Ready:
-        """Wait until the node is ready. DevnetError if it ends instead, with what it said last."""
+        """Wait until the node is ready and return its addresses.
+
+        Raises DevnetError with its last log line if it exits or times out.
+        """
         give_up = time.monotonic() + timeout_s
         while time.monotonic() < give_up:
-            is_running = self.is_running  # asked first: a node that has ended since was ready before
+            is_running = self.is_running  # read first, so a node that got ready and then exited counts as ready
             ready = self.where()
             if ready is not None:
                 return ready
@@ -191,31 +209,41 @@ class NodeProcess(Process):
         raise DevnetError(f"{self.datadir.name} was not ready within {timeout_s:g} s: {self.last_words()}")
 
     def client(self) -> Client:
-        """A client of its API."""
+        """Return a new client for the node's API."""
         return Client(self.endpoint())
 
     def endpoint(self) -> Endpoint:
+        """Return the node's API address and login, marked as the operator's so that injected API faults do not
+        apply.
+        """
         return replace(endpoint_of(self.datadir), operator=True)
 
 
 def start_python(
     module: str, arguments: Sequence[str], log: Log, pipe: int | None = None, kept: Collection[int] = ()
 ) -> tuple[Identity, subprocess.Popen[bytes]]:
-    """Run a module as a process, as `start_process` does. It has the option to stop with the end of the pipe."""
+    """Start `python -m module` with `start_process`.
+
+    Unless it is detached, it gets the option to exit when the pipe closes.
+    """
     return start_process([*isolated_python(module), *arguments, *_end_with(pipe)], log, pipe, kept)
 
 
 def _end_with(pipe: int | None) -> list[str]:
+    """Return the command-line option that makes a child exit when `pipe` closes, or no option if it is detached."""
     return [] if pipe == DETACHED else [STOP_ON_EOF]
 
 
 def start_process(
     command: Sequence[str], log: Log, pipe: int | None = None, kept: Collection[int] = ()
 ) -> tuple[Identity, subprocess.Popen[bytes]]:
-    """Run a command, detached from this terminal's signals, its output appended to a log.
+    """Start a command in its own session, out of reach of this terminal's signals, and append its output to `log`.
 
-    pipe: the one with whose end it stops (see `system.processes`), DETACHED for none. Default: that of this process.
-    kept: descriptors that it has as well, until it ends.
+    pipe: the child's standard input, whose closing tells it to exit (see `system.processes`), or DETACHED. The default
+        is a pipe that closes when this process exits.
+    kept: file descriptors that the child inherits and keeps open.
+
+    Returns the child's identity and handle. Raises DevnetError if it exits immediately.
     """
     environment = {
         name: value for name, value in os.environ.items() if not name.startswith("PYCHAIN_") or name in _KEPT_VARIABLES

@@ -1,6 +1,7 @@
-"""Other installations of `pychain`, from version 0.2.0 on, whose nodes take part in a devnet.
+"""Lets other installations of `pychain`, from version 0.2.0 on, run nodes in a devnet.
 
-What an installation can do is read from its own help, since versions between releases have no number of their own.
+An installation's features are detected from its `--help`, because builds between releases have no version number of
+their own.
 """
 
 from __future__ import annotations
@@ -19,14 +20,22 @@ from pychain.system.processes import STOP_ON_EOF
 from pychain.system.reading import read_text
 
 HELP_TIMEOUT_S = 60.0
-"""Time for a program to print its help: half a second on an idle machine."""
+"""The timeout for printing the help, which takes half a second on an idle machine."""
 PLAIN = "--plain"
 DISPENSABLE = ("--allow-slow", PLAIN, STOP_ON_EOF)
-"""Options that version 0.2.0 does not have, and that only ask for what it does anyway, or for what `guard` does."""
+"""Options that version 0.2.0 lacks and can do without.
+
+It behaves that way by default, or `guard` provides the behaviour.
+"""
 
 
 class Program(msgspec.Struct, frozen=True):
-    """An executable `pychain`. network: the name or file that it gets. lacks: options that it does not have."""
+    """Another installation of `pychain`.
+
+    path: its executable.
+    network: the value for its `--network` option.
+    lacks: the options that it does not support.
+    """
 
     path: str
     network: str
@@ -34,21 +43,24 @@ class Program(msgspec.Struct, frozen=True):
 
     @property
     def is_plain(self) -> bool:
-        """Whether it knows no encrypted connections."""
+        """True if this installation supports only unencrypted connections."""
         return PLAIN in self.lacks
 
     @property
     def is_guarded(self) -> bool:
-        """Whether it ends by itself with the process that it belongs to."""
+        """True if this installation's node exits by itself when the devnet's owner exits."""
         return STOP_ON_EOF not in self.lacks
 
     def options(self, options: Iterable[str]) -> list[str]:
-        """The options without those that it does not have."""
+        """Return `options` without those that this installation does not support."""
         return [option for option in options if option not in self.lacks]
 
 
 def examine(path: str, network: str) -> Program:
-    """Find out what an installation can do. DevnetError if it is none."""
+    """Run `path node --help` to detect which options the installation supports.
+
+    Raises DevnetError if it is not pychain 0.2.0 or later.
+    """
     try:
         done = subprocess.run(
             [path, "node", "--help"],
@@ -62,12 +74,15 @@ def examine(path: str, network: str) -> Program:
         raise DevnetError(f"{path} cannot be run: {error}") from None
     known = set(re.findall(r"--[a-z-]+", done.stdout))
     if done.returncode or "--connect-only" not in known:
-        raise DevnetError(f"{path} is no pychain of version 0.2.0 or later: `{path} node --help` does not say so")
+        raise DevnetError(f"{path} is not pychain 0.2.0 or later: `{path} node --help` does not list --connect-only")
     return Program(path, network, tuple(option for option in DISPENSABLE if option not in known))
 
 
 def write_plain_spec(network: str, file: Path) -> None:
-    """Write a network's chain spec once more, allowing connections without encryption; genesis stays the same."""
+    """Write a copy of the network's chain spec that allows unencrypted connections.
+
+    The genesis block stays the same.
+    """
     if network in PACKAGED_NETWORKS:
         text = (files("pychain.chain") / "networks" / f"{network}.toml").read_text("utf-8")
     else:

@@ -1,8 +1,11 @@
-"""The record of a devnet, `devnet.json` in its directory: enough to find exactly its processes again, and to restart
-its nodes. Every change of a devnet, from any shell, updates its record.
+"""A devnet's record, `devnet.json`, which has what any shell needs to find its processes and restart its nodes.
 
-Whoever starts or stops processes of a devnet takes `exclusive` first, and reads the record then: so a command never
-acts on a process that another one is just replacing."""
+Every change to a devnet updates the record. Two file locks protect it:
+
+- `change_record` holds a short lock around each read-modify-write, so no update is lost.
+- A command that starts or stops processes holds `exclusive` throughout, and reads the record only after taking it. So
+  it never acts on a process that another command is replacing.
+"""
 
 from __future__ import annotations
 
@@ -26,20 +29,27 @@ from pychain.system.files import make_directory, open_own, replaced
 
 RECORD_FILE = "devnet.json"
 LOCK_FILE = "devnet.lock"
-"""Held for the moment in which the record changes."""
+"""The lock that is held briefly while the record is rewritten."""
 TURN_FILE = "devnet.turn"
-"""Held while processes are started or stopped."""
+"""The lock that is held while processes are started or stopped."""
 TURN_TIMEOUT_S = 120.0
-"""Time for another command to end: at worst it kills a node that does not stop, and waits for one that starts."""
+"""How long to wait for another command.
+
+At worst that command kills a node that does not stop, and waits for a new one to start.
+"""
 _POLL_S = 0.05
 MAX_RECORD_BYTES = 1_000_000
 
 
 class NodeRecord(msgspec.Struct, frozen=True):
-    """One node. `directory` is relative to the devnet's; `process` is None once it has been stopped.
+    """One node's entry in the record.
 
-    log_start: where the log of this process begins in its file. p2p, api: where it listens, as it does again when it is
-    restarted. mines: whether it should mine. absent: why it does not run, if a command has ended it.
+    directory: its data directory, relative to the devnet's.
+    process: its most recent process, or None after the devnet was stopped.
+    log_start: the offset in the log file at which this process began to write.
+    p2p, api, stratum: its addresses, which a restart reuses.
+    mines: whether it should be mining.
+    absent: why it is not running, if a command stopped it on purpose.
     """
 
     directory: str
@@ -53,14 +63,18 @@ class NodeRecord(msgspec.Struct, frozen=True):
 
     @property
     def killed(self) -> bool:
-        """Whether a command has killed it, and none has restarted it."""
+        """True if a command has killed the node and it has not been restarted."""
         return self.absent == "killed"
 
 
 class Record(msgspec.Struct, frozen=True):
-    """A devnet as it was started. `relay` is the process of its links, None once that has been stopped; `links` are
-    their last settings. `owner` is the process that stops the devnet at its own end, None for a detached one.
-    `ending`: that process compares the nodes, and nobody else may change them any more."""
+    """The contents of `devnet.json`.
+
+    relay: the relay's process, or None after the devnet was stopped.
+    links: the latest link settings, from which a new relay can restore them.
+    owner: the process whose exit stops the devnet, or None if the devnet is detached.
+    ending: the owner is running its final checks, so faults can no longer be injected.
+    """
 
     network: str
     topology: str
@@ -75,14 +89,14 @@ class Record(msgspec.Struct, frozen=True):
     ending: bool = False
 
     def with_node(self, index: int, **changes: Any) -> Record:
-        """The same record with one node changed."""
+        """Return a copy of the record with fields of node `index` changed."""
         nodes = list(self.nodes)
         nodes[index] = msgspec.structs.replace(nodes[index], **changes)
         return msgspec.structs.replace(self, nodes=nodes)
 
 
 def read_record(directory: Path) -> Record | None:
-    """The record in a directory, None if there is none. DevnetError if it is not readable as one."""
+    """Read the record in `directory`. Returns None if there is no record, and raises DevnetError if it is malformed."""
     path = directory / RECORD_FILE
     try:
         with path.open("rb") as file:
@@ -94,12 +108,12 @@ def read_record(directory: Path) -> Record | None:
 
 
 def decode_record(data: bytes) -> Record:
-    """The record in a file's bytes. Raises `DecodeError`."""
+    """Decode the contents of `devnet.json`. Raises DecodeError if they are malformed."""
     return decode_document(data, "pychain-devnet", "the record of a devnet", Record)
 
 
 def the_record(directory: Path) -> Record:
-    """The record in a directory. DevnetError if there is no devnet."""
+    """Read the record in `directory`. Raises DevnetError if it is missing or malformed."""
     record = read_record(directory)
     if record is None:
         raise DevnetError(f"there is no devnet in {directory}")
@@ -107,14 +121,14 @@ def the_record(directory: Path) -> Record:
 
 
 def write_record(directory: Path, record: Record) -> None:
-    """Write it atomically."""
+    """Write the record atomically, creating the directory if necessary."""
     make_directory(directory)
     with replaced(directory / RECORD_FILE) as file:
         file.write(encode_document(record))
 
 
 def change_record(directory: Path, change: Callable[[Record], Record]) -> Record:
-    """Update the record in a directory and return it; several shells may do so at once."""
+    """Apply `change` to the record in `directory` and return the result. A file lock makes concurrent updates safe."""
     with open(open_own(directory / LOCK_FILE, os.O_RDWR), "rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         record = change(the_record(directory))
@@ -124,8 +138,10 @@ def change_record(directory: Path, change: Callable[[Record], Record]) -> Record
 
 @asynccontextmanager
 async def exclusive(directory: Path) -> AsyncIterator[None]:
-    """The right to start and stop processes of a devnet: one command has it at a time, the others wait. DevnetError if
-    that takes too long. The system releases it when its holder ends in any way."""
+    """Hold the lock for starting and stopping a devnet's processes, waiting for any other holder.
+
+    Raises DevnetError after TURN_TIMEOUT_S. The operating system releases the lock if its holder dies.
+    """
     turn = open_own(directory / TURN_FILE, os.O_RDWR)
     try:
         give_up = time.monotonic() + TURN_TIMEOUT_S
@@ -139,7 +155,7 @@ async def exclusive(directory: Path) -> AsyncIterator[None]:
 
 
 def _is_free(lock: int) -> bool:
-    """Take a lock if nobody has it."""
+    """Try to lock the file descriptor without blocking. Returns True if the lock was acquired."""
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -1,15 +1,15 @@
-"""The relay: the process through which all links of a devnet run, so that they can be cut and slowed without root.
+"""The relay, a TCP proxy through which all links of a devnet run, so that they can be cut and slowed without root.
 
-Each link has a port on loopback that one node dials; the relay forwards its bytes to where the other listens. A cut
-link resets its connections and any new ones. A slow one delays bytes, in order and up to a bound. Nothing is
-interpreted or changed: the handshake is between the nodes.
+Each link has a loopback port that one node dials, and the relay forwards the bytes to the other node's port. A cut link
+resets its open connections and every new one. A slow link delays bytes but keeps their order, and buffers a bounded
+amount. The relay never interprets the bytes, so encryption is end to end between the nodes.
 
     python -m pychain.devnet.relay DIRECTORY [--stop-on-eof]
 
-It is controlled over a socket in the devnet's directory (`control.py`): one line with the new settings of links,
-answered by one line with all links.
+A Unix socket in the devnet's directory controls it (`control.py`). A request is one JSON line with link settings, and
+the reply is one line with all links.
 
-With `--stop-on-eof` the relay also makes sure that the nodes end when the devnet's owner has ended. A paused node
+With `--stop-on-eof` the relay also makes sure that the nodes exit when the devnet's owner has exited. A paused node
 cannot notice that by itself.
 """
 
@@ -42,28 +42,34 @@ from pychain.system.sockets import disable_delay, set_option
 
 CONTROL_SOCKET = "links.sock"
 MAX_CONTROL_BYTES = 4 * 1024 * 1024
-"""A control line: 64 nodes have 2,016 links of some hundred bytes."""
+"""The size limit of a control line. 64 nodes have 2,016 links of a few hundred bytes each."""
 MAX_HELD_BYTES = 4 * 1024 * 1024
-"""Bytes in flight in one direction; a sender that is further ahead waits, as on a full network."""
+"""The most bytes buffered in one direction.
+
+Beyond this the relay stops reading, so the sender blocks as on a congested network.
+"""
 CONNECT_TIMEOUT_S = 10.0
 ORPHAN_TIMEOUT_S = 30.0
 """Time for a node to stop cleanly after the devnet's owner has ended. Then the node is killed."""
 _POLL_S = 0.05
 DESCRIPTORS = 10_240
-"""Each of 2,016 links has a listener and two connections; macOS grants no more than this."""
+"""The open-file limit to request.
+
+Each of 2,016 links has a listener and two connections, and macOS grants no more than this.
+"""
 _RESET = struct.pack("ii", 1, 0)
-"""SO_LINGER that makes a close a reset: bytes in flight are lost, as on a broken line."""
+"""The SO_LINGER value that turns a close into a TCP reset, which discards bytes in flight."""
 
 
 class Answer(msgspec.Struct):
-    """The answer to a control line: all links, or an error."""
+    """The reply to a control request: all links, or an error message."""
 
     links: list[Link] = []
     error: str = ""
 
 
 class _Pipe:
-    """One direction of a connection pair: takes bytes from one end, passes them to the other when they are due."""
+    """One direction of a proxied connection. It forwards bytes from `source` to `sink` after the link's delay."""
 
     def __init__(
         self,
@@ -76,7 +82,7 @@ class _Pipe:
         self._sink = sink
         self._quality = quality
         self._free_at = 0.0
-        """When a link of limited bandwidth has passed on what it has."""
+        """The time at which a link with limited bandwidth finishes transmitting the queued bytes."""
         self._ended = ended
         self._loop = asyncio.get_running_loop()
         self._held: deque[tuple[float, bytes]] = deque()
@@ -85,10 +91,13 @@ class _Pipe:
         self._sink_full = False
         self._waiting = False
         self.is_over = False
-        """Everything was passed on, including the end of the stream, or the receiver is gone."""
+        """True once the end of the stream has been forwarded or the receiver is gone."""
 
     def put(self, data: bytes) -> None:
-        """Bytes from the source; empty bytes are its end."""
+        """Forward bytes from the source, or queue them until their delay has passed.
+
+        Empty `data` marks the end of the stream.
+        """
         if self.is_over:
             return
         quality = self._quality()
@@ -97,6 +106,7 @@ class _Pipe:
             return
         delay_ns = slowed_ns(len(data), quality.lag_ns, quality.jitter_ns, quality.loss, random.randrange)
         due = self._loop.time() + delay_ns / NS
+        # TCP delivers in order, so jitter must not let these bytes overtake earlier ones.
         if self._held:
             due = max(due, self._held[-1][0])
         if quality.bandwidth:
@@ -108,17 +118,19 @@ class _Pipe:
         self._hold_or_go_on()
 
     def sink_is_full(self, full: bool) -> None:
+        """Record whether the sink's write buffer is full, and pause or resume reading accordingly."""
         self._sink_full = full
         self._hold_or_go_on()
 
     def close(self) -> None:
-        """Stop passing bytes on."""
+        """Stop forwarding and discard the queued bytes."""
         if self._timer is not None:
             self._timer.cancel()
         self._held.clear()
         self.is_over = True
 
     def _give_what_is_due(self) -> None:
+        """Forward the queued chunks whose delay has passed, and set the timer for the next one."""
         self._timer = None
         while self._held and self._held[0][0] <= self._loop.time():
             data = self._held.popleft()[1]
@@ -129,16 +141,19 @@ class _Pipe:
         self._hold_or_go_on()
 
     def _give(self, data: bytes) -> None:
+        """Write `data` to the sink, or half-close the sink if `data` is empty."""
         if data:
             self._sink.write(data)
             return
         self.close()
-        with suppress(OSError):  # it left first
+        with suppress(OSError):  # the receiver has already disconnected
             self._sink.write_eof()
         self._ended()
 
     def _hold_or_go_on(self) -> None:
-        """Read from the source only as fast as the bytes can be passed on."""
+        """Apply backpressure: pause reading from the source while the sink or the queue is full, and resume
+        afterwards.
+        """
         waiting = self._sink_full or self._held_bytes > MAX_HELD_BYTES
         if waiting != self._waiting and not self._source.is_closing():
             self._waiting = waiting
@@ -149,20 +164,21 @@ class _Pipe:
 
 
 class _End(asyncio.Protocol):
-    """One of the two connections of a pair."""
+    """One of the two sockets of a proxied connection."""
 
     def __init__(self, conversation: _Conversation) -> None:
         self._conversation = conversation
         self.transport: asyncio.Transport | None = None
         self.outgoing: _Pipe | None = None
-        """The flow of what it reads."""
+        """The pipe for the bytes read from this socket."""
         self.incoming: _Pipe | None = None
-        """The flow of what it writes."""
+        """The pipe for the bytes written to this socket."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         disable_delay(self.transport.get_extra_info("socket"))
-        # Until the pair has both its ends. Not at once: Python 3.11.3 and older begin to read after this method.
+        # Pause reading until both ends are connected. The pause is deferred because Python 3.11.3 and older start
+        # reading after this method returns.
         asyncio.get_running_loop().call_soon(self.transport.pause_reading)
         self._conversation.made(self)
 
@@ -187,19 +203,21 @@ class _End(asyncio.Protocol):
         self._conversation.lost(self)
 
     def close(self) -> None:
-        """Close once everything is written."""
+        """Close the socket after its buffered bytes are written."""
         if self.transport is not None:
             self.transport.close()
 
     def reset(self) -> None:
-        """Reset at once; bytes in flight are lost, and the other side is not told why."""
+        """Abort the socket with a TCP reset, discarding bytes in flight."""
         if self.transport is not None and not self.transport.is_closing():
             set_option(self.transport.get_extra_info("socket"), socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
             self.transport.abort()
 
 
 class _Conversation:
-    """A connection of the dialling node, and ours to the node that it dials."""
+    """A proxied connection: `near` is the socket from the dialling node, and `far` is the socket to the listening
+    node.
+    """
 
     def __init__(self, wire: _Wire) -> None:
         self._wire = wire
@@ -209,7 +227,7 @@ class _Conversation:
         self.far = _End(self)
 
     def made(self, end: _End) -> None:
-        """An end is connected: the near one first."""
+        """Handle a newly connected socket. For the near one, connect to the target, or reset it if the link is cut."""
         if end is self.far:
             return
         self._wire.conversations[self] = None
@@ -219,6 +237,10 @@ class _Conversation:
             self._connecting = asyncio.get_running_loop().create_task(self._connect())
 
     async def _connect(self) -> None:
+        """Connect to the listening node and start forwarding in both directions.
+
+        Resets the dialling node's socket if that fails.
+        """
         host, _, port = self._wire.link.target.rpartition(":")
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
@@ -238,7 +260,10 @@ class _Conversation:
         far.resume_reading()
 
     def lost(self, end: _End) -> None:
-        """An end is gone: its bytes still arrive, and then the end of its stream."""
+        """Handle a closed socket.
+
+        The bytes already read from it are still delivered, followed by the end of the stream.
+        """
         if end.outgoing is None or end.incoming is None:
             self.reset()
             return
@@ -247,7 +272,7 @@ class _Conversation:
         self._pipe_ended()
 
     def reset(self) -> None:
-        """Reset both connections, as a broken line would."""
+        """Abort both sockets and discard all queued bytes, as a broken link would."""
         self._wire.conversations.pop(self, None)
         if self._connecting is not None:
             self._connecting.cancel()
@@ -257,6 +282,7 @@ class _Conversation:
         self.far.reset()
 
     def _pipe_ended(self) -> None:
+        """Close both sockets once both directions have finished."""
         if self._pipes is not None and all(pipe.is_over for pipe in self._pipes):
             self._wire.conversations.pop(self, None)
             self.near.close()
@@ -264,7 +290,7 @@ class _Conversation:
 
 
 class _Wire:
-    """One active link."""
+    """One link in the relay, with its listening socket and its open connections."""
 
     def __init__(self, link: Link, server: asyncio.Server) -> None:
         self.link = link
@@ -272,13 +298,14 @@ class _Wire:
         self._server = server
 
     def become(self, link: Link) -> None:
+        """Apply new link settings. If the link is cut, its open connections are reset."""
         self.link = link
         if link.cut:
             for conversation in list(self.conversations):
                 conversation.reset()
 
     def close(self) -> None:
-        """Accept no more connections, and reset all."""
+        """Stop listening and reset all connections."""
         self._server.close()
         for conversation in list(self.conversations):
             conversation.reset()
@@ -291,7 +318,7 @@ class _Wire:
 
 
 class Relay:
-    """All links of a devnet."""
+    """Proxies all links of a devnet."""
 
     def __init__(self) -> None:
         self._wires: dict[tuple[int, int], _Wire] = {}
@@ -301,7 +328,10 @@ class Relay:
         return [wire.link for wire in self._wires.values()]
 
     async def set(self, link: Link) -> None:
-        """Apply the settings of a link; a new one gets its port. OSError if that port is taken."""
+        """Apply the settings of a link, opening its listening port if the link is new.
+
+        Raises OSError if that port is in use.
+        """
         wire = self._wires.get(link.nodes)
         if wire is not None:
             wire.become(msgspec.structs.replace(link, port=wire.link.port))
@@ -310,6 +340,7 @@ class Relay:
         def accept() -> asyncio.Protocol:
             return _Conversation(self._wires[link.nodes]).near
 
+        # Accept connections only after the link is registered, because `accept` looks it up.
         server = await asyncio.get_running_loop().create_server(
             accept, "127.0.0.1", link.port, reuse_address=True, start_serving=False
         )
@@ -318,12 +349,14 @@ class Relay:
         await server.start_serving()
 
     def close(self) -> None:
-        """End every link."""
+        """Close every link and reset its connections."""
         for wire in self._wires.values():
             wire.close()
 
     async def control(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Serve one control connection: a line, its answer."""
+        """Serve one control connection: read a line of link settings, apply them, and reply with all links or an
+        error.
+        """
         try:
             wanted = msgspec.json.decode(await reader.readline(), type=list[Link])
             for link in wanted:
@@ -336,7 +369,7 @@ class Relay:
 
 
 async def serve() -> None:
-    """Relay until a signal, controlled over a socket in the working directory."""
+    """Run the relay until SIGTERM, with its control socket in the working directory."""
     ended = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, ended.set)
     relay = Relay()
@@ -361,13 +394,14 @@ def end_orphans(directory: Path) -> None:
 
 
 def main() -> None:
+    """Run the relay for the devnet directory given on the command line."""
     os.umask(0o077)  # only the owner may use the devnet
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     allowed = DESCRIPTORS if most == resource.RLIM_INFINITY else min(most, DESCRIPTORS)
     resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, most))
     if STOP_ON_EOF in sys.argv[2:]:
         stop_on_eof(clean_up=partial(end_orphans, Path(sys.argv[1]).absolute()))
-    os.chdir(sys.argv[1])  # a socket's path may have about a hundred characters: relative to here it is short
+    os.chdir(sys.argv[1])  # a socket's path is limited to about 100 bytes, so use a relative one
     asyncio.run(serve())
 
 

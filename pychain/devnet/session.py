@@ -1,4 +1,4 @@
-"""A devnet in the foreground: start, watch, let the nodes agree, audit, stop."""
+"""Runs a devnet in the foreground: start it, display it, wait for agreement, audit the supply, and stop it."""
 
 from __future__ import annotations
 
@@ -23,16 +23,21 @@ from pychain.system.signals import heeded
 from pychain.system.streams import Outlet
 
 SETTLE_TIMEOUT_S = 30.0
-"""Time for all nodes to reach one tip once mining has stopped: they need the last block and little more."""
+"""The timeout for all nodes to agree on a tip after mining has stopped."""
 
 Companion = Callable[[], AbstractAsyncContextManager[tuple[str, str]]]
 
 
 class Session:
-    """One run. mine: let all nodes mine. transfers: per second, between the nodes' keys. audited: at the end, compare
-    the accounts with what was issued, which needs a chain on which only these keys were ever paid. json: print pictures
-    as JSON. hints: what can be done in another terminal. companion: runs beside the nodes, and gives a hint about
-    itself.
+    """One foreground run of a devnet.
+
+    mine: make all nodes mine.
+    transfers: the transfers per second to send between the nodes' keys.
+    audited: compare the balances with the issued supply at the end. This needs a chain on which only the nodes' keys
+        were ever paid.
+    json: print the network's state as JSON lines.
+    hints: (description, command) pairs that suggest what to try in another terminal.
+    companion: a context manager, such as the network view, that runs alongside the nodes and yields one more hint.
     """
 
     def __init__(
@@ -55,11 +60,15 @@ class Session:
         self._companion = companion
         self._pictures = Outlet(sys.stdout)
         self._words = Outlet(sys.stderr) if json else self._pictures
-        """With --json, standard output is only for pictures."""
+        """The output for messages. With --json it is standard error, so that standard output has only JSON."""
 
     async def run(self, seconds: float | None, *, fresh: bool) -> None:
-        """Run for this time, or (None) until Ctrl-C; no node is ever left running. fresh: as for `Devnet.start`.
-        DevnetError if a node has ended by itself, or if the nodes do not agree at the end."""
+        """Run the devnet for `seconds`, or until Ctrl-C if that is None. The nodes are always stopped afterwards.
+
+        fresh: first delete the data of an earlier devnet.
+
+        Raises DevnetError if a node exited unexpectedly, or if the final checks fail.
+        """
         try:
             await self._run(seconds, fresh=fresh)
         finally:
@@ -67,6 +76,7 @@ class Session:
                 output.finish()
 
     async def _run(self, seconds: float | None, *, fresh: bool) -> None:
+        """Start the devnet, display it until the time is up, undo all faults, run the final checks, and stop it."""
         plan = self._devnet.plan
         self._say(f"starting {plan.count} nodes on '{plan.spec.name}' in {plan.directory}")
         if native.fallback_reason is not None:
@@ -81,7 +91,7 @@ class Session:
                     self._hints = [await beside.enter_async_context(self._companion()), *self._hints]
                 for what, command in self._hints:
                     self._say(f"{what}: {command}")
-                self._pictures.drain()  # before a picture takes the whole terminal
+                self._pictures.drain()  # before the live view takes over the terminal
                 await self._watch(observer, seconds)
             ended = await self._heal()
             await self._conclude(observer)
@@ -91,10 +101,14 @@ class Session:
             await self._devnet.stop()
 
     def _client(self, index: int) -> Client | None:
+        """Return the API client of node `index`, or None if the node is stopped or paused."""
         node = self._devnet.nodes[index]
         return node.client if node.is_awake else None
 
     async def _watch(self, observer: Observer, seconds: float | None) -> None:
+        """Start mining and transfers if they were requested, and display the network until the time is up or a signal
+        arrives.
+        """
         plan = self._devnet.plan
         traffic = Traffic(plan.spec, lambda index: self._devnet.nodes[index].client, plan.count)
         miners = {node_address(plan.spec, index): index for index in range(plan.count)}
@@ -114,7 +128,10 @@ class Session:
                     await paying
 
     async def _faults(self) -> list[str]:
-        """The present faults, also those by commands from other shells. DevnetError if one has stopped the devnet."""
+        """Return a line for each current fault, including those injected from other shells.
+
+        Raises DevnetError if another shell has stopped the devnet.
+        """
         record = await self._devnet.refresh()
         if record.relay is None:
             raise DevnetError("the nodes were stopped from another shell")
@@ -122,8 +139,10 @@ class Session:
         return [*describe(record.links, self._devnet.plan.count), *absent]
 
     async def _heal(self) -> list[str]:
-        """Undo the faults of the network, since it could not agree otherwise; returns which nodes ended by
-        themselves."""
+        """Heal all links and resume paused nodes, so that the network can converge.
+
+        Returns a message for each node that exited unexpectedly.
+        """
         if await self._devnet.heal():
             self._say("links that were cut or slow are healed")
         self._devnet.close_to_others()
@@ -140,6 +159,7 @@ class Session:
         return ended
 
     async def _conclude(self, observer: Observer) -> None:
+        """Stop mining, wait until the nodes agree, audit the supply if requested, and print the results."""
         picture = await settle(self._devnet, observer, SETTLE_TIMEOUT_S)
         leader = picture.leader
         assert leader is not None
@@ -151,7 +171,7 @@ class Session:
             self._say(f"on each node the accounts hold exactly the {format_coins(supply)} coins issued")
 
     def _end_on_signals(self, watch: Watch) -> None:
-        """The first signal ends the watch cleanly, a second one kills the nodes."""
+        """Install signal handlers. The first signal ends the run cleanly, and a second one kills the nodes."""
         loop, numbers = asyncio.get_running_loop(), heeded()
 
         def interrupted() -> None:
@@ -163,5 +183,5 @@ class Session:
             loop.add_signal_handler(number, interrupted)
 
     def _say(self, line: str) -> None:
-        """Print a line for people."""
+        """Print a message for the user."""
         self._words.write(f"{line}\n")

@@ -1,4 +1,4 @@
-"""The state of a devnet, from any shell: each node's process and chain, and the links between them."""
+"""Collects the status of a devnet from any shell: each node's process, chain and links."""
 
 from __future__ import annotations
 
@@ -29,8 +29,12 @@ class LinkStatus(msgspec.Struct, frozen=True):
 
 
 class NodeStatus(msgspec.Struct, frozen=True):
-    """One node. `killed`: by a command; `ended`: for another reason; `silent`: it runs but does not answer. absence:
-    why it does not run, in words."""
+    """The status of one node.
+
+    state: `killed` means by a command, `ended` means for any other reason, and `silent` means running but not
+        answering.
+    absence: a sentence that says why the node is paused or not running.
+    """
 
     node: str
     state: State
@@ -46,11 +50,12 @@ class NodeStatus(msgspec.Struct, frozen=True):
 
 
 async def look_at(devnet: Devnet, links: Sequence[Link]) -> list[NodeStatus]:
-    """All nodes, running or not."""
+    """Query all nodes concurrently and return the status of each, running or not."""
     return list(await asyncio.gather(*(_look_at(node, links) for node in devnet.nodes)))
 
 
 async def _look_at(node: DevnetNode, links: Sequence[Link]) -> NodeStatus:
+    """Return the status of one node. Its height, tip and peer count are None if it does not answer."""
     answer = await _ask(node) if node.is_awake else None
     chain, network = answer if answer is not None else (None, None)
     return NodeStatus(
@@ -73,6 +78,7 @@ async def _look_at(node: DevnetNode, links: Sequence[Link]) -> NodeStatus:
 
 
 def _state(node: DevnetNode) -> State:
+    """Return the state of a node that did not answer, judged by its process and its record."""
     if node.process.identity.is_paused:
         return "paused"
     if node.process.is_running:
@@ -81,7 +87,7 @@ def _state(node: DevnetNode) -> State:
 
 
 async def _ask(node: DevnetNode) -> tuple[ChainInfo, Connections] | None:
-    """None if it does not answer."""
+    """Return the node's chain and network information, or None if it does not answer."""
     try:
         calls = (Call("getblockchaininfo"), Call("getnetworkinfo"))
         chain, network = await node.client.batch(calls, timeout_s=ANSWER_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Which nodes of a devnet, or of a test's network, are connected: by a topology's name, or as pairs."""
+"""Turns a topology, given by name or as pairs of nodes, into the links of a devnet or test network."""
 
 from __future__ import annotations
 
@@ -17,7 +17,9 @@ NAMES = "mesh, line, ring, star, apart, random:K"
 
 
 def scattered(count: int, degree: int, seed: int) -> Links:
-    """About `degree` links for each node, all nodes connected: a random tree, and random links besides."""
+    """Return the links of a random connected graph with about `degree` links per node: a random spanning tree plus
+    random links.
+    """
     random = Random(seed)
     pairs = {(random.randrange(index), index) for index in range(1, count)}
     most = count * (count - 1) // 2
@@ -28,30 +30,35 @@ def scattered(count: int, degree: int, seed: int) -> Links:
 
 
 def named_links(topology: str, count: int, seed: int = 0) -> Links:
-    """The links of a topology from `NAMES`. ValueError if there is none of that name."""
+    """Return the links of the named topology for `count` nodes. Raises ValueError if the name is not in NAMES."""
     name, _, degree = topology.partition(":")
     if name == "random" and degree.isdecimal() and int(degree):
         return scattered(count, int(degree), seed)
     if topology == "apart":  # links are made later
         return ()
     if topology not in SHAPES:
-        raise ValueError(f"there is no topology '{topology}': it is one of {NAMES}")
+        raise ValueError(f"there is no topology '{topology}': use one of {NAMES}")
     return _sorted((node, other) for node, row in enumerate(SHAPES[topology](count)) for other in row)
 
 
 def links_of(topology: Topology, count: int, seed: int) -> Links:
-    """The links of a topology by name or as pairs. ValueError for an unknown name or node, and if a node would have to
-    dial more others than it can."""
+    """Return the links of a topology given by name or as pairs.
+
+    Raises ValueError if the name or a node index is invalid, or if a node would exceed its limit of manual peers.
+    """
     if count < 1:
-        raise ValueError("a network has at least one node")
+        raise ValueError(f"a network needs at least one node, not {count}")
     links = named_links(topology, count, seed) if isinstance(topology, str) else _sorted(topology)
     if any(not 0 <= one < other < count for one, other in links):
-        raise ValueError(f"the network has nodes 0 to {count - 1}, and links between two of them")
+        raise ValueError(f"each link must join two different nodes, and the network has nodes 0 to {count - 1}")
     dialled = max(Counter(other for _, other in links).values(), default=0)
     if dialled > MAX_MANUAL:
-        raise ValueError(f"a node would dial {dialled} others, and can {MAX_MANUAL}: random:8 would do")
+        raise ValueError(
+            f"a node would dial {dialled} others, but the limit is {MAX_MANUAL}: use a topology like random:8"
+        )
     return links
 
 
 def _sorted(pairs: Iterable[tuple[int, int]]) -> Links:
+    """Return the pairs sorted, without duplicates, and with the lower index first in each."""
     return tuple(sorted({(min(pair), max(pair)) for pair in pairs}))

@@ -1,4 +1,4 @@
-"""The view of a devnet: nodes, branches and miners in a terminal, one line at a time in a pipe."""
+"""Renders a devnet's nodes, branches and miners as a live terminal view, or as one line at a time for a pipe."""
 
 from __future__ import annotations
 
@@ -17,26 +17,31 @@ from pychain.system.terminal.forks import Block, Row, tree
 from pychain.system.terminal.layout import Section, facts, title
 
 COLOURS = ("cyan", "magenta", "yellow", "green", "blue", "red", "bright_cyan", "bright_magenta")
-"""The nodes' colours; beyond eight nodes they repeat, and the signs still tell them apart."""
+"""The nodes' colours. Beyond eight nodes they repeat, but the characters in SIGNS still differ."""
 SIGNS = string.digits + string.ascii_letters + "+*"
-"""A character for each node, by which blocks show their miner; `MAX_NODES` of them."""
+"""One character for each of up to MAX_NODES nodes. A block is drawn with the character of its miner."""
 UNKNOWN_MINER = Block("?", "dim")
 SHORT_HASH = 12
 NEWS_LINES = 6
 BRANCHES, BRANCHES_IF_TALL = 3, 8
 TALL_ROWS = 40
 WITHOUT_TIP, WITHOUT_ADDRESS, NARROW = 92, 74, 50
-"""Below these numbers of columns, the table has no tips, no addresses, and only what matters most."""
+"""The terminal widths below which the table drops the tips, the addresses, and all but the essential columns."""
 
 
 Hints = Sequence[tuple[str, str]]
-"""What can be done in another terminal, and the command for it."""
+"""Pairs of a description and a command that the user can run in another terminal."""
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """The network at one moment: the nodes, the seconds since the start and until the end (None: until Ctrl-C), how
-    many transfers were sent, and what is broken: links and nodes."""
+    """Everything that one frame of the view shows.
+
+    picture: the state of the nodes.
+    remaining_s: the seconds until the end, or None if the devnet runs until Ctrl-C.
+    transfers: the number of transfers that the nodes have accepted.
+    faults: a line for each fault of a link or node.
+    """
 
     picture: Picture
     elapsed_s: float
@@ -46,7 +51,10 @@ class Moment:
 
 
 class DevnetView:
-    """Draws pictures of one network. `miners` maps an address to its node; `apis` are the nodes' URLs."""
+    """Renders the state of one devnet.
+
+    `miners` maps a reward address to its node's index, and `apis` lists the nodes' URLs.
+    """
 
     def __init__(self, heading: str, miners: Mapping[str, int], apis: Sequence[str], hints: Hints = ()) -> None:
         self._heading = heading
@@ -56,13 +64,13 @@ class DevnetView:
         self._news: deque[str] = deque(maxlen=NEWS_LINES)
 
     def hear(self, moment: Moment) -> None:
-        """Remember the news, which no later picture has."""
+        """Keep this frame's messages for later frames, because each message is reported only once."""
         self._news.extend(f"{_clock(moment.elapsed_s)}  {line}" for line in moment.picture.news)
 
     # --- for a terminal
 
     def sections(self, moment: Moment, columns: int, rows: int) -> list[Section]:
-        """The whole network at a glance."""
+        """Return the sections of the live view for a terminal of this size."""
         left = moment.remaining_s
         end = "Ctrl-C stops all nodes" if left is None else f"{max(0, left):.0f} s to go"
         return [
@@ -77,6 +85,9 @@ class DevnetView:
         ]
 
     def _standing(self, moment: Moment) -> Text:
+        """Render the summary line: whether the nodes agree, the total hash rate, the difficulty and the transfer
+        count.
+        """
         picture = moment.picture
         colour = {"agree": "bold green", "behind": "green", "fork": "bold yellow"}[picture.standing]
         text = Text(standing(picture), style=colour)
@@ -90,6 +101,7 @@ class DevnetView:
         return text
 
     def _table(self, picture: Picture, columns: int) -> Table:
+        """Render the table of nodes, with as many columns as fit in a terminal that is `columns` wide."""
         table = Table(box=None, header_style="dim", pad_edge=False, padding=(0, 2, 0, 0))
         shown = ["node", "height", "peers"]
         if columns >= NARROW:
@@ -109,7 +121,9 @@ class DevnetView:
         return table
 
     def _tree(self, picture: Picture, columns: int, most: int) -> Text:
-        """The last blocks, each with the sign and the colour of its miner, and the branches beside them."""
+        """Render the recent blocks of the best chain and up to `most` competing branches, each block marked by its
+        miner.
+        """
         if not picture.recent:
             return Text("no blocks yet", style="dim")
         rivals = {index: None for branch in picture.competing for index in branch.nodes}
@@ -122,12 +136,14 @@ class DevnetView:
         return tree(chain, branches, columns, most)
 
     def _blocks(self, blocks: Sequence[MinedBlock]) -> list[Block]:
+        """Return the character and colour of each block's miner."""
         return [
             UNKNOWN_MINER if index is None else Block(SIGNS[index], _colour(index))
             for index in (self._miners.get(block.miner) for block in blocks)
         ]
 
     def _shares(self, picture: Picture) -> Text:
+        """Render how many of the recent blocks each node has mined."""
         text = Text("mined  ", style="dim")
         for address, index in self._miners.items():
             text.append(f"{SIGNS[index]} ", style=_colour(index))
@@ -137,7 +153,7 @@ class DevnetView:
     # --- for a pipe
 
     def line(self, moment: Moment) -> str:
-        """The same in one line, preceded by a line for each piece of news."""
+        """Return the network's state as one line, preceded by a line for each new message."""
         picture, clock = moment.picture, _clock(moment.elapsed_s)
         leader = picture.leader
         parts = [clock, standing(picture), *moment.faults]
@@ -150,7 +166,7 @@ class DevnetView:
 
 
 def standing(picture: Picture) -> str:
-    """Whether the nodes agree, in words."""
+    """Describe in a few words whether the nodes agree, are catching up, or have forked."""
     leader = picture.leader
     if leader is None:
         return "no node answers"
@@ -170,6 +186,7 @@ def _colour(index: int) -> str:
 
 
 def _cells(node: NodeState) -> dict[str, Text]:
+    """Return a node's table cells by column name."""
     reorganisations = f"{node.reorganisations:,}" + (f", deepest {node.deepest}" if node.deepest > 1 else "")
     return {
         "height": Text(f"{node.height:,}"),
@@ -192,5 +209,6 @@ def _brief(node: NodeState) -> str:
 
 
 def _clock(seconds: float) -> str:
+    """Format a duration as minutes and seconds, such as `2:05`."""
     minutes, rest = divmod(int(seconds), 60)
     return f"{minutes}:{rest:02d}"

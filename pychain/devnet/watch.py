@@ -1,4 +1,4 @@
-"""Watching a devnet: a picture twice a second in a terminal, a line every two seconds in a pipe, until the end."""
+"""The display loop of a devnet. It redraws a terminal twice a second, or prints a line to a pipe every two seconds."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ PIPE_PERIOD_S = 2.0
 
 
 class Watch:
-    """Shows pictures until the time is up or `end` is called. refresh: called before each, returns the faults. output:
-    for a line each, where there is no terminal."""
+    """Polls and displays a devnet until the time is up or `end` is called.
+
+    refresh: called before each poll, and returns a line for each current fault.
+    output: receives one line per poll if there is no terminal or if `json` is set.
+    """
 
     def __init__(
         self,
@@ -45,11 +48,11 @@ class Watch:
         self._moment: Moment | None = None
 
     def end(self) -> None:
-        """Stop."""
+        """Make `run` return after the current poll."""
         self._ended.set()
 
     async def run(self, seconds: float | None) -> None:
-        """Watch for this time, or (None) until `end` is called."""
+        """Display the devnet for `seconds`, or until `end` is called if that is None."""
         self._begin = time.monotonic()
         if self._json or not is_drawable():
             await self._each(seconds, PIPE_PERIOD_S, self._print)
@@ -58,6 +61,9 @@ class Watch:
             await self._each(seconds, TERMINAL_PERIOD_S, lambda moment: screen.draw())
 
     async def _each(self, seconds: float | None, period_s: float, show: Callable[[Moment], None]) -> None:
+        """Poll the devnet and pass the result to `show` every `period_s`, until `seconds` have passed or `end` is
+        called.
+        """
         while not self._ended.is_set():
             self._moment = moment = await self._look(seconds)
             self._view.hear(moment)
@@ -67,6 +73,10 @@ class Watch:
             await self._pause(period_s if moment.remaining_s is None else min(period_s, moment.remaining_s))
 
     async def _look(self, seconds: float | None) -> Moment:
+        """Poll the faults and the nodes, and return the data for one frame.
+
+        `seconds` is the total duration of the run.
+        """
         faults = await self._refresh()
         picture = await self._observer.look()
         elapsed = time.monotonic() - self._begin
@@ -81,6 +91,7 @@ class Watch:
         self._output.write(f"{line}\n")
 
     async def _pause(self, seconds: float) -> None:
+        """Sleep for `seconds`, or until `end` is called."""
         try:
             async with asyncio.timeout(seconds):
                 await self._ended.wait()
@@ -89,7 +100,7 @@ class Watch:
 
 
 def _fields(moment: Moment) -> dict[str, object]:
-    """A moment for programs: without the blocks, which the API shows better."""
+    """Return the JSON fields of one frame. The blocks are left out, because programs can get them from the API."""
     picture = moment.picture
     return {
         "elapsed_s": round(moment.elapsed_s, 1),

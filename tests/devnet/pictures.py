@@ -1,4 +1,4 @@
-"""States of nodes for tests of what is made of them."""
+"""Builds node states for the tests of the devnet's view."""
 
 from __future__ import annotations
 

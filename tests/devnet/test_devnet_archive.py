@@ -1,4 +1,4 @@
-"""A devnet that moves: the same chains elsewhere, on nodes of their own."""
+"""Exporting and importing a devnet keeps its chains and gives its nodes new identities."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_a_network_goes_on_elsewhere(tmp_path: Path) -> None:
     here, there, file = tmp_path / "here", tmp_path / "there", tmp_path / "devnet.tar.gz"
 
     async def states(directory: Path, mined: int) -> list[tuple[str, str]]:
-        """What each node holds, and who it is."""
+        """Return each node's chain data and identity."""
         devnet = Devnet(Plan(directory, "dev", SPEC, 2))
         await devnet.start()
         try:

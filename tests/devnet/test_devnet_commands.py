@@ -1,4 +1,4 @@
-"""Faults by commands from another shell than the one that started the nodes."""
+"""Faults injected by commands from a different shell than the one that started the nodes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Shell:
         self.directory = directory
 
     def run(self, *words: str, code: int = 0) -> str:
-        """The output of a command, from standard error if it fails; its exit code must be this one."""
+        """Run a command, assert its exit code, and return its output (standard error if it failed)."""
         done = subprocess.run(
             [sys.executable, "-m", "pychain", "devnet", *words, "--dir", str(self.directory)],
             capture_output=True,
@@ -47,7 +47,7 @@ class Shell:
 
 
 def test_every_node_has_the_user_s_rule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """From relative paths, and also where it is restarted by a command that is not told of the file."""
+    """This works with relative paths, and also when a command that is not given the file restarts a node."""
     network, rules = write_network(tmp_path), write_rules(tmp_path)
     monkeypatch.chdir(tmp_path)
     shell = Shell(tmp_path / "devnet")
@@ -235,7 +235,7 @@ def test_a_node_is_restarted_from_another_directory(tmp_path: Path, monkeypatch:
 
 
 def test_a_devnet_needs_nobody_to_read_what_it_prints(tmp_path: Path) -> None:
-    """As behind `| head -n 1`."""
+    """The output's reader exits early, as with `| head -n 1`."""
     read, write = os.pipe()
     os.close(read)
     words = ["devnet", "up", "-n", "1", "--for", "0.5", "--dir", str(tmp_path / "net")]

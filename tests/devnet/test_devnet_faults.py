@@ -53,7 +53,7 @@ async def until(condition: Callable[[], Awaitable[bool]]) -> None:
 
 
 async def generate(devnet: Devnet, index: int, blocks: int) -> str:
-    """Blocks from one node; gives its tip."""
+    """Mine blocks on one node and return its tip."""
     node = devnet.nodes[index].client
     await node.call("generatetoaddress", blocks, node_address(DEV, index))
     return await node.call("getbestblockhash", result=str)

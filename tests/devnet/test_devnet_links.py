@@ -76,7 +76,7 @@ def test_a_lag_is_of_all_links_or_of_one() -> None:
     with pytest.raises(DevnetError, match="node1 and node2 have no link"):
         wiring.shape(links, Quality(50), [(1, 2)])
     for wrong in (-1, wiring.MAX_LAG_MS + 1, float("nan")):
-        with pytest.raises(WrongNodesError, match="lag and jitter are 0 to 60,000 ms"):
+        with pytest.raises(WrongNodesError, match="0 to 60,000 ms"):
             wiring.shape(links, Quality(wrong))
 
 
@@ -97,7 +97,7 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Far:
-    """The target of a link: keeps the connections that arrive."""
+    """The listening end of a link, which keeps the connections that it accepts."""
 
     def __init__(self) -> None:
         self.came: asyncio.Queue[Streams] = asyncio.Queue()
@@ -138,7 +138,7 @@ async def dial(link: Link) -> Streams:
 
 
 async def is_hung_up_on(streams: Streams) -> bool:
-    """Whether nothing more can come; an aborted connection says so by an error, an ended one by its end."""
+    """Return True if the connection has ended, either by a reset or by the end of the stream."""
     try:
         return await streams[0].read() == b""
     except ConnectionError:
@@ -264,7 +264,7 @@ def test_the_relay_is_told_over_its_socket_however_long_its_path(
             assert made.port
             (changed,) = await set_links(directory, [Link(0, 1, "127.0.0.1:1", cut=True)])
             assert (changed.port, changed.cut) == (made.port, True)
-            with pytest.raises(DevnetError, match="cannot do that"):
+            with pytest.raises(DevnetError, match="cannot set the links"):
                 await set_links(directory, [Link(0, 2, "127.0.0.1:1", port=made.port)])
             assert await set_links(directory) == [changed]
         finally:

@@ -1,4 +1,6 @@
-"""The lives of a devnet's processes: commands from several shells at once, and what earlier processes have left."""
+"""The life cycle of a devnet's processes: concurrent commands from several shells, and files left by earlier
+processes.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +46,9 @@ async def meanwhile(devnet: Devnet, act: Callable[[], Coroutine[Any, Any, object
 
 
 def test_commands_that_come_during_a_restart_wait_for_it(tmp_path: Path) -> None:
-    """Otherwise two processes would use one directory, or the new one would be ended before it has said a word."""
+    """Otherwise two processes would use one directory, or the new process would be stopped before it has printed
+    anything.
+    """
 
     async def run() -> None:
         devnet = Devnet(Plan(tmp_path, "dev", SPEC, 1))
@@ -103,7 +107,7 @@ def test_a_process_is_told_from_earlier_ones_in_its_directory(tmp_path: Path) ->
 
 @pytest.mark.linux("the states of threads in /proc")
 def test_a_process_runs_until_its_last_thread_has_ended() -> None:
-    """Until then it has its ports and its lock, though its main thread is a zombie."""
+    """A process keeps its ports and its lock until its last thread exits, even if its main thread is a zombie."""
     program = f"""
 import ctypes, sys, threading
 threading.Thread(target=sys.stdin.read).start()
@@ -117,7 +121,7 @@ ctypes.CDLL(None).syscall({EXIT_CALL[platform.machine()]}, 0)
 
 
 def test_a_node_that_is_restarted_elsewhere_is_followed(tmp_path: Path) -> None:
-    """It is asked once it is ready: before that, it has no address."""
+    """A node is queried only after it is ready, because it has no address before that."""
 
     async def run() -> None:
         write_record(tmp_path, Record("dev", "full", [NodeRecord("node0", Identity(1, "long ago"))]))

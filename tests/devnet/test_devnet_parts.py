@@ -229,7 +229,7 @@ def test_every_node_has_a_key_of_its_own() -> None:
 
 
 class Script:
-    """A devnet of one node and its observer, which sees the next of these tips at each look."""
+    """A devnet of one node, with an observer that sees the next of these tips at each poll."""
 
     def __init__(self, *tips: str) -> None:
         self.looks = iter(tips)
