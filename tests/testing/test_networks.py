@@ -214,7 +214,7 @@ def test_mistakes_are_the_same_errors(pychain_network: MakeNetwork) -> None:
 def test_networks_that_cannot_be(pychain_network: MakeNetwork) -> None:
     with pytest.raises(ValueError, match="at least one node"):
         pychain_network(0)
-    with pytest.raises(ValueError, match="99 others.* 64"):
+    with pytest.raises(ValueError, match=r"99 others.* 64"):
         pychain_network(100)
 
 
@@ -259,7 +259,7 @@ def test_a_topology_that_does_not_exist(pychain_network: MakeNetwork, wrong: Any
 
 def test_what_no_test_can_mean_is_refused(pychain_network: MakeNetwork, tmp_path: Path) -> None:
     net = pychain_network(1)
-    with pytest.raises(TypeError, match="base units.*100,000,000"):
+    with pytest.raises(TypeError, match=r"base units.*100,000,000"):
         net[0].wallet(0).send(net[0].wallet(1), 1.5)  # type: ignore[arg-type]
     with pytest.raises(ValueError, match=r"name the file forks\.svg"):
         net.draw(tmp_path / "forks.png")
