@@ -1,12 +1,14 @@
-"""Load: transfers between the nodes' keys at a rate, followed until they are in a block.
+"""Sends transfers between the keys of a devnet's nodes. Each key pays the next node's key, through its own node.
 
-Each key pays through its own node, in order and without waiting for blocks; a transfer is confirmed once that node has
-it in its chain. A key that falls behind the rate catches up as fast as its node answers.
+`Traffic` is background load for `devnet up`: it runs until it is cancelled, and skips keys that cannot pay.
+`Load` is the measurement of `devnet load`: it sends a fixed number of transfers and tracks them into blocks.
+Both build their transfers with `_Payer`.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -15,22 +17,26 @@ from contextlib import suppress
 import msgspec
 
 from pychain.chain.spec import ChainSpec
-from pychain.client import ClientError, RefusedError
+from pychain.client import Client, ClientError, RefusedError
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.keys import node_address, node_key
 from pychain.devnet.network import Devnet, DevnetNode
-from pychain.devnet.traffic import AMOUNT
 from pychain.wallet.payment import Payment, fee_for, sign_transfer
 
+AMOUNT = 1_000_000
+"""A hundredth of a coin, so that one block reward pays for thousands of transfers."""
 MAX_RATE = 1000.0
-"""Transfers per second of all nodes together: the limit of this client in Python."""
+"""The most transfers per second, over all nodes, that this Python client can send."""
 ANSWER_TIMEOUT_S = 10.0
 WAIT_BLOCK_MS = 500
-"""How long one call lets a node wait for its next block."""
+"""The timeout of one `waitfornewblock` call."""
 MAX_WALK = 512
-"""Blocks to search after a reorganisation: deeper ones have no transfers of this load."""
+"""The most blocks searched after a change of the tip. Deeper blocks have no transfers of this load."""
 POLL_S = 0.1
 MEMO = b"load"
+TRAFFIC_MEMO = b"devnet"
+TRAFFIC_TIMEOUT_S = 2.0
+"""The longest time for which a node that does not answer delays the background transfers of the other nodes."""
 
 
 class Latency(msgspec.Struct, frozen=True):
@@ -43,7 +49,7 @@ class Latency(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, seconds: Sequence[float]) -> Latency | None:
-        """None if nothing was measured."""
+        """Return the percentiles of durations given in seconds, or None if there are no durations."""
         if not seconds:
             return None
         ranked = sorted(seconds)
@@ -52,7 +58,11 @@ class Latency(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """The outcome of the transfers. unanswered: those that got no answer. refusals: the count of each reason."""
+    """The result of a load test.
+
+    unanswered: the number of transfers to which the node did not respond.
+    refusals: how often the nodes gave each reason for refusing a transfer.
+    """
 
     seconds: float
     submitted: int
@@ -74,28 +84,83 @@ class _Tip(msgspec.Struct):
     hash: str
 
 
+class _Payer:
+    """Signs transfers of AMOUNT from the key of node `index` to the key of the next node."""
+
+    def __init__(self, spec: ChainSpec, index: int, nodes: int, memo: bytes) -> None:
+        self._genesis_hash = spec.genesis_hash
+        self._key = node_key(index)
+        self._address = node_address(spec, index)
+        self._payment = Payment(node_key((index + 1) % nodes).public_key, AMOUNT, memo=memo)
+        self._sequence = 0
+
+    async def sync(self, client: Client) -> bool:
+        """Read the key's next sequence number and the minimum fee from a node. Returns True if the key can pay."""
+        fee = fee_for(self._payment.size, (await client.mempool_info()).minrelaytxfee)
+        account = await client.account(self._address)
+        self._payment = Payment(self._payment.recipient, AMOUNT, fee, self._payment.memo)
+        self._sequence = account.pending_sequence
+        return account.available >= AMOUNT + fee
+
+    def sign_next(self) -> bytes:
+        """Return the next raw transfer and advance the sequence number. Call `sync` first, and after any failure."""
+        transfer = sign_transfer(self._key, self._genesis_hash, self._sequence, self._payment)
+        self._sequence += 1
+        return transfer.raw
+
+
+class Traffic:
+    """Background transfers, for which the nodes' keys take turns. `client` returns the current client of a node."""
+
+    def __init__(self, spec: ChainSpec, client: Callable[[int], Client], nodes: int) -> None:
+        self._client = client
+        self._payers = [_Payer(spec, index, nodes, TRAFFIC_MEMO) for index in range(nodes)]
+        self.sent = 0
+        """The number of accepted transfers."""
+
+    async def run(self, per_second: float) -> None:
+        """Send at this rate until cancelled, skipping keys without coins and nodes that are down."""
+        for index, payer in itertools.cycle(enumerate(self._payers)):
+            await asyncio.sleep(1 / per_second)
+            with suppress(ClientError, TimeoutError):
+                async with asyncio.timeout(TRAFFIC_TIMEOUT_S):
+                    # Look up the client and the account each time, because meanwhile the node may have been
+                    # restarted, or another program may have paid with this key.
+                    client = self._client(index)
+                    if await payer.sync(client):
+                        await client.send(payer.sign_next())
+                        self.sent += 1
+
+
 class Load:
-    """Transfers from the keys of a devnet's running nodes. DevnetError if none runs."""
+    """A load test that sends transfers from the keys of a devnet's running nodes. Raises DevnetError if none runs.
+
+    Each key sends in order, without waiting for blocks, and catches up as fast as its node answers if it falls behind
+    the rate. A transfer counts as confirmed once it is in the chain of the node that accepted it.
+    """
 
     def __init__(self, devnet: Devnet) -> None:
         nodes = [node for node in devnet.nodes if node.is_awake]
         if not nodes:
             raise DevnetError("no node is running that could send payments")
-        self._payers = [_Payer(devnet.plan.spec, node, devnet.plan.count) for node in nodes]
+        self._senders = [_LoadSender(devnet.plan.spec, node, devnet.plan.count) for node in nodes]
 
     async def run(self, rate: float, seconds: float, wait_s: float, tell: Callable[[float, float], None]) -> Report:
-        """Send transfers at this rate for this time; then wait at most `wait_s` for their blocks, if any node mines.
-        `tell` is called with the number submitted and the total."""
+        """Send `rate` transfers per second for `seconds`, and return the report.
+
+        wait_s: how long to wait for confirmations afterwards, if any node is mining.
+        tell: a progress callback, which receives the number of transfers submitted and the total.
+        """
         count = max(1, round(rate * seconds))
         begin = time.monotonic()
-        following = [asyncio.create_task(payer.follow()) for payer in self._payers]
+        following = [asyncio.create_task(sender.follow()) for sender in self._senders]
         telling = asyncio.create_task(self._tell(tell, count))
         try:
-            each = len(self._payers)
+            each = len(self._senders)
             await asyncio.gather(
                 *(
-                    payer.pay([begin + number / rate for number in range(start, count, each)])
-                    for start, payer in enumerate(self._payers)
+                    sender.pay([begin + number / rate for number in range(start, count, each)])
+                    for start, sender in enumerate(self._senders)
                 )
             )
             took = time.monotonic() - begin
@@ -109,35 +174,37 @@ class Load:
 
     @property
     def submitted(self) -> int:
-        return sum(payer.submitted for payer in self._payers)
+        return sum(sender.submitted for sender in self._senders)
 
     async def _tell(self, tell: Callable[[float, float], None], count: int) -> None:
+        """Call the progress callback periodically until cancelled."""
         while True:
             tell(self.submitted, count)
             await asyncio.sleep(POLL_S)
 
     async def _wait_for_blocks(self, wait_s: float) -> None:
-        """Wait until all accepted transfers are in blocks, as long as another block may come."""
-        if not any(await asyncio.gather(*(payer.sees_miner() for payer in self._payers))):
+        """Wait up to `wait_s` until all accepted transfers are confirmed, or only briefly if no node is mining."""
+        if not any(await asyncio.gather(*(sender.sees_miner() for sender in self._senders))):
             wait_s = min(wait_s, WAIT_BLOCK_MS / 1000)
         give_up = time.monotonic() + wait_s
-        while any(payer.pending for payer in self._payers):
+        while any(sender.pending for sender in self._senders):
             if time.monotonic() > give_up:
                 return
             await asyncio.sleep(POLL_S)
 
     def _report(self, seconds: float) -> Report:
+        """Combine the counts and latencies of all senders into a report."""
         refusals: Counter[str] = Counter()
-        for payer in self._payers:
-            refusals.update(payer.refusals)
-        accepted = [each for payer in self._payers for each in payer.accepted_s]
-        confirmed = [each for payer in self._payers for each in payer.confirmed_s]
+        for sender in self._senders:
+            refusals.update(sender.refusals)
+        accepted = [each for sender in self._senders for each in sender.accepted_s]
+        confirmed = [each for sender in self._senders for each in sender.confirmed_s]
         return Report(
             seconds=round(seconds, 3),
             submitted=self.submitted,
             accepted=len(accepted),
             refused=refusals.total(),
-            unanswered=sum(payer.unanswered for payer in self._payers),
+            unanswered=sum(sender.unanswered for sender in self._senders),
             confirmed=len(confirmed),
             accepted_in_ms=Latency.of(accepted),
             confirmed_in_ms=Latency.of(confirmed),
@@ -145,15 +212,12 @@ class Load:
         )
 
 
-class _Payer:
-    """One node's key, which pays the next node's."""
+class _LoadSender:
+    """Sends one node's part of a `Load`, and measures how long each transfer takes to be accepted and confirmed."""
 
     def __init__(self, spec: ChainSpec, node: DevnetNode, nodes: int) -> None:
-        self._spec = spec
+        self._payer = _Payer(spec, node.index, nodes, MEMO)
         self._client = node.client
-        self._key = node_key(node.index)
-        self._address = node_address(spec, node.index)
-        self._recipient = node_key((node.index + 1) % nodes).public_key
         self._seen: dict[str, None] = {}
         self.pending: dict[str, float] = {}
         """Accepted txids that are not in a block yet, with the time of submission."""
@@ -165,30 +229,28 @@ class _Payer:
 
     async def pay(self, moments: Sequence[float]) -> None:
         """Send a transfer at each of these times of the monotonic clock."""
-        sequence: int | None = None
-        fee = 0
+        is_synced = False
         for moment in moments:
             await asyncio.sleep(max(0.0, moment - time.monotonic()))
             self.submitted += 1
             try:
                 async with asyncio.timeout(ANSWER_TIMEOUT_S):
-                    if sequence is None:
-                        sequence = (await self._client.account(self._address)).pending_sequence
-                        least = (await self._client.mempool_info()).minrelaytxfee
-                        fee = fee_for(Payment(self._recipient, AMOUNT, memo=MEMO).size, least)
-                    await self._send(sequence, Payment(self._recipient, AMOUNT, fee, MEMO))
-                sequence += 1
+                    # A key without funds sends anyway, so that the report shows the node's reason for refusing.
+                    if not is_synced:
+                        await self._payer.sync(self._client)
+                    await self._send(self._payer.sign_next())
+                is_synced = True
             except RefusedError as error:
                 self.refusals[error.message] += 1
-                sequence = None  # another program may pay with this key
+                is_synced = False  # another program may be paying with this key
             except (ClientError, TimeoutError):
                 self.unanswered += 1
-                sequence = None
+                is_synced = False  # the node may or may not have the transfer
 
-    async def _send(self, sequence: int, payment: Payment) -> None:
-        transfer = sign_transfer(self._key, self._spec.genesis_hash, sequence, payment)
+    async def _send(self, raw: bytes) -> None:
+        """Submit a signed transfer, record how long the node took to accept it, and mark it as pending."""
         begin = time.monotonic()
-        txid = await self._client.send(transfer.raw)
+        txid = await self._client.send(raw)
         self.accepted_s.append(time.monotonic() - begin)
         self.pending[txid] = begin
 
@@ -207,14 +269,14 @@ class _Payer:
                 await asyncio.sleep(POLL_S)
 
     async def sees_miner(self) -> bool:
-        """Whether this node mines, even if not at this moment: between two blocks it has no template."""
+        """Return True if the node has a mining address. Its `mining` flag would be false between two blocks."""
         try:
             return (await self._client.mining_info()).miningaddress is not None
         except ClientError:
             return False
 
     async def _walk(self, tip: str) -> None:
-        """Search the blocks from a tip back to those already searched."""
+        """Confirm the pending transfers in the blocks from `tip` back to the first block that was already searched."""
         block_hash: str | None = tip
         fresh: dict[str, None] = {}
         while block_hash is not None and block_hash not in self._seen and len(fresh) < MAX_WALK:
@@ -226,4 +288,4 @@ class _Payer:
                 if begin is not None:
                     self.confirmed_s.append(now - begin)
             block_hash = block.previousblockhash
-        self._seen.update(fresh)  # only now: an interrupted walk must be repeated
+        self._seen.update(fresh)  # updated last, so that an interrupted walk is repeated

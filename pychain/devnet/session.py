@@ -14,9 +14,9 @@ from pychain.devnet.audit import audit, settle
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.keys import node_address
 from pychain.devnet.links import describe
+from pychain.devnet.load import Traffic
 from pychain.devnet.network import Devnet
 from pychain.devnet.observer import Observer
-from pychain.devnet.traffic import Traffic
 from pychain.devnet.view import DevnetView, Hints
 from pychain.devnet.watch import Watch
 from pychain.system.signals import heeded

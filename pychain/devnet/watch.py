@@ -9,8 +9,8 @@ from io import TextIOBase
 
 import msgspec
 
+from pychain.devnet.load import Traffic
 from pychain.devnet.observer import Observer
-from pychain.devnet.traffic import Traffic
 from pychain.devnet.view import DevnetView, Moment
 from pychain.system.terminal import is_drawable
 from pychain.system.terminal.layout import Section

@@ -20,7 +20,7 @@ from pychain.devnet.directory import is_up
 from pychain.devnet.errors import DevnetError, WrongNodesError
 from pychain.devnet.keys import node_address
 from pychain.devnet.links import Quality
-from pychain.devnet.load import Latency, Load
+from pychain.devnet.load import Latency, Load, Traffic
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.status import look_at
 
@@ -192,6 +192,25 @@ def test_the_relay_itself_may_be_killed(tmp_path: Path) -> None:
 
     on_devnet(tmp_path, 3, test)
     assert not relays[0].is_running, "though another shell had started it"
+
+
+def test_background_traffic_skips_a_killed_node_until_it_is_restarted(tmp_path: Path) -> None:
+    async def test(devnet: Devnet) -> None:
+        async def has_paid(index: int) -> bool:
+            return (await devnet.nodes[index].client.account(node_address(DEV, index))).pending_sequence >= 2
+
+        await devnet.kill(0)
+        traffic = Traffic(DEV, lambda index: devnet.nodes[index].client, 2)
+        paying = asyncio.create_task(traffic.run(20))
+        await until(lambda: has_paid(1))
+        await devnet.restart(0)
+        await until(lambda: has_paid(0))
+        paying.cancel()
+        await asyncio.wait([paying])
+        assert paying.cancelled()
+        assert traffic.sent >= 3  # the answer to the fourth may have been on its way
+
+    on_devnet(tmp_path, 2, test)
 
 
 def test_a_load_is_followed_into_blocks(tmp_path: Path) -> None:
