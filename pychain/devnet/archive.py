@@ -57,7 +57,7 @@ def export_devnet(directory: Path, file: Path) -> int:
         _add(archive, RECORD_FILE, msgspec.json.encode(kept))
         if spec is not None:
             _add(archive, SPEC_FILE, spec.read_bytes())
-        for path in _stored(directory, record):
+        for path in _store_files(directory, record):
             archive.add(path, str(path.relative_to(directory)), recursive=False)
     return len(record.nodes)
 
@@ -83,7 +83,7 @@ def import_devnet(file: Path, directory: Path) -> Record:
     return record
 
 
-def _stored(directory: Path, record: Record) -> Iterator[Path]:
+def _store_files(directory: Path, record: Record) -> Iterator[Path]:
     """Yield the files of every node's block store and state database."""
     for node in record.nodes:
         for store in STORES:

@@ -39,17 +39,17 @@ async def settle(devnet: Devnet, observer: Observer, timeout_s: float) -> Pictur
             absence = devnet.nodes[index].absence()
             if absence is not None:
                 raise DevnetError(absence)
-        picture = await observer.look()
-        before, agreed = agreed, _common_tip(picture, expected)
+        snapshot = await observer.look()
+        before, agreed = agreed, _common_tip(snapshot, expected)
         if agreed is not None and breaking:
             await devnet.rest()
             breaking = False
         # Require the same tip in two consecutive polls, because a block found just before mining stopped may still be
         # being written.
         elif agreed is not None and agreed == before:
-            return picture
+            return snapshot
         if time.monotonic() > give_up:
-            tips = "; ".join(f"{tip[:16]} on {_names(nodes)}" for tip, nodes in picture.tips)
+            tips = "; ".join(f"{tip[:16]} on {_names(nodes)}" for tip, nodes in snapshot.tips)
             raise DevnetError(f"the nodes do not agree {timeout_s:g} s after the end of mining: {tips}")
         # Nodes keep the first of two chains with equal work, so one node mines until the tie is broken.
         if agreed is None and not breaking and time.monotonic() > begin + TIE_S:
@@ -71,14 +71,14 @@ async def audit(devnet: Devnet) -> int:
     for node in devnet.nodes:
         if not node.is_awake:
             continue
-        height, held = await _read(node.client, [encode_address(spec.hrp, key) for key in keys])
+        height, held = await _read_balances(node.client, [encode_address(spec.hrp, key) for key in keys])
         supply = issued(spec, height) - elsewhere
         if held != supply:
             raise DevnetError(f"node{node.index} holds {held} base units at height {height}, but {supply} were issued")
     return supply
 
 
-async def _read(client: Client, addresses: Sequence[str]) -> tuple[int, int]:
+async def _read_balances(client: Client, addresses: Sequence[str]) -> tuple[int, int]:
     """Return the node's height and the total balance of `addresses`, including immature rewards.
 
     Retries if the tip changes meanwhile.
@@ -91,10 +91,10 @@ async def _read(client: Client, addresses: Sequence[str]) -> tuple[int, int]:
     raise DevnetError(f"the node at {client.endpoint.host_port} still connects blocks: its accounts cannot be added up")
 
 
-def _common_tip(picture: Picture, expected: Sequence[int]) -> str | None:
+def _common_tip(snapshot: Picture, expected: Sequence[int]) -> str | None:
     """Return the tip that all answering nodes share, or None if they disagree or an `expected` node did not answer."""
-    silent = set(expected) - {node.index for node in picture.alive}
-    return picture.tips[0][0] if picture.standing == "agree" and picture.tips and not silent else None
+    silent = set(expected) - {node.index for node in snapshot.alive}
+    return snapshot.tips[0][0] if snapshot.standing == "agree" and snapshot.tips and not silent else None
 
 
 def _names(nodes: tuple[int, ...]) -> str:

@@ -66,7 +66,7 @@ async def set_links(directory: Path, links: Iterable[Link] = ()) -> list[Link]:
     """
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
-            line = await _tell(directory, msgspec.json.encode(list(links)))
+            line = await _request(directory, msgspec.json.encode(list(links)))
         answer = msgspec.json.decode(line, type=Answer)
     except (OSError, ValueError, msgspec.MsgspecError) as error:
         raise DevnetError(f"the relay of {directory} does not answer: {error}") from None
@@ -75,13 +75,13 @@ async def set_links(directory: Path, links: Iterable[Link] = ()) -> list[Link]:
     return answer.links
 
 
-async def _tell(directory: Path, line: bytes) -> bytes:
+async def _request(directory: Path, line: bytes) -> bytes:
     """Send one line to the relay's control socket and return the reply line."""
     # A Unix socket's path is limited to 104 bytes on macOS and 108 on Linux. A devnet's directory can be longer, so
     # connect through a short symlink.
     usual = tempfile.gettempdir()
-    place = usual if len(os.fsencode(usual)) <= _SHORT_BYTES else "/tmp"
-    with tempfile.TemporaryDirectory(prefix="pychain-", dir=place) as short:
+    parent = usual if len(os.fsencode(usual)) <= _SHORT_BYTES else "/tmp"
+    with tempfile.TemporaryDirectory(prefix="pychain-", dir=parent) as short:
         (Path(short) / "devnet").symlink_to(directory)
         reader, writer = await asyncio.open_unix_connection(f"{short}/devnet/{CONTROL_SOCKET}", limit=MAX_CONTROL_BYTES)
     try:

@@ -26,8 +26,8 @@ class Identity(Struct, frozen=True):
     @property
     def is_paused(self) -> bool:
         """True if this process is stopped by a signal such as SIGSTOP."""
-        look = _look(self.pid)
-        return look is not None and look.started == self.started and look.state in _PAUSED
+        found = _read_state(self.pid)
+        return found is not None and found.started == self.started and found.state in _PAUSED
 
     def send(self, number: signal.Signals) -> bool:
         """Send a signal to this process. Returns False if it has exited, even if another process now has its id."""
@@ -42,11 +42,11 @@ class Identity(Struct, frozen=True):
 
 def identify(pid: int) -> Identity | None:
     """Return the identity of the process with id `pid`, or None if it does not exist or is a zombie."""
-    look = _look(pid)
-    return None if look is None else Identity(pid, look.started)
+    found = _read_state(pid)
+    return None if found is None else Identity(pid, found.started)
 
 
-class _Look(NamedTuple):
+class _ProcessState(NamedTuple):
     """A process's state letter, as `ps` shows it, and its start time."""
 
     state: str
@@ -59,13 +59,13 @@ _ENDING = "E"
 _PAUSED = "Tt"
 
 
-def _look(pid: int) -> _Look | None:
+def _read_state(pid: int) -> _ProcessState | None:
     """Return the state and start time of a process, or None if it does not exist or has exited."""
-    look = _look_linux(pid) if sys.platform == "linux" else _look_posix(pid)
-    return None if look is None or look.state in _ENDED else look
+    found = _read_state_linux(pid) if sys.platform == "linux" else _read_state_posix(pid)
+    return None if found is None or found.state in _ENDED else found
 
 
-def _look_linux(pid: int) -> _Look | None:
+def _read_state_linux(pid: int) -> _ProcessState | None:
     """Read a process's state and start time from /proc. Returns None if it does not exist."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text("ascii", "replace")
@@ -75,14 +75,14 @@ def _look_linux(pid: int) -> _Look | None:
     fields = stat[stat.rindex(")") + 2 :].split()  # the name before it may contain anything; see proc(5)
     state, threads, start_ticks = fields[0], int(fields[17]), fields[19]
     # The start time counts ticks since boot, so the boot id is needed to make it unique.
-    return _Look(_ENDING if state in _ENDED and threads > 1 else state, f"{boot}/{start_ticks}")
+    return _ProcessState(_ENDING if state in _ENDED and threads > 1 else state, f"{boot}/{start_ticks}")
 
 
-def _look_posix(pid: int) -> _Look | None:
+def _read_state_posix(pid: int) -> _ProcessState | None:
     """Read a process's state and start time with `ps`. Returns None if it does not exist."""
     # `ps` prints the start time in the caller's time zone and language, and every caller must get the same text.
     environment = os.environ | {"TZ": "UTC", "LC_ALL": "C"}
     command = ["ps", "-o", "state=,lstart=", "-p", str(pid)]
     ps = subprocess.run(command, capture_output=True, text=True, check=False, timeout=10, env=environment)
     state, _, started = ps.stdout.strip().partition(" ")
-    return _Look(state[:1], started.strip()) if started else None
+    return _ProcessState(state[:1], started.strip()) if started else None

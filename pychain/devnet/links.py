@@ -189,14 +189,14 @@ def describe(links: Sequence[Link], count: int) -> list[str]:
             both_ways.setdefault(link.towards(link.other), []).append(link)
     for quality, slowed in both_ways.items():
         where = "every link" if len(slowed) == len(links) else _names(slowed)
-        lines.append(f"lag: {_describe(quality)} each way on {where}")
+        lines.append(f"lag: {_format_quality(quality)} each way on {where}")
     for link in links:
         for source, target in (link.nodes, link.nodes[::-1]) if link.reverse is not None else ():
-            lines.append(f"lag: {_describe(link.towards(target))} from node{source} to node{target}")
+            lines.append(f"lag: {_format_quality(link.towards(target))} from node{source} to node{target}")
     return lines
 
 
-def _describe(quality: Quality) -> str:
+def _format_quality(quality: Quality) -> str:
     """Format a link's quality, for example `100 to 120 ms, 0.01 lost`."""
     jitter = f" to {quality.lag_ms + quality.jitter_ms:g}" if quality.jitter_ms else ""
     loss = f", {quality.loss:.3g} lost" if quality.loss else ""

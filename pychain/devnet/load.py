@@ -145,16 +145,16 @@ class Load:
             raise DevnetError("no node is running that could send payments")
         self._senders = [_LoadSender(devnet.plan.spec, node, devnet.plan.count) for node in nodes]
 
-    async def run(self, rate: float, seconds: float, wait_s: float, tell: Callable[[float, float], None]) -> Report:
+    async def run(self, rate: float, seconds: float, wait_s: float, progress: Callable[[float, float], None]) -> Report:
         """Send `rate` transfers per second for `seconds`, and return the report.
 
         wait_s: how long to wait for confirmations afterwards, if any node is mining.
-        tell: a progress callback, which receives the number of transfers submitted and the total.
+        progress: a callback that receives the number of transfers submitted and the total.
         """
         count = max(1, round(rate * seconds))
         begin = time.monotonic()
         following = [asyncio.create_task(sender.follow()) for sender in self._senders]
-        telling = asyncio.create_task(self._tell(tell, count))
+        reporting = asyncio.create_task(self._report_progress(progress, count))
         try:
             each = len(self._senders)
             await asyncio.gather(
@@ -166,7 +166,7 @@ class Load:
             took = time.monotonic() - begin
             await self._wait_for_blocks(wait_s)
         finally:
-            for task in (telling, *following):
+            for task in (reporting, *following):
                 task.cancel()
                 with suppress(asyncio.CancelledError):
                     await task
@@ -176,15 +176,15 @@ class Load:
     def submitted(self) -> int:
         return sum(sender.submitted for sender in self._senders)
 
-    async def _tell(self, tell: Callable[[float, float], None], count: int) -> None:
+    async def _report_progress(self, progress: Callable[[float, float], None], count: int) -> None:
         """Call the progress callback periodically until cancelled."""
         while True:
-            tell(self.submitted, count)
+            progress(self.submitted, count)
             await asyncio.sleep(POLL_S)
 
     async def _wait_for_blocks(self, wait_s: float) -> None:
         """Wait up to `wait_s` until all accepted transfers are confirmed, or only briefly if no node is mining."""
-        if not any(await asyncio.gather(*(sender.sees_miner() for sender in self._senders))):
+        if not any(await asyncio.gather(*(sender.is_mining() for sender in self._senders))):
             wait_s = min(wait_s, WAIT_BLOCK_MS / 1000)
         give_up = time.monotonic() + wait_s
         while any(sender.pending for sender in self._senders):
@@ -263,19 +263,19 @@ class _LoadSender:
                     tip = await self._client.call("getbestblockhash", result=str)
                     self._seen[tip] = None
                 fresh = (await self._client.call("waitfornewblock", WAIT_BLOCK_MS, tip, result=_Tip)).hash
-                await self._walk(fresh)
+                await self._scan_blocks(fresh)
                 tip = fresh
             except ClientError:
                 await asyncio.sleep(POLL_S)
 
-    async def sees_miner(self) -> bool:
+    async def is_mining(self) -> bool:
         """Return True if the node has a mining address. Its `mining` flag would be false between two blocks."""
         try:
             return (await self._client.mining_info()).miningaddress is not None
         except ClientError:
             return False
 
-    async def _walk(self, tip: str) -> None:
+    async def _scan_blocks(self, tip: str) -> None:
         """Confirm the pending transfers in the blocks from `tip` back to the first block that was already searched."""
         block_hash: str | None = tip
         fresh: dict[str, None] = {}

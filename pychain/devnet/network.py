@@ -49,7 +49,7 @@ PARENT_PIPE = "session.pipe"
 MAX_NODES = 64
 """The most nodes in a devnet. Each needs 60 MB, and their miners share the machine's cores."""
 KILL_TIMEOUT_S = 30.0
-NUDGE_TIMEOUT_S = 5.0
+REDIAL_TIMEOUT_S = 5.0
 """The timeout for asking a node to redial. If the request fails, the node redials later by itself."""
 ALREADY_ADDED = -23
 """The API's code for a manual peer that was already added."""
@@ -271,7 +271,7 @@ class Devnet:
         async with self._turn():
             await self._revive_relay()
             before = await self.links()
-            await self._change(before, wiring.partition(before, whole))
+            await self._apply_links(before, wiring.partition(before, whole))
         return whole
 
     async def heal(self) -> bool:
@@ -283,7 +283,7 @@ class Devnet:
             await self._revive_relay()
             before = await self.links()
             after = wiring.heal(before)
-            await self._change(before, after)
+            await self._apply_links(before, after)
         return after != before
 
     async def shape(self, quality: Quality, pairs: Sequence[tuple[int, int]] | None = None) -> None:
@@ -327,7 +327,7 @@ class Devnet:
     async def kill(self, index: int) -> None:
         """Kill a node with SIGKILL and wait until it has exited. Raises DevnetError if it is not running."""
         async with self._turn():
-            node = self._running(index)
+            node = self._running_node(index)
             await node.close()
             # Record the kill first, so that a shell that watches the devnet does not report it as a crash.
             self._record_node(index, absent="killed")
@@ -337,14 +337,14 @@ class Devnet:
     async def pause(self, index: int) -> None:
         """Freeze a node with SIGSTOP. Its connections stay open. Raises DevnetError if it is not running."""
         async with self._turn():
-            node = self._running(index)
+            node = self._running_node(index)
             await self._revive_relay()  # only the relay can resume the node if the devnet's owner is killed
             await node.process.pause()
 
     async def resume(self, index: int) -> None:
         """Resume a paused node. Raises DevnetError if it was killed or has exited."""
         async with self._turn():
-            self._running(index).process.resume()
+            self._running_node(index).process.resume()
 
     async def restart(self, index: int) -> None:
         """Restart a node with its old data, ports and links.
@@ -362,7 +362,7 @@ class Devnet:
             # The new process must be given the peers that it dials. Peers that dial it still have its address, but are
             # backing off.
             await self._dial(link for link in links if link.other == index)
-            await self._nudge(link for link in links if link.one == index)
+            await self._redial(link for link in links if link.one == index)
             if node.record.mines:
                 await self.mine([index])
 
@@ -379,7 +379,7 @@ class Devnet:
         wiring.check_index(index, self.plan.count)
         return self.nodes[index]
 
-    def _running(self, index: int) -> DevnetNode:
+    def _running_node(self, index: int) -> DevnetNode:
         """Return node `index`, which may be paused. Raises DevnetError if its process has exited."""
         node = self._node(index)
         if not node.process.is_running:
@@ -459,28 +459,28 @@ class Devnet:
         wanted = [there.get(pair) or Link(*pair, target=self.nodes[pair[0]].p2p) for pair in pairs]
         after = await self._wire(msgspec.structs.replace(link, cut=False) for link in wanted)
         await self._dial(link for link in after if link.nodes in pairs)
-        await self._nudge(there[pair] for pair in pairs if pair in there)
+        await self._redial(there[pair] for pair in pairs if pair in there)
 
-    async def _change(self, before: Sequence[Link], after: Sequence[Link]) -> None:
+    async def _apply_links(self, before: Sequence[Link], after: Sequence[Link]) -> None:
         """Apply the links `after`, and make nodes redial immediately the links that were cut `before` and no longer
         are.
         """
         await self._wire(after)
-        await self._nudge(link for link, was in zip(after, before, strict=True) if was.cut and not link.cut)
+        await self._redial(link for link, was in zip(after, before, strict=True) if was.cut and not link.cut)
 
     async def _dial(self, links: Iterable[Link]) -> None:
         """Add each link's relay address as a manual peer of its dialling node, which then keeps the connection up."""
         for link in links:
-            await _unless(ALREADY_ADDED, self.nodes[link.other].client.call("addnode", link.dialled, "add"))
+            await _ignore_error(ALREADY_ADDED, self.nodes[link.other].client.call("addnode", link.dialled, "add"))
 
-    async def _nudge(self, links: Iterable[Link]) -> None:
+    async def _redial(self, links: Iterable[Link]) -> None:
         """Make the dialling nodes retry these links now. By themselves they back off for up to half a minute."""
         for index in dict.fromkeys(link.other for link in links):
             node = self.nodes[index]
             if not node.is_awake:
                 continue
             try:
-                async with asyncio.timeout(NUDGE_TIMEOUT_S):
+                async with asyncio.timeout(REDIAL_TIMEOUT_S):
                     # Enabling the network again triggers the redial. Skip a node whose network was switched off on
                     # purpose.
                     if (await node.client.connections()).networkactive:
@@ -503,7 +503,7 @@ def _node_directory(index: int) -> str:
     return f"node{index}"
 
 
-async def _unless(code: int, call: Awaitable[object]) -> None:
+async def _ignore_error(code: int, call: Awaitable[object]) -> None:
     """Await a JSON-RPC call and ignore the error with this `code`. Any other error is raised."""
     try:
         await call

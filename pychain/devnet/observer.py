@@ -113,7 +113,7 @@ class Observer:
 
     async def look(self) -> Picture:
         """Query every node, fetch new blocks, and return a snapshot of the network."""
-        nodes = tuple(await asyncio.gather(*(self._look_at(index) for index in range(len(self._watched)))))
+        nodes = tuple(await asyncio.gather(*(self._poll_node(index) for index in range(len(self._watched)))))
         alive = [node for node in nodes if node is not None]
         grouped: dict[str, list[int]] = {}
         for node in sorted(alive, key=lambda node: (-node.chain_work, node.index)):
@@ -146,7 +146,7 @@ class Observer:
             await self._branches.learn(leader, best)
             self._chain = self._branches.chain(best)
         others = [tip for tip, _ in tips[1:]]
-        lacking = await _lacking(leader, others) if others else []
+        lacking = await _not_on_chain(leader, others) if others else []
         for tip, indexes in tips[1:]:
             client = self._client(indexes[0])
             if tip in lacking and client is not None:
@@ -154,14 +154,14 @@ class Observer:
                     await self._branches.learn(client, tip)
         return "fork" if lacking else "behind" if others else "agree"
 
-    async def _look_at(self, index: int) -> NodeState | None:
+    async def _poll_node(self, index: int) -> NodeState | None:
         """Query one node and count a reorganisation if it had one. Returns None if the node does not answer."""
         client, watched = self._client(index), self._watched[index]
         if client is None:
             return None
         try:
             answers = await client.batch(_POLL, timeout_s=POLL_TIMEOUT_S)
-            chain, mining, network, mempool = _converted(answers)
+            chain, mining, network, mempool = _convert_answers(answers)
             if watched.tip not in (None, chain.bestblockhash):
                 await self._note_reorganisation(index, client, watched)
         except ClientError:
@@ -204,13 +204,13 @@ class Observer:
         A fork counts as resolved only when all nodes agree again.
         """
         if standing == "fork" and not self._forked:
-            self._news.append(f"fork: the nodes are on different branches at height {_top(alive):,}")
+            self._news.append(f"fork: the nodes are on different branches at height {_max_height(alive):,}")
         elif standing == "agree" and self._forked:
-            self._news.append(f"healed: all on one branch again at height {_top(alive):,}")
+            self._news.append(f"healed: all on one branch again at height {_max_height(alive):,}")
         self._forked = standing == "fork" or (self._forked and standing == "behind")
 
 
-def _converted(answers: Sequence[object]) -> tuple[ChainInfo, MiningInfo, Connections, MempoolInfo]:
+def _convert_answers(answers: Sequence[object]) -> tuple[ChainInfo, MiningInfo, Connections, MempoolInfo]:
     """Convert the results of the `_POLL` batch to their types.
 
     Raises ClientError if one is an error or is malformed.
@@ -229,12 +229,12 @@ def _converted(answers: Sequence[object]) -> tuple[ChainInfo, MiningInfo, Connec
         raise ClientError(f"the node's answer has the wrong form: {error}") from None
 
 
-def _top(alive: Sequence[NodeState]) -> int:
+def _max_height(alive: Sequence[NodeState]) -> int:
     """Return the greatest height among the nodes, or 0 if there are none."""
     return max((node.height for node in alive), default=0)
 
 
-async def _lacking(leader: Client, hashes: Sequence[str]) -> list[str]:
+async def _not_on_chain(leader: Client, hashes: Sequence[str]) -> list[str]:
     """Return the `hashes` that are not on the leader's active chain, or all of them if the leader does not answer."""
     try:
         answers = await leader.batch([Call("getblockheader", [each]) for each in hashes], timeout_s=POLL_TIMEOUT_S)

@@ -37,7 +37,7 @@ class PooledDevnet(Devnet):
 
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan)
-        self._clean: dict[int, int] = {}
+        self._snapshots: dict[int, int] = {}
         """The id of each node's snapshot of its empty chain."""
         self._dialled: dict[tuple[int, int], Link] = {}
         """The links that their dialling node currently has as a manual peer."""
@@ -75,8 +75,8 @@ class PooledDevnet(Devnet):
         up.
         """
         for node in self.nodes:
-            if node.index not in self._clean:
-                self._clean[node.index] = await node.client.call("dev_snapshot", result=int)
+            if node.index not in self._snapshots:
+                self._snapshots[node.index] = await node.client.call("dev_snapshot", result=int)
         healthy = heal(self._known.values())
         new = [Link(*pair, target=self.nodes[pair[0]].p2p) for pair in pairs if pair not in self._known]
         if new or healthy != list(self._known.values()):
@@ -115,7 +115,7 @@ class PooledDevnet(Devnet):
             node.process.kill()
             await node.process.wait(KILL_TIMEOUT_S)
         for node in used:
-            await self._renew(node)
+            await self._restart_empty(node)
 
     async def _revert(self, node: DevnetNode) -> bool:
         """Reset a node's mining, bans and API faults, revert it to its empty chain, and take a new snapshot.
@@ -131,7 +131,7 @@ class PooledDevnet(Devnet):
                     Call("setmining", [None]),
                     Call("clearbanned"),
                     Call("dev_misbehave"),
-                    Call("dev_revert", [self._clean.pop(node.index, 0)]),
+                    Call("dev_revert", [self._snapshots.pop(node.index, 0)]),
                     Call("dev_snapshot"),
                 ],
                 timeout_s=CLEAN_TIMEOUT_S,
@@ -140,13 +140,13 @@ class PooledDevnet(Devnet):
             return False
         if answers[-2] is not True or any(isinstance(answer, RefusedError) for answer in answers):
             return False
-        self._clean[node.index] = msgspec.convert(answers[-1], int)
+        self._snapshots[node.index] = msgspec.convert(answers[-1], int)
         return True
 
-    async def _renew(self, node: DevnetNode) -> None:
+    async def _restart_empty(self, node: DevnetNode) -> None:
         """Delete the data directory of a stopped node and start the node again."""
         async with self._turn():
-            self._clean.pop(node.index, None)
+            self._snapshots.pop(node.index, None)
             remove_stores(node.process.datadir)
             await self._start_again(node)
         # The new process has no manual peers, so `connect` must add them again.

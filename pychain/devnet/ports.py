@@ -31,7 +31,7 @@ class Ports:
         if sys.platform != "linux":
             return ["0"] * PER_NODE
         if node not in self._held:
-            self._held[node] = [_bound() for _ in range(PER_NODE)]
+            self._held[node] = [_reserve_port() for _ in range(PER_NODE)]
         return [str(each.getsockname()[1]) for each in self._held[node]]
 
     @property
@@ -47,7 +47,7 @@ class Ports:
         self._held.clear()
 
 
-def _bound() -> socket.socket:
+def _reserve_port() -> socket.socket:
     """Return a socket that is bound to a free loopback port and does not listen."""
     holder = socket.socket()
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

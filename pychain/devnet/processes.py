@@ -101,12 +101,12 @@ class Process:
         """Return the last line that the process printed, and the signal that killed it if that is known, for an error
         message.
         """
-        said = self.log.last_line()
+        last_line = self.log.last_line()
         code = None if self._child is None else self._child.poll()
         if code is not None and code < 0:
             name = signal.Signals(-code).name if -code in set(signal.Signals) else f"signal {-code}"
-            return f"killed by {name}" + (f" after: {said}" if said else " before it printed anything")
-        return said or "it printed nothing"
+            return f"killed by {name}" + (f" after: {last_line}" if last_line else " before it printed anything")
+        return last_line or "it printed nothing"
 
     def kill(self) -> None:
         """Send SIGKILL to the process, without waiting for it to exit."""
@@ -175,7 +175,7 @@ class NodeProcess(Process):
             identity, child = start_python("pychain", arguments, log, pipe)
         else:
             arguments = ["node", "--network", program.network, "--datadir", str(datadir), "--no-live"]
-            own = [*arguments, *program.options([*options, *_end_with(pipe)])]
+            own = [*arguments, *program.options([*options, *_stop_on_eof_option(pipe)])]
             identity, child = start_process([program.path, *own], log, pipe)
             # An old version does not exit when the pipe closes, so a watchdog has to kill it.
             if not program.is_guarded and pipe != DETACHED:
@@ -226,10 +226,10 @@ def start_python(
 
     Unless it is detached, it gets the option to exit when the pipe closes.
     """
-    return start_process([*isolated_python(module), *arguments, *_end_with(pipe)], log, pipe, kept)
+    return start_process([*isolated_python(module), *arguments, *_stop_on_eof_option(pipe)], log, pipe, kept)
 
 
-def _end_with(pipe: int | None) -> list[str]:
+def _stop_on_eof_option(pipe: int | None) -> list[str]:
     """Return the command-line option that makes a child exit when `pipe` closes, or no option if it is detached."""
     return [] if pipe == DETACHED else [STOP_ON_EOF]
 

@@ -145,7 +145,7 @@ async def exclusive(directory: Path) -> AsyncIterator[None]:
     turn = open_own(directory / TURN_FILE, os.O_RDWR)
     try:
         give_up = time.monotonic() + TURN_TIMEOUT_S
-        while not _is_free(turn):
+        while not _try_lock(turn):
             if time.monotonic() > give_up:
                 raise DevnetError(f"another command is still changing the devnet in {directory}")
             await asyncio.sleep(_POLL_S)
@@ -154,7 +154,7 @@ async def exclusive(directory: Path) -> AsyncIterator[None]:
         os.close(turn)
 
 
-def _is_free(lock: int) -> bool:
+def _try_lock(lock: int) -> bool:
     """Try to lock the file descriptor without blocking. Returns True if the lock was acquired."""
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

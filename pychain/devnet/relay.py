@@ -102,7 +102,7 @@ class _Pipe:
             return
         quality = self._quality()
         if quality == IDEAL and not self._held:
-            self._give(data)
+            self._forward(data)
             return
         delay_ns = slowed_ns(len(data), quality.lag_ns, quality.jitter_ns, quality.loss, random.randrange)
         due = self._loop.time() + delay_ns / NS
@@ -114,13 +114,13 @@ class _Pipe:
         self._held.append((due, data))
         self._held_bytes += len(data)
         if self._timer is None:
-            self._timer = self._loop.call_at(due, self._give_what_is_due)
-        self._hold_or_go_on()
+            self._timer = self._loop.call_at(due, self._forward_due)
+        self._apply_backpressure()
 
     def sink_is_full(self, full: bool) -> None:
         """Record whether the sink's write buffer is full, and pause or resume reading accordingly."""
         self._sink_full = full
-        self._hold_or_go_on()
+        self._apply_backpressure()
 
     def close(self) -> None:
         """Stop forwarding and discard the queued bytes."""
@@ -129,18 +129,18 @@ class _Pipe:
         self._held.clear()
         self.is_over = True
 
-    def _give_what_is_due(self) -> None:
+    def _forward_due(self) -> None:
         """Forward the queued chunks whose delay has passed, and set the timer for the next one."""
         self._timer = None
         while self._held and self._held[0][0] <= self._loop.time():
             data = self._held.popleft()[1]
             self._held_bytes -= len(data)
-            self._give(data)
+            self._forward(data)
         if self._held:
-            self._timer = self._loop.call_at(self._held[0][0], self._give_what_is_due)
-        self._hold_or_go_on()
+            self._timer = self._loop.call_at(self._held[0][0], self._forward_due)
+        self._apply_backpressure()
 
-    def _give(self, data: bytes) -> None:
+    def _forward(self, data: bytes) -> None:
         """Write `data` to the sink, or half-close the sink if `data` is empty."""
         if data:
             self._sink.write(data)
@@ -150,7 +150,7 @@ class _Pipe:
             self._sink.write_eof()
         self._ended()
 
-    def _hold_or_go_on(self) -> None:
+    def _apply_backpressure(self) -> None:
         """Apply backpressure: pause reading from the source while the sink or the queue is full, and resume
         afterwards.
         """
@@ -166,8 +166,8 @@ class _Pipe:
 class _End(asyncio.Protocol):
     """One of the two sockets of a proxied connection."""
 
-    def __init__(self, conversation: _Conversation) -> None:
-        self._conversation = conversation
+    def __init__(self, proxied: _Connection) -> None:
+        self._connection = proxied
         self.transport: asyncio.Transport | None = None
         self.outgoing: _Pipe | None = None
         """The pipe for the bytes read from this socket."""
@@ -180,7 +180,7 @@ class _End(asyncio.Protocol):
         # Pause reading until both ends are connected. The pause is deferred because Python 3.11.3 and older start
         # reading after this method returns.
         asyncio.get_running_loop().call_soon(self.transport.pause_reading)
-        self._conversation.made(self)
+        self._connection.on_connected(self)
 
     def data_received(self, data: bytes) -> None:
         assert self.outgoing is not None
@@ -200,7 +200,7 @@ class _End(asyncio.Protocol):
         self.incoming.sink_is_full(False)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._conversation.lost(self)
+        self._connection.lost(self)
 
     def close(self) -> None:
         """Close the socket after its buffered bytes are written."""
@@ -214,7 +214,7 @@ class _End(asyncio.Protocol):
             self.transport.abort()
 
 
-class _Conversation:
+class _Connection:
     """A proxied connection: `near` is the socket from the dialling node, and `far` is the socket to the listening
     node.
     """
@@ -226,11 +226,11 @@ class _Conversation:
         self.near = _End(self)
         self.far = _End(self)
 
-    def made(self, end: _End) -> None:
+    def on_connected(self, end: _End) -> None:
         """Handle a newly connected socket. For the near one, connect to the target, or reset it if the link is cut."""
         if end is self.far:
             return
-        self._wire.conversations[self] = None
+        self._wire.connections[self] = None
         if self._wire.link.cut:
             self.reset()
         else:
@@ -273,7 +273,7 @@ class _Conversation:
 
     def reset(self) -> None:
         """Abort both sockets and discard all queued bytes, as a broken link would."""
-        self._wire.conversations.pop(self, None)
+        self._wire.connections.pop(self, None)
         if self._connecting is not None:
             self._connecting.cancel()
         for pipe in self._pipes or ():
@@ -284,7 +284,7 @@ class _Conversation:
     def _pipe_ended(self) -> None:
         """Close both sockets once both directions have finished."""
         if self._pipes is not None and all(pipe.is_over for pipe in self._pipes):
-            self._wire.conversations.pop(self, None)
+            self._wire.connections.pop(self, None)
             self.near.close()
             self.far.close()
 
@@ -294,21 +294,21 @@ class _Wire:
 
     def __init__(self, link: Link, server: asyncio.Server) -> None:
         self.link = link
-        self.conversations: dict[_Conversation, None] = {}
+        self.connections: dict[_Connection, None] = {}
         self._server = server
 
-    def become(self, link: Link) -> None:
+    def update(self, link: Link) -> None:
         """Apply new link settings. If the link is cut, its open connections are reset."""
         self.link = link
         if link.cut:
-            for conversation in list(self.conversations):
-                conversation.reset()
+            for proxied in list(self.connections):
+                proxied.reset()
 
     def close(self) -> None:
         """Stop listening and reset all connections."""
         self._server.close()
-        for conversation in list(self.conversations):
-            conversation.reset()
+        for proxied in list(self.connections):
+            proxied.reset()
 
     def to_one(self) -> Quality:
         return self.link.towards(self.link.one)
@@ -334,11 +334,11 @@ class Relay:
         """
         wire = self._wires.get(link.nodes)
         if wire is not None:
-            wire.become(msgspec.structs.replace(link, port=wire.link.port))
+            wire.update(msgspec.structs.replace(link, port=wire.link.port))
             return
 
         def accept() -> asyncio.Protocol:
-            return _Conversation(self._wires[link.nodes]).near
+            return _Connection(self._wires[link.nodes]).near
 
         # Accept connections only after the link is registered, because `accept` looks it up.
         server = await asyncio.get_running_loop().create_server(

@@ -58,8 +58,8 @@ class Session:
         self._json = json
         self._hints = hints
         self._companion = companion
-        self._pictures = Outlet(sys.stdout)
-        self._words = Outlet(sys.stderr) if json else self._pictures
+        self._frames = Outlet(sys.stdout)
+        self._messages = Outlet(sys.stderr) if json else self._frames
         """The output for messages. With --json it is standard error, so that standard output has only JSON."""
 
     async def run(self, seconds: float | None, *, fresh: bool) -> None:
@@ -72,29 +72,29 @@ class Session:
         try:
             await self._run(seconds, fresh=fresh)
         finally:
-            for output in dict.fromkeys((self._pictures, self._words)):
+            for output in dict.fromkeys((self._frames, self._messages)):
                 output.finish()
 
     async def _run(self, seconds: float | None, *, fresh: bool) -> None:
         """Start the devnet, display it until the time is up, undo all faults, run the final checks, and stop it."""
         plan = self._devnet.plan
-        self._say(f"starting {plan.count} nodes on '{plan.spec.name}' in {plan.directory}")
+        self._print(f"starting {plan.count} nodes on '{plan.spec.name}' in {plan.directory}")
         if native.fallback_reason is not None:
-            self._say(native.fallback_reason)
+            self._print(native.fallback_reason)
         await self._devnet.start(fresh=fresh)
         try:
             for node in self._devnet.nodes:
-                self._say(node.addresses())
+                self._print(node.addresses())
             observer = Observer(plan.count, self._client)
             async with AsyncExitStack() as beside:
                 if self._companion is not None:
                     self._hints = [await beside.enter_async_context(self._companion()), *self._hints]
                 for what, command in self._hints:
-                    self._say(f"{what}: {command}")
-                self._pictures.drain()  # before the live view takes over the terminal
+                    self._print(f"{what}: {command}")
+                self._frames.drain()  # before the live view takes over the terminal
                 await self._watch(observer, seconds)
             ended = await self._heal()
-            await self._conclude(observer)
+            await self._run_final_checks(observer)
             if ended:
                 raise DevnetError("; ".join(ended))
         finally:
@@ -114,7 +114,7 @@ class Session:
         miners = {node_address(plan.spec, index): index for index in range(plan.count)}
         heading = f"pychain devnet · {plan.spec.name} · {plan.count} nodes, {plan.topology}"
         view = DevnetView(heading, miners, [node.api for node in self._devnet.nodes], self._hints)
-        watch = Watch(observer, traffic, view, self._faults, self._pictures, json=self._json)
+        watch = Watch(observer, traffic, view, self._current_faults, self._frames, json=self._json)
         self._end_on_signals(watch)
         if self._mine:
             await self._devnet.mine()
@@ -127,7 +127,7 @@ class Session:
                 with suppress(asyncio.CancelledError):
                     await paying
 
-    async def _faults(self) -> list[str]:
+    async def _current_faults(self) -> list[str]:
         """Return a line for each current fault, including those injected from other shells.
 
         Raises DevnetError if another shell has stopped the devnet.
@@ -144,31 +144,31 @@ class Session:
         Returns a message for each node that exited unexpectedly.
         """
         if await self._devnet.heal():
-            self._say("links that were cut or slow are healed")
+            self._print("links that were cut or slow are healed")
         self._devnet.close_to_others()
         ended = []
         for node in self._devnet.nodes:
             absence = node.absence()
             if node.process.identity.is_paused:
                 node.process.resume()
-                self._say(f"node{node.index} was paused and is resumed")
+                self._print(f"node{node.index} was paused and is resumed")
             elif absence is not None:
-                self._say(f"{absence}; it is ignored")
+                self._print(f"{absence}; it is ignored")
                 if not node.record.killed:
                     ended.append(absence)
         return ended
 
-    async def _conclude(self, observer: Observer) -> None:
+    async def _run_final_checks(self, observer: Observer) -> None:
         """Stop mining, wait until the nodes agree, audit the supply if requested, and print the results."""
         picture = await settle(self._devnet, observer, SETTLE_TIMEOUT_S)
         leader = picture.leader
         assert leader is not None
         forks = sum(node.reorganisations for node in picture.alive)
-        self._say(f"all {len(picture.alive)} nodes agree at height {leader.height:,} on {leader.tip}")
-        self._say(f"reorganisations on the way: {forks}")
+        self._print(f"all {len(picture.alive)} nodes agree at height {leader.height:,} on {leader.tip}")
+        self._print(f"reorganisations on the way: {forks}")
         if self._audited:
             supply = await audit(self._devnet)
-            self._say(f"on each node the accounts hold exactly the {format_coins(supply)} coins issued")
+            self._print(f"on each node the accounts hold exactly the {format_coins(supply)} coins issued")
 
     def _end_on_signals(self, watch: Watch) -> None:
         """Install signal handlers. The first signal ends the run cleanly, and a second one kills the nodes."""
@@ -182,6 +182,6 @@ class Session:
         for number in numbers:
             loop.add_signal_handler(number, interrupted)
 
-    def _say(self, line: str) -> None:
+    def _print(self, line: str) -> None:
         """Print a message for the user."""
-        self._words.write(f"{line}\n")
+        self._messages.write(f"{line}\n")

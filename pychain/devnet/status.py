@@ -51,12 +51,12 @@ class NodeStatus(msgspec.Struct, frozen=True):
 
 async def look_at(devnet: Devnet, links: Sequence[Link]) -> list[NodeStatus]:
     """Query all nodes concurrently and return the status of each, running or not."""
-    return list(await asyncio.gather(*(_look_at(node, links) for node in devnet.nodes)))
+    return list(await asyncio.gather(*(_node_status(node, links) for node in devnet.nodes)))
 
 
-async def _look_at(node: DevnetNode, links: Sequence[Link]) -> NodeStatus:
+async def _node_status(node: DevnetNode, links: Sequence[Link]) -> NodeStatus:
     """Return the status of one node. Its height, tip and peer count are None if it does not answer."""
-    answer = await _ask(node) if node.is_awake else None
+    answer = await _query(node) if node.is_awake else None
     chain, network = answer if answer is not None else (None, None)
     return NodeStatus(
         node=f"node{node.index}",
@@ -86,7 +86,7 @@ def _state(node: DevnetNode) -> State:
     return node.record.absent or "ended"
 
 
-async def _ask(node: DevnetNode) -> tuple[ChainInfo, Connections] | None:
+async def _query(node: DevnetNode) -> tuple[ChainInfo, Connections] | None:
     """Return the node's chain and network information, or None if it does not answer."""
     try:
         calls = (Call("getblockchaininfo"), Call("getnetworkinfo"))

@@ -55,24 +55,24 @@ class Watch:
         """Display the devnet for `seconds`, or until `end` is called if that is None."""
         self._begin = time.monotonic()
         if self._json or not is_drawable():
-            await self._each(seconds, PIPE_PERIOD_S, self._print)
+            await self._display_loop(seconds, PIPE_PERIOD_S, self._print)
             return
-        with Screen(self._picture) as screen:
-            await self._each(seconds, TERMINAL_PERIOD_S, lambda moment: screen.draw())
+        with Screen(self._sections) as screen:
+            await self._display_loop(seconds, TERMINAL_PERIOD_S, lambda moment: screen.draw())
 
-    async def _each(self, seconds: float | None, period_s: float, show: Callable[[Moment], None]) -> None:
+    async def _display_loop(self, seconds: float | None, period_s: float, show: Callable[[Moment], None]) -> None:
         """Poll the devnet and pass the result to `show` every `period_s`, until `seconds` have passed or `end` is
         called.
         """
         while not self._ended.is_set():
-            self._moment = moment = await self._look(seconds)
+            self._moment = moment = await self._poll(seconds)
             self._view.hear(moment)
             show(moment)
             if moment.remaining_s is not None and moment.remaining_s <= 0:
                 return
             await self._pause(period_s if moment.remaining_s is None else min(period_s, moment.remaining_s))
 
-    async def _look(self, seconds: float | None) -> Moment:
+    async def _poll(self, seconds: float | None) -> Moment:
         """Poll the faults and the nodes, and return the data for one frame.
 
         `seconds` is the total duration of the run.
@@ -83,11 +83,11 @@ class Watch:
         remaining = None if seconds is None else seconds - elapsed
         return Moment(picture, elapsed, remaining, self._traffic.sent, faults)
 
-    def _picture(self, columns: int, rows: int) -> list[Section]:
+    def _sections(self, columns: int, rows: int) -> list[Section]:
         return [] if self._moment is None else self._view.sections(self._moment, columns, rows)
 
     def _print(self, moment: Moment) -> None:
-        line = msgspec.json.encode(_fields(moment)).decode() if self._json else self._view.line(moment)
+        line = msgspec.json.encode(_json_fields(moment)).decode() if self._json else self._view.line(moment)
         self._output.write(f"{line}\n")
 
     async def _pause(self, seconds: float) -> None:
@@ -99,7 +99,7 @@ class Watch:
             return
 
 
-def _fields(moment: Moment) -> dict[str, object]:
+def _json_fields(moment: Moment) -> dict[str, object]:
     """Return the JSON fields of one frame. The blocks are left out, because programs can get them from the API."""
     picture = moment.picture
     return {

@@ -21,7 +21,7 @@ from pychain.testing.wallet import Wallet
 T = TypeVar("T")
 
 WRAPPED = (Network, Node, Rpc, Wallet)
-AT_ONCE = {"address", "index", "network", "nodes", "rpc", "seed", "spec", "wallet", "world"}
+NON_BLOCKING = {"address", "index", "network", "nodes", "rpc", "seed", "spec", "wallet", "world"}
 """The attributes that need no call to a node. They are used without `await`."""
 
 
@@ -41,7 +41,7 @@ class Waiting:
         Other values are returned unchanged.
         """
         if isinstance(value, WRAPPED):
-            return Twin(self, value)
+            return AsyncProxy(self, value)
         return [self.wrap(each) for each in value] if isinstance(value, list) else value
 
     def close(self) -> None:
@@ -55,17 +55,17 @@ class Events:
     """
 
     def __init__(self, waiting: Waiting, make: Callable[[], Listener]) -> None:
-        self._waiting = waiting
+        self._worker = waiting
         self._make = make
         self._listener: Listener | None = None
 
     async def __aenter__(self) -> Events:
-        self._listener = await self._waiting.run(self._make)
+        self._listener = await self._worker.run(self._make)
         return self
 
     async def __aexit__(self, *_: object) -> None:
         if self._listener is not None:
-            await self._waiting.run(self._listener.close)
+            await self._worker.run(self._listener.close)
 
     def __aiter__(self) -> Events:
         return self
@@ -73,7 +73,7 @@ class Events:
     async def __anext__(self) -> Event:
         """Wait for the next event."""
         if self._listener is None:
-            self._listener = await self._waiting.run(self._make)
+            self._listener = await self._worker.run(self._make)
         # Wait on another thread than the worker, so that the test can still make the call that causes the event.
         event: Event | None = await asyncio.to_thread(next, self._listener, None)
         if event is None:
@@ -81,41 +81,41 @@ class Events:
         return event
 
 
-class Twin:
+class AsyncProxy:
     """Makes an object of the test kit usable from asyncio: `await net[0].mine(2)`, `await net[0].tip`."""
 
     def __init__(self, waiting: Waiting, plain: Any) -> None:
-        self._waiting = waiting
+        self._worker = waiting
         self._plain = plain
 
     def __getattr__(self, name: str) -> Any:
         """Return an attribute of the wrapped object, in awaitable form if using it may block."""
-        waiting, plain = self._waiting, self._plain
+        waiting, plain = self._worker, self._plain
         # Inspect the class, because reading a property from the instance would already make the blocking call.
-        if isinstance(getattr(type(plain), name, None), property) and name not in AT_ONCE:
-            return self._later(lambda: getattr(plain, name))
+        if isinstance(getattr(type(plain), name, None), property) and name not in NON_BLOCKING:
+            return self._call_in_thread(lambda: getattr(plain, name))
         value = getattr(plain, name)
         if name == "events":
             return lambda *arguments, **named: Events(waiting, partial(value, *arguments, **named))
         if not callable(value) or isinstance(value, WRAPPED):
             return waiting.wrap(value)
-        if name in AT_ONCE:
+        if name in NON_BLOCKING:
             return lambda *arguments, **named: waiting.wrap(value(*arguments, **named))
-        return lambda *arguments, **named: self._later(value, *arguments, **named)
+        return lambda *arguments, **named: self._call_in_thread(value, *arguments, **named)
 
-    async def _later(self, function: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+    async def _call_in_thread(self, function: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
         """Call `function` on the worker thread, unwrapping proxies in `arguments` and wrapping the result."""
-        plain = [each._plain if isinstance(each, Twin) else each for each in arguments]
-        return self._waiting.wrap(await self._waiting.run(function, *plain, **named))
+        plain = [each._plain if isinstance(each, AsyncProxy) else each for each in arguments]
+        return self._worker.wrap(await self._worker.run(function, *plain, **named))
 
     def __getitem__(self, index: Any) -> Any:
-        return self._waiting.wrap(self._plain[index])
+        return self._worker.wrap(self._plain[index])
 
     def __len__(self) -> int:
         return len(self._plain)
 
     def __iter__(self) -> Iterator[Any]:
-        return map(self._waiting.wrap, self._plain)
+        return map(self._worker.wrap, self._plain)
 
     def __repr__(self) -> str:
         return f"<{type(self._plain).__name__} whose methods are awaited>"  # the real repr may block on a node

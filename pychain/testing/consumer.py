@@ -50,23 +50,23 @@ class Consumer:
         """
         found: list[tuple[str, Any, Any]] = []
         for height, block_hash in (blocks or {}).items():
-            found.append((f"block {height}", block_hash, self._ask("getblockhash", height)))
+            found.append((f"block {height}", block_hash, self._call_or_none("getblockhash", height)))
         for address, balance in (balances or {}).items():
-            account = self._ask("getaccount", address)
+            account = self._call_or_none("getaccount", address)
             found.append((f"balance of {address}", balance, None if account is None else account["balance"]))
         for txid in confirmed:
-            located = self._ask("getrawtransaction", txid, True)
+            located = self._call_or_none("getrawtransaction", txid, True)
             found.append((f"transaction {txid}", True, located is not None and located.get("confirmations", 0) > 0))
-        return self._compared(found)
+        return self._find_mistakes(found)
 
-    def _ask(self, method: str, *params: Any) -> Any:
+    def _call_or_none(self, method: str, *params: Any) -> Any:
         """Call a JSON-RPC method of the node. Returns None if the node answers with an error."""
         try:
             return self._node.call(method, *params)
         except RpcError:
             return None
 
-    def _compared(self, found: Iterable[tuple[str, Any, Any]]) -> list[Mistake]:
+    def _find_mistakes(self, found: Iterable[tuple[str, Any, Any]]) -> list[Mistake]:
         """Return a `Mistake` for each (subject, program's value, node's value) in `found` whose values differ."""
         now_s = self._node.now_s
         # The wrong value is part of the key, so a program that lags but keeps updating starts again at 0 seconds.

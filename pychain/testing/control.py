@@ -40,8 +40,8 @@ from pychain.testing.virtual import VirtualNetwork
 MAX_BODY_BYTES = 64 * 1024
 MAX_RUN_S = 10 * 365 * 86_400
 """The most virtual time that one request may advance: ten years."""
-LEAST_S = 1e-6
-MOST_S = 60.0
+MIN_ADVANCE_S = 1e-6
+MAX_ADVANCE_S = 60.0
 """The longest single advance of virtual time. A shutdown of the server is noticed between two advances."""
 STEP_S = 1.0
 """The virtual time between two checks of the nodes' heights."""
@@ -100,7 +100,7 @@ class ControlSite:
         router.mount(routes(self._recording))
         router.mount(
             [
-                RouteDef("GET", "/world", self._show),
+                RouteDef("GET", "/world", self._serve_state),
                 self._post("run", Run, self._run),
                 self._post("until", Until, self._until),
                 self._post("partition", Groups, lambda sides: net.partition(*sides.groups)),
@@ -138,9 +138,11 @@ class ControlSite:
             await asyncio.to_thread(self._move, self._speed * TICK_S)
 
     def _post(self, name: str, shape: type[Any], act: Callable[[Any], object]) -> RouteDef:
-        return RouteDef("POST", f"/world/{name}", self._acts(shape, act), locked=True, body_limit=MAX_BODY_BYTES)
+        return RouteDef(
+            "POST", f"/world/{name}", self._action_handler(shape, act), locked=True, body_limit=MAX_BODY_BYTES
+        )
 
-    def _acts(self, shape: type[Any], act: Callable[[Any], object]) -> Handler:
+    def _action_handler(self, shape: type[Any], act: Callable[[Any], object]) -> Handler:
         """Return a handler that decodes the JSON body as `shape`, passes it to `act` in a thread, and responds with the
         network's state.
 
@@ -153,15 +155,15 @@ class ControlSite:
                 await asyncio.to_thread(act, given)
             except (msgspec.MsgspecError, PychainError, WaitError, IndexError) as error:
                 return line(HTTPStatus.BAD_REQUEST, str(error).partition("\n")[0])
-            return await self._show(request)
+            return await self._serve_state(request)
 
         return serve
 
     def _run(self, run: Run) -> None:
         """Advance virtual time by `run.seconds`, in steps, so that closing the server can interrupt it."""
         end_s = self._net.now_s + run.seconds
-        while (left_s := end_s - self._net.now_s) > LEAST_S and not self._ended:
-            self._move(min(MOST_S, left_s))
+        while (left_s := end_s - self._net.now_s) > MIN_ADVANCE_S and not self._ended:
+            self._move(min(MAX_ADVANCE_S, left_s))
 
     def _until(self, until: Until) -> None:
         """Advance virtual time until every running node has reached the height. Raises WaitError on timeout."""
@@ -174,7 +176,7 @@ class ControlSite:
     def _lag(self, lag: Lag) -> None:
         self._net.lag(lag.ms, jitter=lag.jitter, loss=lag.loss, bandwidth=lag.bandwidth, between=lag.between, to=lag.to)
 
-    async def _show(self, request: Request) -> Response:
+    async def _serve_state(self, request: Request) -> Response:
         return Response(HTTPStatus.OK, msgspec.json.encode(await asyncio.to_thread(self.state)), (JSON,))
 
     def state(self) -> dict[str, Any]:

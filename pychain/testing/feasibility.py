@@ -18,16 +18,16 @@ def impossible_steps(schedule: Schedule, links: Links, *, is_endless: bool) -> I
     is_endless: the run ends only at a `stop` step, as in a served simulation.
     """
     if not is_endless or any(step.stop for step in schedule.at):
-        yield from _after_the_end(schedule)
-    yield from _partitions(schedule)
+        yield from _steps_after_the_end(schedule)
+    yield from _invalid_partitions(schedule)
     linked = dict.fromkeys(links)
     for number, step in enumerate(schedule.at):
         if step.lag is not None and (why := _lag_obstacle(step.lag, linked, schedule.topology)):
             yield number, "lag", why
-    yield from _on_killed_nodes(schedule)
+    yield from _steps_on_killed_nodes(schedule)
 
 
-def _after_the_end(schedule: Schedule) -> Iterator[Obstacle]:
+def _steps_after_the_end(schedule: Schedule) -> Iterator[Obstacle]:
     """Yield an obstacle for each step that is due after the time or height at which the run stops."""
     last_s = end_s(schedule)
     has_stop = any(step.stop for step in schedule.at)
@@ -41,7 +41,7 @@ def _after_the_end(schedule: Schedule) -> Iterator[Obstacle]:
             yield number, "height", f"this never happens: the run stops at height {last_height}"
 
 
-def _partitions(schedule: Schedule) -> Iterator[Obstacle]:
+def _invalid_partitions(schedule: Schedule) -> Iterator[Obstacle]:
     """Yield an obstacle for each partition with overlapping groups, and one if no partition cuts any link."""
     whole, has_cut = [], False
     for number, step in enumerate(schedule.at):
@@ -73,7 +73,7 @@ def _lag_obstacle(lag: Lag, linked: dict[tuple[int, int], None], topology: str) 
     return None
 
 
-def _on_killed_nodes(schedule: Schedule) -> Iterator[Obstacle]:
+def _steps_on_killed_nodes(schedule: Schedule) -> Iterator[Obstacle]:
     """Yield an obstacle for each step that resumes, pauses or reorganises on a node that is certainly killed by
     then.
     """

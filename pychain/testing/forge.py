@@ -40,7 +40,7 @@ def forge(node: Node, diagram: str) -> dict[str, Block]:
     Returns the blocks by name, parents before children. Raises ConfigError if the diagram is invalid or the difficulty
     is too high.
     """
-    tree = _chain_of(node)
+    tree = _download_headers(node)
     wall_s = int(node.call("getblocktemplate")["curtime"])
     genesis = tree.get(node.spec.genesis_hash)
     assert genesis is not None
@@ -54,12 +54,12 @@ def forge(node: Node, diagram: str) -> dict[str, Block]:
         for name in names:
             if not name.isidentifier() or name in known:
                 raise ConfigError(f"'{line}': '{name}' is invalid or already used: give each block a new name")
-            blocks[name] = _mined(tree, parent, name, wall_s)
+            blocks[name] = _mine_block(tree, parent, name, wall_s)
             parent = known[name] = tree.entry(tree.grow(blocks[name].header, parent.row))
     return blocks
 
 
-def _chain_of(node: Node) -> BlockTree:
+def _download_headers(node: Node) -> BlockTree:
     """Download the headers of the node's active chain into a new block tree."""
     tree = BlockTree(Rulebook(node.spec))
     row = tree.tip.row
@@ -71,7 +71,7 @@ def _chain_of(node: Node) -> BlockTree:
     return tree
 
 
-def _mined(tree: BlockTree, parent: Entry, name: str, wall_s: int) -> Block:
+def _mine_block(tree: BlockTree, parent: Entry, name: str, wall_s: int) -> Block:
     """Mine an empty block on `parent`. The coinbase commits to `name`, so sibling blocks get different hashes."""
     template = template_on(tree.rulebook, parent, wall_s)
     coinbase = template.coinbase(dev_key(MINER).public_key, sha256(name.encode()).digest())

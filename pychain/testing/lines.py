@@ -20,10 +20,10 @@ from pychain.system.sockets import disable_delay
 from pychain.testing.sim_server.turns import Turns
 
 HANDSHAKE_S = 30.0
-LOOK_S = 0.05
+POLL_S = 0.05
 """The socket timeout while waiting, so that a condition is checked even if no bytes arrive."""
 READ_BYTES = 1 << 20
-MOST_BYTES = 60_000
+MAX_PLAINTEXT_BYTES = 60_000
 """The most plaintext that is encrypted at once, because a Noise message must be shorter than 64 KiB."""
 
 Hear = Callable[[bytes | None], None]
@@ -52,7 +52,7 @@ class RealLine:
     def __init__(self, address: str, hear: Hear) -> None:
         """Connect to `address` (`host:port`) and complete the handshake. Raises OSError if either fails."""
         host, _, port = address.rpartition(":")
-        self._hear = hear
+        self._on_data = hear
         self._is_open = True
         identity = Identity(SigningKey.generate(), os.urandom(32))
         self._channel = SecureChannel(identity, True, SystemEntropy())
@@ -65,10 +65,10 @@ class RealLine:
     def send(self, data: bytes) -> None:
         """Encrypt and send `data`. A socket error is reported to the callback as the end of the connection."""
         try:
-            for start in range(0, len(data), MOST_BYTES):
-                self._socket.sendall(self._channel.seal(data[start : start + MOST_BYTES]))
+            for start in range(0, len(data), MAX_PLAINTEXT_BYTES):
+                self._socket.sendall(self._channel.seal(data[start : start + MAX_PLAINTEXT_BYTES]))
         except OSError:
-            self._ended()
+            self._on_closed()
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         """Receive and decrypt bytes until `condition()` is true. Returns False on timeout or if the connection ends."""
@@ -76,7 +76,7 @@ class RealLine:
         while not condition():
             if time.monotonic() > give_up or not self._is_open:
                 return False
-            self._socket.settimeout(LOOK_S)
+            self._socket.settimeout(POLL_S)
             try:
                 data = self._socket.recv(READ_BYTES)
             except TimeoutError:
@@ -85,18 +85,18 @@ class RealLine:
                 data = b""
             self._socket.settimeout(HANDSHAKE_S)
             if not data:
-                self._ended()
+                self._on_closed()
                 continue
             plaintext = self._channel.receive(data)
             if answer := self._channel.output():
                 self._socket.sendall(answer)
             if plaintext:
-                self._hear(plaintext)
+                self._on_data(plaintext)
         return True
 
-    def _ended(self) -> None:
+    def _on_closed(self) -> None:
         self._is_open = False
-        self._hear(None)
+        self._on_data(None)
 
     def close(self) -> None:
         self._is_open = False
@@ -108,8 +108,8 @@ class VirtualLine:
 
     def __init__(self, simulation: World, turns: Turns, host: Host, hear: Hear) -> None:
         self._simulation = simulation
-        self._turns = turns
-        self._hear = hear
+        self._lock = turns
+        self._on_data = hear
         self._peer = 0
         self._guest = turns.take(lambda: simulation.join(host, self._feed))
 
@@ -121,12 +121,12 @@ class VirtualLine:
             case PeerOpened():
                 self._peer = incoming.peer
             case BytesReceived():
-                self._hear(incoming.data)
+                self._on_data(incoming.data)
             case PeerClosed():
-                self._hear(None)
+                self._on_data(None)
 
     def send(self, data: bytes) -> None:
-        self._turns.take(lambda: self._simulation.send(self._peer, data, counted=False))
+        self._lock.take(lambda: self._simulation.send(self._peer, data, counted=False))
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         """Run the simulation until `condition()` is true. Returns False after `timeout_s` virtual seconds."""
@@ -139,7 +139,7 @@ class VirtualLine:
                     return False
             return True
 
-        return self._turns.take(run)
+        return self._lock.take(run)
 
     def close(self) -> None:
-        self._turns.take(lambda: self._simulation.drop_connections(self._guest))
+        self._lock.take(lambda: self._simulation.drop_connections(self._guest))

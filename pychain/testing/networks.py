@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pychain.sim.world import World as Simulation
 
 LOAD_AMOUNT = 1_000
-OTHER_PICTURES = {".png", ".jpg", ".jpeg", ".gif", ".pdf", ".webp"}
+OTHER_IMAGE_SUFFIXES = {".png", ".jpg", ".jpeg", ".gif", ".pdf", ".webp"}
 METHOD_NOT_FOUND = -32601
 
 
@@ -172,12 +172,12 @@ class Network:
 
         Returns the hashes of the new blocks and the txids that were left out.
         """
-        node = self._speaker if on is None else self.nodes[on]
-        instead = [text if len(text) != 2 * HASH_BYTES else self._take_back(node, text) for text in replace]
+        node = self._first_awake if on is None else self.nodes[on]
+        instead = [text if len(text) != 2 * HASH_BYTES else self._sign_double_spend(node, text) for text in replace]
         done = node.call("dev_reorg", depth, add, [*drop], instead)
         return Reorg(done["blocks"], done["left_out"])
 
-    def _take_back(self, node: Node, txid: str) -> str:
+    def _sign_double_spend(self, node: Node, txid: str) -> str:
         """Sign a double spend of transfer `txid` that pays the amount back to its sender, with a higher fee.
 
         Returns the transfer in hex. Raises ValueError if the sender is not a funded development key.
@@ -190,7 +190,7 @@ class Network:
         return sender.sign(sender, found["amount"], fee=found["fee"] + FEE, sequence=found["sequence"])
 
     @property
-    def _speaker(self) -> Node:
+    def _first_awake(self) -> Node:
         """The first node that is running and not paused. Raises UnansweredError if there is no such node."""
         awake = self.awake
         if not awake:
@@ -239,7 +239,7 @@ class Network:
         """Write the active chain of the first running node to a file that `start_from` and `pychain chain import` can
         read.
         """
-        node = self._speaker
+        node = self._first_awake
         hashes = (node.call("getblockhash", height) for height in range(1, node.tip.height + 1))
         with written(Path(path)) as out:
             write_chain(out, self.spec.genesis_hash, (bytes.fromhex(node.call("getblock", each, 0)) for each in hashes))
@@ -259,7 +259,7 @@ class Network:
             now = node.call("getblocktemplate")["maxtime"] - self.spec.max_future_s
             node.clock(max(0, latest - now))
         for height, raw in enumerate(blocks, 1):
-            if (reason := self._speaker.call("submitblock", raw.hex())) not in (None, "duplicate"):
+            if (reason := self._first_awake.call("submitblock", raw.hex())) not in (None, "duplicate"):
                 raise ValueError(f"{path}: block {height} is refused: {reason}")
         self.wait_converged()
 
@@ -289,7 +289,7 @@ class Network:
 
         Nodes of version 0.2.0 are skipped because they have no `getstatehash`.
         """
-        states = [state for node in self.awake if (state := _state_of(node)) is not None]
+        states = [state for node in self.awake if (state := _read_state_hash(node)) is not None]
         by_tip = {state["bestblock"]: state["statehash"] for state in states}
         return all(
             state["supply"] == state["issued"] and state["statehash"] == by_tip[state["bestblock"]] for state in states
@@ -317,7 +317,7 @@ class Network:
 
         Raises ValueError if `path` has the extension of another image format, such as `.png`.
         """
-        if (suffix := Path(path).suffix.lower()) in OTHER_PICTURES:
+        if (suffix := Path(path).suffix.lower()) in OTHER_IMAGE_SUFFIXES:
             raise ValueError(f"the picture is SVG, not {suffix}: name the file {Path(path).with_suffix('.svg').name}")
         Path(path).write_text(self._repr_html_(), "utf-8")
 
@@ -331,11 +331,11 @@ class Network:
         """
         lines = [f"world: {self.world}" + (f", seed {self.seed}" if self.world == "virtual" else "")]
         for node in self.nodes:
-            lines.append(f"node {node.index}: {self._state(node)}")
+            lines.append(f"node {node.index}: {self._describe_node(node)}")
             lines += [f"    {line}" for line in self._runtime.log(node.index, log_lines)]
         return "\n".join(lines)
 
-    def _state(self, node: Node) -> str:
+    def _describe_node(self, node: Node) -> str:
         """Describe the node's tip and peer count in one line, or why they are unavailable."""
         if not node.is_awake:
             return "down or paused"
@@ -362,7 +362,7 @@ class Network:
         return f"<Network of {len(self)} {self.world} nodes, {len(tips)} tip{'s' * (len(tips) != 1)}>"
 
 
-def _state_of(node: Node) -> dict[str, Any] | None:
+def _read_state_hash(node: Node) -> dict[str, Any] | None:
     """Return the node's `getstatehash` result, or None if the node is too old to have that method."""
     try:
         state: dict[str, Any] = node.call("getstatehash")

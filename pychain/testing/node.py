@@ -89,7 +89,7 @@ class Node:
         to: the wallet or address that receives the rewards. The default is a key of this node that no wallet uses.
         txs: put exactly these transfers (txids or hex) in the first block, instead of those in the mempool.
         """
-        address = self._miner if to is None else to if isinstance(to, str) else to.address
+        address = self._miner_address if to is None else to if isinstance(to, str) else to.address
         first = [] if txs is None else [self.call("generateblock", address, [*txs])["hash"]]
         return [*first, *self.call("generatetoaddress", blocks - len(first), address)]
 
@@ -100,10 +100,10 @@ class Node:
         If a simulated node has a strategy, such as selfish mining, the strategy chooses the parent and when to publish
         the block. For any other node this is the same as `mine()`.
         """
-        return self._runtime.find(self.index, self._miner)
+        return self._runtime.find(self.index, self._miner_address)
 
     @property
-    def _miner(self) -> str:
+    def _miner_address(self) -> str:
         """The default address for this node's block rewards.
 
         Its key is none of the funded wallets, so mining does not change their balances.
@@ -183,8 +183,8 @@ class Node:
         seed: seeds the random choices. The default is the network's seed, so the same requests in the same order fail
             in every run.
         """
-        chance = self._runtime.seed if seed is None else seed
-        self.call("dev_misbehave", rpc_errors, latency_ms, drop_connections, stale, [*next], method, chance)
+        chosen_seed = self._runtime.seed if seed is None else seed
+        self.call("dev_misbehave", rpc_errors, latency_ms, drop_connections, stale, [*next], method, chosen_seed)
 
     def clock(self, offset_s: int) -> None:
         """Set the offset of this node's clock in seconds. A negative offset puts the clock behind."""

@@ -23,13 +23,13 @@ if TYPE_CHECKING:
     from pychain.testing.session import Session
 
 RUNTIMES = ("real", "virtual")
-MARKED = ("world", "seed")
+MARKER_ARGUMENTS = ("world", "seed")
 """The arguments that the `pychain` marker accepts."""
 NETWORKS = pytest.StashKey["list[Network]"]()
 """The stash key of a test's networks, and of the session's shared networks. The failure report describes them."""
 
 
-class _AsInstalled:
+class _NoRewriteFinder:
     """An import finder that loads pychain's modules before pytest's assertion rewriter can.
 
     Pytest would recompile every file of a plugin's distribution to rewrite its assertions, which takes half of the
@@ -43,7 +43,7 @@ class _AsInstalled:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Install the import finder that exempts pychain from assertion rewriting, until pytest exits."""
-    finder = _AsInstalled()
+    finder = _NoRewriteFinder()
     sys.meta_path.insert(0, finder)
     early_config.add_cleanup(lambda: sys.meta_path.remove(finder) if finder in sys.meta_path else None)
 
@@ -90,7 +90,7 @@ def pychain_seed(request: pytest.FixtureRequest) -> int:
     It comes from the `pychain` marker, `--pychain-seed`, or else a hash of the test's id, so it is the same in every
     run.
     """
-    for chosen in (_marked(request.node, "seed"), request.config.getoption("--pychain-seed")):
+    for chosen in (_marker_argument(request.node, "seed"), request.config.getoption("--pychain-seed")):
         if chosen is not None:
             return int(chosen)
     return zlib.crc32(request.node.nodeid.encode())
@@ -158,7 +158,9 @@ def world_of(item: pytest.Item) -> Literal["real", "virtual"]:
 
     The default is `real`.
     """
-    chosen = _marked(item, "world") or item.config.getoption("--pychain-world") or os.environ.get("PYCHAIN_WORLD")
+    chosen = (
+        _marker_argument(item, "world") or item.config.getoption("--pychain-world") or os.environ.get("PYCHAIN_WORLD")
+    )
     if chosen is None:
         return "real"
     if chosen not in RUNTIMES:
@@ -166,14 +168,14 @@ def world_of(item: pytest.Item) -> Literal["real", "virtual"]:
     return cast(Literal["real", "virtual"], chosen)
 
 
-def _marked(item: pytest.Item, name: str) -> Any:
+def _marker_argument(item: pytest.Item, name: str) -> Any:
     """Return argument `name` of the test's closest `pychain` marker that sets it, or None.
 
     Raises UsageError if a marker has an unknown argument.
     """
     marks = [*item.iter_markers("pychain")]
-    for wrong in (each for mark in marks for each in (*mark.args, *mark.kwargs) if each not in MARKED):
-        raise pytest.UsageError(f"the marker pychain() has {' and '.join(MARKED)}, not '{wrong}'")
+    for wrong in (each for mark in marks for each in (*mark.args, *mark.kwargs) if each not in MARKER_ARGUMENTS):
+        raise pytest.UsageError(f"the marker pychain() has {' and '.join(MARKER_ARGUMENTS)}, not '{wrong}'")
     return next((mark.kwargs[name] for mark in marks if name in mark.kwargs), None)
 
 
@@ -187,9 +189,9 @@ def pytest_runtest_makereport(
     report = yield
     if report.when == "call" and report.failed:
         error = None if call.excinfo is None else call.excinfo.value
-        for net in [*item.stash.get(NETWORKS, []), *_shared(item)]:
-            is_told = getattr(error, "network", None) is net  # a WaitError already includes the state
-            lines = [] if is_told else [net.describe()]
+        for net in [*item.stash.get(NETWORKS, []), *_shared_networks(item)]:
+            is_described = getattr(error, "network", None) is net  # a WaitError already includes the state
+            lines = [] if is_described else [net.describe()]
             if net.world == "virtual":
                 lines.append(f"repeat it: pytest '{item.nodeid}' --pychain-world=virtual --pychain-seed={net.seed}")
             if lines:
@@ -197,7 +199,7 @@ def pytest_runtest_makereport(
     return report
 
 
-def _shared(item: pytest.Item) -> list[Network]:
+def _shared_networks(item: pytest.Item) -> list[Network]:
     """Return the shared networks that the test received, whole or as a single node, through its fixtures."""
     given = {id(each) for each in getattr(item, "funcargs", {}).values()}
     return [net for net in item.config.stash.get(NETWORKS, []) if not given.isdisjoint(map(id, (net, *net)))]

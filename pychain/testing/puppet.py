@@ -275,9 +275,9 @@ class ConnectedPuppet(ChainPuppet):
     def __init__(self, node: Node, nonce: int) -> None:
         spec = node.spec
         super().__init__(spec.genesis, max(spec.max_block_bytes, 262_144) + 65_536, nonce)
-        self._line = node.dial(self._heard)
+        self._connection = node.dial(self._on_data)
 
-    def _heard(self, data: bytes | None) -> None:
+    def _on_data(self, data: bytes | None) -> None:
         """Handle bytes from the connection, or its end if `data` is None."""
         if data is None:
             self.closed = self.closed or "closed by the node"
@@ -286,7 +286,7 @@ class ConnectedPuppet(ChainPuppet):
 
     def send(self, data: bytes) -> None:
         if self.closed is None:
-            self._line.send(data)
+            self._connection.send(data)
 
     def until(self, name: str, timeout: float = PATIENCE_S) -> list[Any]:
         """Wait for the next unread message of type `name`, which may have arrived already, and return its fields.
@@ -303,7 +303,7 @@ class ConnectedPuppet(ChainPuppet):
 
         Raises WaitError on timeout.
         """
-        if not self._line.wait(condition, timeout):
+        if not self._connection.wait(condition, timeout):
             heard = ", ".join(said.name for said in self.said) or "nothing"
             raise WaitError(f"{what} did not occur within {timeout:g} s; the node has sent {heard}")
 
@@ -311,7 +311,7 @@ class ConnectedPuppet(ChainPuppet):
         """Close the connection without sending `goodbye`."""
         if self.closed is None:
             self.closed = "left"
-        self._line.close()
+        self._connection.close()
 
 
 @contextmanager

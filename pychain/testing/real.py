@@ -18,7 +18,7 @@ from pychain.testing.runtime import CALL_TIMEOUT_S, Runtime, Tip
 if TYPE_CHECKING:
     from pychain.testing.lines import Hear, Line
 
-FIRST_LOOK_S, LAST_LOOK_S = 0.001, 0.05
+FIRST_POLL_S, MAX_POLL_S = 0.001, 0.05
 """The first and the longest interval when polling a condition. The interval doubles each time."""
 
 
@@ -36,7 +36,7 @@ class RealNetwork(Runtime):
         self.count = count
         self._devnet = devnet
         self._loop = loop
-        self._ended = ended
+        self._on_close = ended
         self._offset_s = 0
 
     # --- calls
@@ -86,12 +86,12 @@ class RealNetwork(Runtime):
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         """Poll `condition` at growing intervals until it is true. Returns False on timeout."""
-        give_up, pause_s = time.monotonic() + timeout_s, FIRST_LOOK_S
+        give_up, pause_s = time.monotonic() + timeout_s, FIRST_POLL_S
         while not condition():
             if time.monotonic() > give_up:
                 return False
             time.sleep(pause_s)
-            pause_s = min(2 * pause_s, LAST_LOOK_S)
+            pause_s = min(2 * pause_s, MAX_POLL_S)
         return True
 
     def now_s(self) -> float:
@@ -118,24 +118,24 @@ class RealNetwork(Runtime):
         self._loop.run(self._devnet.shape(quality, pairs))
 
     def kill(self, node: int) -> None:
-        if self._runs(node):
+        if self._is_running(node):
             self._loop.run(self._devnet.kill(node))
 
     def restart(self, node: int) -> None:
         self._loop.run(self._devnet.restart(node))
 
     def pause(self, node: int) -> None:
-        if self._runs(node):
+        if self._is_running(node):
             self._loop.run(self._devnet.pause(node))
 
     def resume(self, node: int) -> None:
-        if self._runs(node):
+        if self._is_running(node):
             self._loop.run(self._devnet.resume(node))
 
-    def _runs(self, node: int) -> bool:
+    def _is_running(self, node: int) -> bool:
         return self._devnet.nodes[node].process.is_running
 
     def close(self) -> None:
         """Reset all nodes to the genesis block and return them to the pool."""
         self._loop.run(self._devnet.clean(range(self.count)))
-        self._ended()
+        self._on_close()

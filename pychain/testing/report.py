@@ -78,8 +78,8 @@ class Report(msgspec.Struct, frozen=True):
                 f"blocks           {self.mined} mined, {self.stale} stale, height {self.height}",
                 f"on the chain     {miners}",
                 f"reorganisations  {self.reorganisations}, deepest {self.deepest}",
-                f"propagation      {_latency(self.propagation_ms)}",
-                f"transfers        {self.transfers} sent, {self.lost} lost; mined {_latency(self.confirmation_ms)}",
+                f"propagation      {_format_ms(self.propagation_ms)}",
+                f"transfers        {self.transfers} sent, {self.lost} lost; mined {_format_ms(self.confirmation_ms)}",
                 f"one tip          {converged}",
                 f"supply           {'exact' if self.supply_exact else 'wrong'}",
                 *(f"FAILED           {failure}" for failure in self.failures),
@@ -87,7 +87,7 @@ class Report(msgspec.Struct, frozen=True):
         )
 
 
-def _latency(latency: Latency | None) -> str:
+def _format_ms(latency: Latency | None) -> str:
     return "not measured" if latency is None else f"after {latency.p50:.0f} ms, 90% after {latency.p90:.0f} ms"
 
 
@@ -124,14 +124,14 @@ def compare(real: Sequence[Report], virtual: Sequence[Report]) -> list[Differenc
     """
     found = []
     for figure, tolerance in TOLERANCE.items():
-        here, there = _range(real, figure), _range(virtual, figure)
+        here, there = _metric_range(real, figure), _metric_range(virtual, figure)
         gap = max(here.low - there.high, there.low - here.high)
         spread = max(here.high - here.low, there.high - there.low)
         found.append(Difference(figure, here, there, differs=gap > max(spread, tolerance)))
     return found
 
 
-def _range(reports: Sequence[Report], figure: str) -> Range:
+def _metric_range(reports: Sequence[Report], figure: str) -> Range:
     """Return the minimum and maximum of the report field named `figure`. A list counts by its length."""
     values = [getattr(report, figure) for report in reports]
     numbers = [float(len(value)) if isinstance(value, list) else float(value) for value in values]

@@ -33,9 +33,9 @@ from pychain.testing.schedule import quality_of
 from pychain.testing.steps import TAIL_S, Reorg, Schedule, Step, end_s, last_timed_s
 from pychain.testing.workload import Payments
 
-LOOK_S = 0.05
+POLL_S = 0.05
 """The default interval between two polls of the nodes' tips."""
-LEAST_S = 1e-6
+MIN_WAIT_S = 1e-6
 """Shorter waits are skipped.
 
 Clocks count whole nanoseconds, so a rounding error could otherwise be waited for forever.
@@ -66,7 +66,7 @@ class Run:
         schedule: Schedule,
         net: Network,
         seed: int,
-        look_s: float = LOOK_S,
+        look_s: float = POLL_S,
         progress: Progress = lambda passed_s, whole_s: None,
     ) -> None:
         """Prepare the run.
@@ -97,9 +97,9 @@ class Run:
         """The greatest height so far, and when it was reached."""
         self._happenings: list[Happening] = []
         self._failures: list[str] = []
-        self._look_s = look_s
+        self._poll_s = look_s
         self._progress = progress
-        self._whole_s = last_timed_s(schedule) + TAIL_S if (last_s := end_s(schedule)) is None else last_s
+        self._planned_s = last_timed_s(schedule) + TAIL_S if (last_s := end_s(schedule)) is None else last_s
         self._shares = {plan.node: plan.share for plan in schedule.node}
         self._strategists = [plan.node for plan in schedule.node if plan.strategy]
 
@@ -121,35 +121,35 @@ class Run:
             if self._net.simulation is None:
                 raise
             self._failures.append(told(error))
-            return self._broken_off()
+            return self._aborted_report()
 
     def _play(self) -> Report:
         """Run the three phases (schedule, convergence, confirmation of transfers) and return the report."""
         self.begin()
         if end_s(self._schedule) is None:
-            self._at(self._whole_s, self._stop_if_stalled)
-        self._happen(math.inf)
+            self._schedule_at(self._planned_s, self._stop_if_stalled)
+        self._execute_due(math.inf)
         self._missed = self._missed_steps()
         self._failures += self._missed
         if not self._net.awake:
             self._failures.append("all nodes are killed or paused at the end, so nothing can be checked")
-            return self._broken_off()
+            return self._aborted_report()
         converged_s = self._converge()
-        lost = self._clear()
+        lost = self._confirm_remaining()
         return self._report(converged_s, lost)
 
     def pass_for(self, seconds: float) -> None:
         """Advance the run by `seconds`, executing whatever is due. Use it after `begin`, instead of `play`."""
         until_s = self._now_s + seconds
-        self._happen(until_s)
-        self._pass(until_s)
+        self._execute_due(until_s)
+        self._advance_to(until_s)
 
-    def _happen(self, until_s: float) -> None:
+    def _execute_due(self, until_s: float) -> None:
         """Execute each action that is due by `until_s` at its time. Returns early if mining and load stop."""
         # The agenda is never empty, because each block schedules the next one.
         while not self._stopped and self._agenda[0][0] <= until_s:
             at_s, _, action = heapq.heappop(self._agenda)
-            self._pass(at_s)
+            self._advance_to(at_s)
             # A step at a height may have stopped the run while time passed.
             if not self._stopped:
                 action()
@@ -164,7 +164,7 @@ class Run:
             if self._net[index].is_awake:
                 self._net[index].kill()
         leave = f"; {' and '.join(f'node {index}' for index in self._strategists)} leave" if self._strategists else ""
-        self._note(f"mining and load end{leave}")
+        self._add_to_timeline(f"mining and load end{leave}")
 
     def _stop_if_stalled(self) -> None:
         """Stop the run if the chain has stalled below the height that `stop` waits for.
@@ -179,11 +179,11 @@ class Run:
         mining = sum(shares[node.index] for node in self._net if node.is_awake or node.index in returning)
         interval_s = parse_duration(self._schedule.blocks) * sum(shares) / mining if mining else 0
         period_s = max([parse_duration(step.every or "") for step in repeated], default=0)
-        quiet_s = self._now_s - max(self._grown_s, self._whole_s - TAIL_S)
+        quiet_s = self._now_s - max(self._grown_s, self._planned_s - TAIL_S)
         if quiet_s > PATIENCE * (interval_s + period_s):
             self._stop()
         else:
-            self._at(self._now_s + TAIL_S, self._stop_if_stalled)
+            self._schedule_at(self._now_s + TAIL_S, self._stop_if_stalled)
 
     def _missed_steps(self) -> list[str]:
         """Return a failure message for each step that never happened.
@@ -195,7 +195,7 @@ class Run:
         for number, step in enumerate(self._schedule.at):
             if number not in self._done and step != Step(time=step.time, stop=True):
                 when = f"at height {step.height}" if step.height else f"at {step.time}" if step.time else ""
-                what = f"{_words(step)} {when or f'every {step.every}'}".strip()
+                what = f"{_describe_step(step)} {when or f'every {step.every}'}".strip()
                 lines.append(f"step at[{number}] ({what}) never happened: {self._obstacles.get(number, ended)}")
         return lines
 
@@ -208,55 +208,55 @@ class Run:
         # Among steps that are due at the same time, `stop` goes last, or the others would never happen.
         for number, step in sorted(enumerate(schedule.at), key=lambda each: each[1].stop):
             if step.time is not None:
-                self._at(parse_duration(step.time), partial(self._do, number))
+                self._schedule_at(parse_duration(step.time), partial(self._execute_step, number))
             elif step.every is not None:
-                self._each(parse_duration(step.every), partial(self._do, number))
+                self._schedule_every(parse_duration(step.every), partial(self._execute_step, number))
         if not is_endless and not any(step.stop for step in schedule.at):
-            self._at(self._whole_s, self._stop)
-        self._mine_after(self._now_s)
+            self._schedule_at(self._planned_s, self._stop)
+        self._schedule_next_block(self._now_s)
         if schedule.transfers:
-            self._each(1 / schedule.transfers, lambda: self._payments.pay(self._now_s))
+            self._schedule_every(1 / schedule.transfers, lambda: self._payments.pay(self._now_s))
 
-    def _at(self, at_s: float, action: Callable[[], None]) -> None:
+    def _schedule_at(self, at_s: float, action: Callable[[], None]) -> None:
         """Schedule `action` for `at_s` seconds after the start.
 
         Actions with equal times run in the order they were added.
         """
         heapq.heappush(self._agenda, (at_s, next(self._numbers), action))
 
-    def _each(self, period_s: float, action: Callable[[], None]) -> None:
+    def _schedule_every(self, period_s: float, action: Callable[[], None]) -> None:
         """Schedule `action` to run every `period_s` seconds, first at `period_s`."""
 
         def again(at_s: float) -> None:
-            self._at(at_s, lambda: (action(), again(at_s + period_s))[0])  # type: ignore[func-returns-value]
+            self._schedule_at(at_s, lambda: (action(), again(at_s + period_s))[0])  # type: ignore[func-returns-value]
 
         again(period_s)
 
-    def _mine_after(self, before_s: float) -> None:
+    def _schedule_next_block(self, before_s: float) -> None:
         """Schedule the next block at an exponentially distributed interval after `before_s`.
 
         The interval counts from when the previous block was due, so a busy machine mines late but mines the same number
         of blocks.
         """
         at_s = before_s + self._random.expovariate(1 / parse_duration(self._schedule.blocks))
-        self._at(at_s, lambda: self._mine(at_s))
+        self._schedule_at(at_s, lambda: self._mine(at_s))
 
     # --- what happens
 
-    def _pass(self, until_s: float) -> None:
+    def _advance_to(self, until_s: float) -> None:
         """Let the network run until `until_s`, polling the tips and executing steps whose height is reached."""
-        while (left_s := until_s - self._now_s) > LEAST_S:
-            self._net.sleep(min(self._look_s, left_s))
-            self._look()
-            self._do_reached_heights()
-            self._progress(min(self._now_s, self._whole_s), self._whole_s)
+        while (left_s := until_s - self._now_s) > MIN_WAIT_S:
+            self._net.sleep(min(self._poll_s, left_s))
+            self._poll_tips()
+            self._execute_height_steps()
+            self._progress(min(self._now_s, self._planned_s), self._planned_s)
 
     def _mine(self, due_s: float) -> None:
         """Schedule the next block, and mine this one on a node drawn by its share of the hash rate.
 
         The block is skipped if that node is down.
         """
-        self._mine_after(due_s)
+        self._schedule_next_block(due_s)
         # Draw from all nodes, so that the random sequence does not depend on which nodes are running.
         nodes = [*self._net]
         (node,) = self._random.choices(nodes, [self._shares.get(node.index, 1.0) for node in nodes])
@@ -269,9 +269,9 @@ class Run:
             for block_hash in node.find():
                 self._mined[block_hash] = _Found(self._now_s, node.index)
         except (RpcError, UnansweredError) as error:
-            self._note(f"node {node.index} found no block: {error}")
+            self._add_to_timeline(f"node {node.index} found no block: {error}")
 
-    def _do(self, number: int) -> None:
+    def _execute_step(self, number: int) -> None:
         """Execute the schedule's step with index `number`, and record whether it succeeded."""
         net, step = self._net, self._schedule.at[number]
         if step.heal:
@@ -293,18 +293,18 @@ class Run:
             obstacles += self._reorganise(step.reorg)
         if obstacles:
             self._obstacles[number] = "; ".join(obstacles)
-            self._note(f"{_words(step)}: failed, because {self._obstacles[number]}")
+            self._add_to_timeline(f"{_describe_step(step)}: failed, because {self._obstacles[number]}")
         else:
             self._done.add(number)
-            self._note(_words(step))
+            self._add_to_timeline(_describe_step(step))
         if step.stop and not self._stopped:
             self._stop()
 
-    def _do_reached_heights(self) -> None:
+    def _execute_height_steps(self) -> None:
         """Execute, once each, the steps whose `height` the chain has reached."""
         for number in [each for each in self._by_height if (self._schedule.at[each].height or 0) <= self._height]:
             self._by_height.remove(number)
-            self._do(number)
+            self._execute_step(number)
 
     def _switch_nodes(self, step: Step) -> list[str]:
         """Resume, restart, kill and pause the nodes that `step` names.
@@ -340,18 +340,18 @@ class Run:
 
     # --- observing the nodes
 
-    def _look(self) -> None:
+    def _poll_tips(self) -> None:
         """Poll the tip of every running node, and update the greatest height seen."""
         for node in self._net.awake:
             try:
-                self._look_at(node)
+                self._poll_tip(node)
             except (RpcError, UnansweredError):
                 continue  # the node has just stopped or is busy, so try again at the next poll
         height = max((tip.height for tip in self._tips.values()), default=0)
         if height > self._height:
             self._height, self._grown_s = height, self._now_s
 
-    def _look_at(self, node: Node) -> None:
+    def _poll_tip(self, node: Node) -> None:
         """If the node's tip has changed, record the block's propagation time, newly confirmed transfers, and the depth
         of any reorganisation.
         """
@@ -365,7 +365,7 @@ class Run:
         if before is not None and (depth := disconnected(node, before.hash)):
             self._depths.append(depth)
 
-    def _note(self, what: str) -> None:
+    def _add_to_timeline(self, what: str) -> None:
         """Add an entry to the report's timeline at the current time."""
         self._happenings.append(Happening(round(self._now_s, 3), what))
 
@@ -390,10 +390,10 @@ class Run:
                     self._mine_on(self._net.awake[0])
             else:
                 break
-        self._look()
+        self._poll_tips()
         return self._now_s - begun_s
 
-    def _clear(self) -> int:
+    def _confirm_remaining(self) -> int:
         """Resend unconfirmed transfers and mine blocks until all are confirmed, at most MAX_CLEARING times.
 
         Returns how many were unconfirmed at the last check.
@@ -411,7 +411,7 @@ class Run:
             self._failures.append("the last blocks did not reach all nodes")
         return waiting
 
-    def _broken_off(self) -> Report:
+    def _aborted_report(self) -> Report:
         """Return the report of a run whose end state cannot be checked. It makes no calls to the nodes."""
         return Report(
             world=self._net.world,
@@ -442,19 +442,19 @@ class Run:
         tips: dict[str, list[int]] = {}
         for node in net.awake:
             tips.setdefault(node.tip.hash, []).append(node.index)
-        judge = net.awake[0]
+        reference_node = net.awake[0]
         is_exact = net.supply_is_exact()
         if expect.supply_exact and not is_exact:
             self._failures.append("the accounts do not hold what was issued")
         if lost > expect.lost_transfers:
             self._failures.append(f"{lost} transfers are on no chain")
-        stale = [found.node for block_hash, found in self._mined.items() if _is_stale(judge, block_hash)]
+        stale = [found.node for block_hash, found in self._mined.items() if _is_stale(reference_node, block_hash)]
         found = Counter(found.node for found in self._mined.values())
         return Report(
             world=net.world,
             seed=self._seed,
             seconds=round(self._now_s, 3),
-            height=judge.tip.height,
+            height=reference_node.tip.height,
             tips=tips,
             down=[node.index for node in net if not node.is_awake],
             mined=len(self._mined),
@@ -492,7 +492,7 @@ def _is_stale(node: Node, block_hash: str) -> bool:
         return True
 
 
-def _words(step: Step) -> str:
+def _describe_step(step: Step) -> str:
     """Describe a step's actions for the report, for example `heal, kill 2`."""
     words = ["heal"] if step.heal else []
     if step.partition is not None:

@@ -80,8 +80,8 @@ def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = (), 
     try:
         schedule = msgspec.convert(document, Schedule)
     except msgspec.ValidationError as error:
-        what, _, place = str(error).partition(" - at `$")
-        raise _wrong(text, place.rstrip("`"), what) from None
+        what, _, key_path = str(error).partition(" - at `$")
+        raise _error_at(text, key_path.rstrip("`"), what) from None
     check_schedule(schedule, text, is_endless=is_endless)
     for world in runtimes:
         check_world(schedule, world, plugins, text)
@@ -96,16 +96,16 @@ def check_world(schedule: Schedule, world: World, plugins: Sequence[Plugin] = ()
     for number, plan in enumerate(schedule.node):
         strategy, program = f".node[{number}].strategy", f".node[{number}].program"
         if world == "real" and plan.strategy:
-            raise _wrong(text, strategy, "only simulated nodes can have a strategy: use `pychain sim run`")
+            raise _error_at(text, strategy, "only simulated nodes can have a strategy: use `pychain sim run`")
         if world == "real" and plan.program and shutil.which(plan.program) is None:
-            raise _wrong(text, program, f"'{plan.program}' was not found or is not executable")
+            raise _error_at(text, program, f"'{plan.program}' was not found or is not executable")
         if world == "virtual" and plan.program:
-            raise _wrong(text, program, "simulated nodes cannot run another program: use `pychain devnet run`")
+            raise _error_at(text, program, "simulated nodes cannot run another program: use `pychain devnet run`")
         if world == "virtual" and plan.strategy:
             try:
                 PARTICIPANTS.named(plan.strategy, plugins)
             except ConfigError as error:
-                raise _wrong(text, strategy, str(error)) from None
+                raise _error_at(text, strategy, str(error)) from None
 
 
 def check_schedule(schedule: Schedule, text: str = "", *, is_endless: bool = False) -> None:
@@ -114,9 +114,9 @@ def check_schedule(schedule: Schedule, text: str = "", *, is_endless: bool = Fal
     try:
         links = planned_links(schedule, schedule.seed)
     except ValueError as error:
-        raise _wrong(text, ".topology", str(error)) from None
+        raise _error_at(text, ".topology", str(error)) from None
     for number, key, why in impossible_steps(schedule, links, is_endless=is_endless):
-        raise _wrong(text, f".at[{number}].{key}", why)
+        raise _error_at(text, f".at[{number}].{key}", why)
 
 
 def planned_links(schedule: Schedule, seed: int) -> Links:
@@ -137,26 +137,26 @@ def _check_values(schedule: Schedule, text: str) -> None:
     for number, index in enumerate(planned):
         if index >= schedule.nodes or index in planned[:number]:
             why = "already has settings" if index < schedule.nodes else f"there are nodes 0 to {schedule.nodes - 1}"
-            raise _wrong(text, f".node[{number}].node", why)
+            raise _error_at(text, f".node[{number}].node", why)
     if sum(bool(plan.strategy) for plan in schedule.node) == schedule.nodes:
-        raise _wrong(text, ".node[0].strategy", "at least one node must have no strategy")
+        raise _error_at(text, ".node[0].strategy", "at least one node must have no strategy")
     if len(planned) == schedule.nodes and not any(plan.share for plan in schedule.node):
-        raise _wrong(text, ".node[0].share", "at least one node must have a share above 0")
+        raise _error_at(text, ".node[0].share", "at least one node must have a share above 0")
     for number, step in enumerate(schedule.at):
-        place = f".at[{number}]"
+        key_path = f".at[{number}]"
         if [step.time, step.height, step.every].count(None) != 2:
-            raise _wrong(text, place, "a step needs exactly one of time, height, every")
+            raise _error_at(text, key_path, "a step needs exactly one of time, height, every")
         for name, least_s in (("time", 0), ("every", MIN_PERIOD_S)):
             if (duration := getattr(step, name)) is not None:
-                _check_duration(text, f"{place}.{name}", duration, least_s)
-        for name, indexes in _named(step):
+                _check_duration(text, f"{key_path}.{name}", duration, least_s)
+        for name, indexes in _named_nodes(step):
             if any(index >= schedule.nodes for index in indexes):
-                raise _wrong(text, f"{place}.{name}", f"there are nodes 0 to {schedule.nodes - 1}")
+                raise _error_at(text, f"{key_path}.{name}", f"there are nodes 0 to {schedule.nodes - 1}")
         if step.lag is not None:
             try:
                 check_quality(quality_of(step.lag))
             except ConfigError as error:
-                raise _wrong(text, f"{place}.lag", str(error)) from None
+                raise _error_at(text, f"{key_path}.lag", str(error)) from None
 
 
 def participants_of(schedule: Schedule, plugins: Sequence[Plugin] = ()) -> dict[int, Participant]:
@@ -169,7 +169,7 @@ def quality_of(lag: Lag) -> Quality:
     return Quality(lag.ms, lag.jitter, lag.loss, lag.bandwidth)
 
 
-def _named(step: Step) -> list[tuple[str, Sequence[int]]]:
+def _named_nodes(step: Step) -> list[tuple[str, Sequence[int]]]:
     """Return each key of a step that can name nodes, with the node indexes that it names."""
     lag, reorg = step.lag, step.reorg
     return [
@@ -180,34 +180,34 @@ def _named(step: Step) -> list[tuple[str, Sequence[int]]]:
     ]
 
 
-def _check_duration(text: str, place: str, duration: Duration, least_s: float = 0) -> None:
-    """Raise ConfigError for the key path `place` if `duration` is malformed, below `least_s`, or longer than a year."""
+def _check_duration(text: str, key_path: str, duration: Duration, least_s: float = 0) -> None:
+    """Raise ConfigError for the key path `key_path` if `duration` is malformed, below `least_s`, or longer than a year."""
     try:
         seconds = parse_duration(duration)
     except ConfigError as error:
-        raise _wrong(text, place, str(error)) from None
+        raise _error_at(text, key_path, str(error)) from None
     if seconds < least_s:
-        raise _wrong(text, place, f"'{duration}' is too short to repeat: write 1ms or more")
+        raise _error_at(text, key_path, f"'{duration}' is too short to repeat: write 1ms or more")
     if seconds > MAX_DURATION_S:
-        raise _wrong(text, place, "this is longer than a year, which is the limit")
+        raise _error_at(text, key_path, "this is longer than a year, which is the limit")
 
 
-def _wrong(text: str, place: str, what: str) -> ConfigError:
+def _error_at(text: str, key_path: str, what: str) -> ConfigError:
     """Return a ConfigError with the message `what`, prefixed by a key path such as `.at[2].lag.ms` and its line in the
     TOML `text`.
     """
-    keys = place.strip(".")
-    line = f"line {_line_of(text, place)}: " if text else ""
+    keys = key_path.strip(".")
+    line = f"line {_find_line(text, key_path)}: " if text else ""
     return ConfigError(f"{line}{keys + ': ' if keys else ''}{what}")
 
 
-def _line_of(text: str, place: str) -> int:
+def _find_line(text: str, key_path: str) -> int:
     """Return the number of the line in the TOML `text` that best matches a key path such as `.at[2].lag.ms`."""
     lines = text.split("\n")
     # The TOML parser keeps no positions. Find the table by counting its headers, then search onwards for each key. A
     # key that is not found leaves the line of its parent.
     found = 0
-    for depth, (name, number) in enumerate(re.findall(r"\.?([A-Za-z_]+)(?:\[(\d+)\])?", place)):
+    for depth, (name, number) in enumerate(re.findall(r"\.?([A-Za-z_]+)(?:\[(\d+)\])?", key_path)):
         header = re.compile(rf"\s*\[\[?\s*{name}\s*\]\]?")
         headers = [line for line, content in enumerate(lines) if depth == 0 and header.match(content)]
         if headers:

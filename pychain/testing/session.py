@@ -102,7 +102,7 @@ class Session:
             self._directory = _new_directory()
         directory = self._directory / f"devnet{len(self._all)}"
         plan = Plan(directory, spec, rules, count, topology="apart")
-        devnet = PooledDevnet(_mixed(plan, programs) if programs else plan)
+        devnet = PooledDevnet(_with_programs(plan, programs) if programs else plan)
         self._loop.run(devnet.start())
         self._all.append(devnet)
         return devnet
@@ -121,16 +121,16 @@ class Session:
 
 def _new_directory() -> Path:
     """Create a temporary directory for this process, and remove those that killed test runs have left behind."""
-    place = MEMORY if os.access(MEMORY, os.W_OK) else Path(tempfile.gettempdir())
-    for left in place.glob(f"{_PREFIX}*"):
+    parent = MEMORY if os.access(MEMORY, os.W_OK) else Path(tempfile.gettempdir())
+    for left in parent.glob(f"{_PREFIX}*"):
         pid = left.name.removeprefix(_PREFIX).partition("-")[0]
         with suppress(OSError):  # another run may be removing it at this moment
-            if pid.isdecimal() and left.stat().st_uid == os.getuid() and not _runs(int(pid)):
+            if pid.isdecimal() and left.stat().st_uid == os.getuid() and not _process_exists(int(pid)):
                 remove_stores(left)
-    return Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{os.getpid()}-", dir=place))
+    return Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{os.getpid()}-", dir=parent))
 
 
-def _mixed(plan: Plan, programs: Mapping[int, str]) -> Plan:
+def _with_programs(plan: Plan, programs: Mapping[int, str]) -> Plan:
     """Return `plan` with some nodes run by other installations.
 
     If any of them lacks encryption, all nodes use plaintext.
@@ -144,7 +144,7 @@ def _mixed(plan: Plan, programs: Mapping[int, str]) -> Plan:
     return replace(plan, network=str(file), options=(PLAIN,), programs=examined)
 
 
-def _runs(pid: int) -> bool:
+def _process_exists(pid: int) -> bool:
     """Return True if a process with this id exists, even one of another user."""
     try:
         os.kill(pid, 0)
@@ -163,7 +163,7 @@ class NetworkContext:
     def __init__(self, make: Callable[[Session], Network]) -> None:
         self._make = make
         self._session: Session | None = None
-        self._waiting: Waiting | None = None
+        self._worker: Waiting | None = None
 
     def __enter__(self) -> Network:
         self._session = Session()
@@ -181,13 +181,13 @@ class NetworkContext:
         """Start the network and return a proxy whose methods and properties are awaited."""
         from pychain.testing.async_api import Waiting
 
-        self._waiting = Waiting()
-        return self._waiting.wrap(await self._waiting.run(self.__enter__))
+        self._worker = Waiting()
+        return self._worker.wrap(await self._worker.run(self.__enter__))
 
     async def __aexit__(self, *_: object) -> None:
-        assert self._waiting is not None
-        await self._waiting.run(self.__exit__)
-        self._waiting.close()
+        assert self._worker is not None
+        await self._worker.run(self.__exit__)
+        self._worker.close()
 
 
 def network(

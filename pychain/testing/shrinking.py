@@ -83,7 +83,7 @@ def shrink(schedule: Schedule, fails: Fails) -> Schedule:
 
     while True:
         before = schedule
-        for smaller in (_plainer, _with_fewer_steps, _with_fewer_nodes):
+        for smaller in (_simplify, _with_fewer_steps, _with_fewer_nodes):
             schedule = smaller(schedule, still_fails)
         if schedule == before:
             return schedule
@@ -131,7 +131,7 @@ def _with_fewer_nodes(schedule: Schedule, fails: Fails) -> Schedule:
     Several seeds are tried, because removing a node changes who mines when.
     """
     for index in range(schedule.nodes - 1, -1, -1):
-        smaller = _without(schedule, index)
+        smaller = _without_node(schedule, index)
         if smaller is None:
             continue
         seeded = (msgspec.structs.replace(smaller, seed=smaller.seed + more) for more in range(SEEDS))
@@ -139,7 +139,7 @@ def _with_fewer_nodes(schedule: Schedule, fails: Fails) -> Schedule:
     return schedule
 
 
-def _plainer(schedule: Schedule, fails: Fails) -> Schedule:
+def _simplify(schedule: Schedule, fails: Fails) -> Schedule:
     """Apply each simplification that keeps the schedule failing: no transfers, a full mesh, and no per-node
     settings.
     """
@@ -151,7 +151,7 @@ def _plainer(schedule: Schedule, fails: Fails) -> Schedule:
     return schedule
 
 
-def _without(schedule: Schedule, gone: int) -> Schedule | None:
+def _without_node(schedule: Schedule, gone: int) -> Schedule | None:
     """Return the schedule without node `gone`, with the higher nodes renumbered.
 
     Returns None if it is the only node.
@@ -184,7 +184,7 @@ def _step_without(step: Step, gone: int, left: int) -> Step:
         lag = None if gone in named else msgspec.structs.replace(lag, between=between, to=to)
     if reorg is not None and reorg.on is not None:
         reorg = msgspec.structs.replace(reorg, on=None if reorg.on == gone else reorg.on - (reorg.on > gone))
-    groups = None if step.partition is None else list(_filled(moved(group) for group in step.partition))
+    groups = None if step.partition is None else list(_non_empty(moved(group) for group in step.partition))
     if not groups or len(groups[0]) == left:  # nothing is cut any more
         groups = None
     return msgspec.structs.replace(
@@ -196,5 +196,5 @@ def _step_without(step: Step, gone: int, left: int) -> Step:
     )
 
 
-def _filled(groups: Iterator[list[int]]) -> Iterator[list[int]]:
+def _non_empty(groups: Iterator[list[int]]) -> Iterator[list[int]]:
     return (group for group in groups if group)

@@ -51,7 +51,7 @@ HASH_RATE = 1e6
 
 Its value hardly matters, because at a fixed difficulty a mining node finds one block a second.
 """
-LOOK_S = 0.005
+POLL_S = 0.005
 """The virtual time between two checks of a condition.
 
 If nodes are served on real ports, the same real time passes too, so that the programs that use them can react.
@@ -63,12 +63,12 @@ A simulated connection always ends with an event, and frequent pings would be mo
 """
 CONNECT_S = 60.0
 PASSWORD_BYTES = 32
-HEARD = 200
+LOG_EVENTS = 200
 """The number of events kept for each node's log."""
 
 
 @contextmanager
-def _without_collections() -> Iterator[None]:
+def _gc_disabled() -> Iterator[None]:
     """Disable the garbage collector temporarily.
 
     Building a network creates no garbage, and collections would double its time.
@@ -104,17 +104,19 @@ class VirtualNetwork(Runtime):
         self._hosts = [*(hosts or simulation.hosts.values())]
         self.count = len(self._hosts)
         self._move = move or simulation.run_for
-        self._heard: dict[str, deque[tuple[int, NodeEvent]]] = {host.name: deque(maxlen=HEARD) for host in self._hosts}
+        self._logs: dict[str, deque[tuple[int, NodeEvent]]] = {
+            host.name: deque(maxlen=LOG_EVENTS) for host in self._hosts
+        }
         self.password = secrets.token_hex(PASSWORD_BYTES)
         """The API password for programs that use the nodes over real connections."""
-        self._turns = Turns()
+        self._lock = Turns()
         self._loop: LoopThread | None = None
         self._sites: dict[int, HostSite] = {}
         """The HTTP servers of the nodes that are served on real ports, by node index."""
         simulation.watchers.append(self)
 
     @classmethod
-    @_without_collections()
+    @_gc_disabled()
     def connected(
         cls, spec: ChainSpec, count: int, links: Links, seed: int, participants: Mapping[int, Participant] | None = None
     ) -> VirtualNetwork:
@@ -158,7 +160,7 @@ class VirtualNetwork(Runtime):
             return api.call(method, **params) if isinstance(params, dict) else api.call(method, *params)
 
         try:
-            return self._turns.take(ask)
+            return self._lock.take(ask)
         except ApiError as error:
             raise RpcError(error.code, error.message) from None
         except (HostDownError, SimulatedSilence) as error:
@@ -168,7 +170,7 @@ class VirtualNetwork(Runtime):
         host = self._hosts[node]
         if not isinstance(host, DrivenHost):
             return [*self.call(node, "generatetoaddress", [1, address], CALL_TIMEOUT_S)]
-        found = self._turns.take(host.find_block)
+        found = self._lock.take(host.find_block)
         return [] if found is None else [hash_hex(found.hash)]
 
     def tip(self, node: int) -> Tip:
@@ -190,7 +192,7 @@ class VirtualNetwork(Runtime):
     @property
     def digest(self) -> str:
         """A hash of the simulation's history. The same seed and the same calls give the same digest."""
-        return self._turns.take(self.simulation.trace.hexdigest)
+        return self._lock.take(self.simulation.trace.hexdigest)
 
     def _site(self, node: int, port: int = 0) -> HostSite:
         """Return a node's HTTP server, starting it on `port` if it is not running yet."""
@@ -198,7 +200,7 @@ class VirtualNetwork(Runtime):
             self._loop = LoopThread()
         site = self._sites.get(node)
         if site is None:
-            site = self._sites[node] = HostSite(self._hosts[node], self._turns, self.password)
+            site = self._sites[node] = HostSite(self._hosts[node], self._lock, self.password)
             self._loop.run(site.start(port))
         return site
 
@@ -211,24 +213,24 @@ class VirtualNetwork(Runtime):
         self.check_awake(node)
         api = self._hosts[node].api
         try:
-            listening = self._turns.take(lambda: api.events(*kinds, timeout_s=timeout_s))
+            listening = self._lock.take(lambda: api.events(*kinds, timeout_s=timeout_s))
         except ApiError as error:
             raise RpcError(error.code, error.message) from None
         with listening as source:
-            heard = iter(partial(self._turns.take, lambda: next(source, None)), None)
-            yield (Event(event.kind, event.data) for event in heard)
+            events_seen = iter(partial(self._lock.take, lambda: next(source, None)), None)
+            yield (Event(event.kind, event.data) for event in events_seen)
 
     def dial(self, node: int, hear: Hear) -> Line:
         from pychain.testing.lines import VirtualLine
 
         if not self._hosts[node].is_running:
             raise UnansweredError(f"node {node} does not run")
-        return VirtualLine(self.simulation, self._turns, self._hosts[node], hear)
+        return VirtualLine(self.simulation, self._lock, self._hosts[node], hear)
 
     def log(self, node: int, lines: int) -> list[str]:
         """Return the node's last published events as log lines, each with its virtual time."""
-        heard = list(self._heard[self._hosts[node].name])[-lines:]
-        return [f"{now_ns / NS:10.3f} s  {describe(event)[1]}" for now_ns, event in heard]
+        events_seen = list(self._logs[self._hosts[node].name])[-lines:]
+        return [f"{now_ns / NS:10.3f} s  {describe(event)[1]}" for now_ns, event in events_seen]
 
     def is_awake(self, node: int) -> bool:
         host = self._hosts[node]
@@ -242,32 +244,32 @@ class VirtualNetwork(Runtime):
         while not condition():
             if self.simulation.heap.now_ns >= until_ns:
                 return False
-            self._pass(LOOK_S)
+            self._run_for(POLL_S)
             if self._sites:
-                time.sleep(LOOK_S)
+                time.sleep(POLL_S)
         return True
 
     def now_s(self) -> float:
         return self.simulation.heap.now_ns / NS
 
     def sleep(self, seconds: float) -> None:
-        self._pass(seconds)
+        self._run_for(seconds)
 
-    def _pass(self, seconds: float) -> None:
+    def _run_for(self, seconds: float) -> None:
         """Advance virtual time by `seconds` while holding the simulation's lock."""
-        self._turns.take(lambda: self._move(seconds))
+        self._lock.take(lambda: self._move(seconds))
 
     def advance(self, seconds: int) -> None:
-        self._pass(seconds)
+        self._run_for(seconds)
 
     # --- faults
 
     def partition(self, groups: Iterable[Iterable[int]]) -> None:
         named = [[self._hosts[index].name for index in group] for group in complete(groups, self.count)]
-        self._turns.take(lambda: self.simulation.network.partition(named))
+        self._lock.take(lambda: self.simulation.network.partition(named))
 
     def heal(self) -> None:
-        self._turns.take(self._heal)
+        self._lock.take(self._heal)
 
     def _heal(self) -> None:
         self.simulation.heal()
@@ -294,10 +296,10 @@ class VirtualNetwork(Runtime):
             self.simulation.network.set_way(self._hosts[source].name, self._hosts[target].name, model)
 
     def kill(self, node: int) -> None:
-        self._turns.take(self._hosts[node].crash)
+        self._lock.take(self._hosts[node].crash)
 
     def restart(self, node: int) -> None:
-        self._turns.take(lambda: self._start_again(self._hosts[node]))
+        self._lock.take(lambda: self._start_again(self._hosts[node]))
 
     def _start_again(self, host: Host) -> None:
         """Start a host, after resuming it and stopping it cleanly if it is still running."""
@@ -309,10 +311,10 @@ class VirtualNetwork(Runtime):
         self._dial_now()
 
     def pause(self, node: int) -> None:
-        self._turns.take(self._hosts[node].pause)
+        self._lock.take(self._hosts[node].pause)
 
     def resume(self, node: int) -> None:
-        self._turns.take(self._hosts[node].resume)
+        self._lock.take(self._hosts[node].resume)
 
     def close(self) -> None:
         """Stop the nodes' HTTP servers, if any were started."""
@@ -325,8 +327,8 @@ class VirtualNetwork(Runtime):
 
     def published(self, host: Host, event: NodeEvent) -> None:
         """Keep an event that a node published, for `log`."""
-        if (heard := self._heard.get(host.name)) is not None:
-            heard.append((self.simulation.heap.now_ns, event))
+        if (events_seen := self._logs.get(host.name)) is not None:
+            events_seen.append((self.simulation.heap.now_ns, event))
 
     def found(self, host: Host, block: object) -> None:
         """Ignore a mined block. The watcher interface requires this method."""

@@ -52,7 +52,7 @@ class Payments:
         transfer = node.wallet(key).transfer(node.wallet((key + 1) % DEV_KEYS), LOAD_AMOUNT, self._sequences[key])
         self._sequences[key] += 1
         self._sent[hash_hex(transfer.txid)] = _Sent(transfer.raw.hex(), now_s)
-        _offer(node, transfer.raw.hex())
+        _try_send(node, transfer.raw.hex())
 
     def follow(self, node: Node, tip: str, now_s: float) -> None:
         """Record the confirmation time of our transfers in the blocks from `tip` back to the first block already
@@ -73,11 +73,11 @@ class Payments:
         """Resend every transfer that is not on the node's active chain, as a wallet would. Returns their number."""
         waiting = [txid for txid in self._sent if not _is_mined(node, txid)]
         for txid in waiting:
-            _offer(node, self._sent[txid].raw)
+            _try_send(node, self._sent[txid].raw)
         return len(waiting)
 
 
-def _offer(node: Node, raw: str) -> None:
+def _try_send(node: Node, raw: str) -> None:
     """Submit a transfer and ignore errors. Unconfirmed transfers are sent again at the end of the run."""
     try:
         node.call("sendrawtransaction", raw)

@@ -299,7 +299,7 @@ def family_in_reverse(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3 -> b4*        sent b4 b3 b2 b1, then in order
     """
-    family = _line(story, "b", 4)
+    family = _build_chain(story, "b", 4)
     for block in reversed(family[1:]):
         story.is_pending(block, "prev-blk-not-found")
     for block in family[:-1]:
@@ -307,7 +307,7 @@ def family_in_reverse(story: Story) -> None:
     story.becomes_tip(family[-1])
 
 
-def _line(story: Story, prefix: str, length: int) -> list[Forged]:
+def _build_chain(story: Story, prefix: str, length: int) -> list[Forged]:
     """Build a chain of `length` blocks on genesis, named `prefix` plus a number, without submitting them."""
     blocks = [story.genesis]
     for number in range(1, length + 1):

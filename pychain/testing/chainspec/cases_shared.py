@@ -51,9 +51,9 @@ def spend(
     witness = 2 + SIGNATURE_BYTES * len(signers) + len(preimage)
     body = wire.shared_body(condition, way, witness, sequence, CAROL.key, amount, 1, memo)
     message = wire.shared_signing_message(story.network.genesis_hash, body)
-    said = sum(1 << number for number in signers) if bits is None else bits
+    bitmap = sum(1 << number for number in signers) if bits is None else bits
     signatures = [signer.sign(message) for _, signer in sorted(signers.items())]
-    return body + said.to_bytes(2, "little") + b"".join(signatures) + preimage
+    return body + bitmap.to_bytes(2, "little") + b"".join(signatures) + preimage
 
 
 @shared_case()

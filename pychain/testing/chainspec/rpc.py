@@ -110,15 +110,15 @@ class RpcChain:
         return account["balance"], account["next_sequence"]
 
     def set_clock(self, wall_s: int) -> None:
-        self._needed("setmocktime", wall_s)
+        self._call_required("setmocktime", wall_s)
 
     def invalidate(self, block_hash: bytes) -> None:
-        self._needed("invalidateblock", shown(block_hash))
+        self._call_required("invalidateblock", shown(block_hash))
 
     def reconsider(self, block_hash: bytes) -> None:
-        self._needed("reconsiderblock", shown(block_hash))
+        self._call_required("reconsiderblock", shown(block_hash))
 
-    def _needed(self, method: str, *params: Any) -> None:
+    def _call_required(self, method: str, *params: Any) -> None:
         """Call a method that the case cannot do without. Raises UnsupportedError if the node returns an error."""
         try:
             self.call(method, *params)

@@ -18,7 +18,7 @@ from pychain.testing.chainspec.story import Case, Story, WrongAnswerError, play
 START_S = 60.0
 """The timeout for the implementation's start."""
 STOP_S = 30.0
-SETTLE_S = 5.0
+TIP_TIMEOUT_S = 5.0
 """How long the tip may take to change after `submitblock` has returned."""
 POLL_S = 0.02
 DEVELOPMENT = "\n[node]\ndev = true\n"
@@ -62,31 +62,31 @@ def hold(implementation: Implementation, case: Case) -> Outcome:
         with (
             Path(directory, "output").open("w+b") as output,
             subprocess.Popen(
-                [_filled(word, names) for word in implementation.command],
+                [_substitute(word, names) for word in implementation.command],
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
             ) as process,
         ):
             try:
-                chain = _ready(implementation, story, names, process)
-                return _played(case, story, chain)
+                chain = _wait_until_ready(implementation, story, names, process)
+                return _run_steps(case, story, chain)
             except OSError as error:
                 output.seek(0)
-                said = output.read().decode("utf-8", "replace").strip().rpartition("\n")[2]
-                return Outcome(case.name, "FAILED", f"{error}; its last output: {said or 'nothing'}")
+                last_line = output.read().decode("utf-8", "replace").strip().rpartition("\n")[2]
+                return Outcome(case.name, "FAILED", f"{error}; its last output: {last_line or 'nothing'}")
             finally:
                 _stop(process)
 
 
-def _filled(word: str, names: dict[str, str]) -> str:
+def _substitute(word: str, names: dict[str, str]) -> str:
     """Replace each `{name}` in `word` with its value from `names`."""
     for name, value in names.items():
         word = word.replace(f"{{{name}}}", value)
     return word
 
 
-def _ready(
+def _wait_until_ready(
     implementation: Implementation, story: Story, names: dict[str, str], process: subprocess.Popen[bytes]
 ) -> RpcChain:
     """Wait until the implementation answers JSON-RPC, and return its driver.
@@ -95,7 +95,7 @@ def _ready(
     """
     give_up = time.monotonic() + START_S
     url = f"http://127.0.0.1:{names['port']}{implementation.path}"
-    cookie = Path(_filled(implementation.cookie, names)) if implementation.cookie else None
+    cookie = Path(_substitute(implementation.cookie, names)) if implementation.cookie else None
     while True:
         try:
             login = cookie.read_text("utf-8").strip() if cookie else implementation.login
@@ -111,7 +111,7 @@ def _ready(
             return chain
 
 
-def _played(case: Case, story: Story, chain: RpcChain) -> Outcome:
+def _run_steps(case: Case, story: Story, chain: RpcChain) -> Outcome:
     """Run the case's steps on a started implementation, and return whether it passed, failed or was skipped."""
 
     def started(_: str, wall_s: int) -> RpcChain:
@@ -120,7 +120,7 @@ def _played(case: Case, story: Story, chain: RpcChain) -> Outcome:
         return chain
 
     try:
-        play(story, started, _settled)
+        play(story, started, _wait_for_tip)
     except UnsupportedError as error:
         return Outcome(case.name, "left out", str(error))
     except (WrongAnswerError, RefusedError) as error:
@@ -130,12 +130,12 @@ def _played(case: Case, story: Story, chain: RpcChain) -> Outcome:
     return Outcome(case.name, "ok")
 
 
-def _settled(chain: ChainDriver, expected: bytes) -> bytes:
-    """Poll the tip until it equals `expected` or SETTLE_S has passed, and return it.
+def _wait_for_tip(chain: ChainDriver, expected: bytes) -> bytes:
+    """Poll the tip until it equals `expected` or TIP_TIMEOUT_S has passed, and return it.
 
     A node may connect stored blocks asynchronously.
     """
-    give_up = time.monotonic() + SETTLE_S
+    give_up = time.monotonic() + TIP_TIMEOUT_S
     while (tip := chain.tip()) != expected and time.monotonic() < give_up:
         time.sleep(POLL_S)
     return tip

@@ -164,7 +164,7 @@ class Story:
         return {verdict.code for verdict in verdicts if isinstance(verdict, Verdict) and verdict.code}
 
 
-Tell = Callable[[Story], None]
+CaseFunction = Callable[[Story], None]
 
 
 @dataclass(frozen=True)
@@ -176,22 +176,22 @@ class Case:
     make: Callable[[], Story]
 
 
-def case(network: Network = NETWORK, *, clock: int = CLOCK, into: list[Case]) -> Callable[[Tell], Tell]:
+def case(network: Network = NETWORK, *, clock: int = CLOCK, into: list[Case]) -> Callable[[CaseFunction], CaseFunction]:
     """Register the decorated function, whose docstring is the fork diagram, as a case."""
 
-    def register(tell: Tell) -> Tell:
-        diagram = inspect.getdoc(tell)
-        assert diagram is not None, f"case {tell.__name__} has no diagram"
-        into.append(Case(tell.__name__, diagram, partial(_told, tell, network, clock)))
-        return tell
+    def register(add_steps: CaseFunction) -> CaseFunction:
+        diagram = inspect.getdoc(add_steps)
+        assert diagram is not None, f"case {add_steps.__name__} has no diagram"
+        into.append(Case(add_steps.__name__, diagram, partial(_build_story, add_steps, network, clock)))
+        return add_steps
 
     return register
 
 
-def _told(tell: Tell, network: Network, clock: int) -> Story:
-    """Create a story on `network`, let the case function `tell` add its steps, and return it."""
+def _build_story(add_steps: CaseFunction, network: Network, clock: int) -> Story:
+    """Create a story on `network`, let the case function `add_steps` add its steps, and return it."""
     story = Story(network, clock)
-    tell(story)
+    add_steps(story)
     return story
 
 
@@ -212,8 +212,8 @@ def play(story: Story, make_driver: DriverFactory, tip_of: TipOf = lambda chain,
         raise WrongAnswerError("the chain begins with another genesis block")
     for number, step in enumerate(story.steps, 1):
         answer = step.ask(chain)
-        told = f"step {number} of {len(story.steps)}, {step.text}"
+        where = f"step {number} of {len(story.steps)}, {step.text}"
         if step.allowed and answer is not None and answer not in step.allowed:
-            raise WrongAnswerError(f"{told}: {answer}, expected {step.allowed}")
+            raise WrongAnswerError(f"{where}: {answer}, expected {step.allowed}")
         if step.tip is not None and (tip := tip_of(chain, step.tip.hash)) != step.tip.hash:
-            raise WrongAnswerError(f"{told}: the tip is {story.name_of(tip)}, expected {step.tip.name}")
+            raise WrongAnswerError(f"{where}: the tip is {story.name_of(tip)}, expected {step.tip.name}")

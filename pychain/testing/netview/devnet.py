@@ -30,7 +30,7 @@ from pychain.testing.netview.recording import (
     rounded,
 )
 
-LOOK_S = 0.5
+POLL_S = 0.5
 """The interval for polling the links, the nodes' processes and their traffic counters."""
 MAX_FOLLOWED = 5_000
 """The most blocks and transfers whose propagation is tracked. Older ones have long since reached all nodes."""
@@ -63,7 +63,7 @@ class DevnetRecorder:
             self._recording.add(NodeAdded(self._now_s, f"node{node.index}", node.api))
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._look())
+                tasks.create_task(self._poll())
                 for node in self._devnet.nodes:
                     tasks.create_task(self._listen(node))
         except* DevnetError:
@@ -79,26 +79,26 @@ class DevnetRecorder:
             if node.is_awake:
                 with suppress(ClientError):  # it has ended, or is being restarted
                     await self._follow(node.index, node.client)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     async def _follow(self, index: int, client: Client) -> None:
         """Record a node's current tip, and then its new tips and accepted transfers until its event stream ends."""
-        await self._tip(index, client, (await client.chain_info()).bestblockhash, 0)
+        await self._record_tip(index, client, (await client.chain_info()).bestblockhash, 0)
         async for kind, data in client.events("tip", "tx"):
             if kind == "tip":
-                await self._tip(index, client, data["hash"], data["disconnected"])
+                await self._record_tip(index, client, data["hash"], data["disconnected"])
             elif data["status"] == "accepted":
-                self._arrived(index, data["txid"], None)
+                self._record_arrival(index, data["txid"], None)
 
-    async def _tip(self, index: int, client: Client, block_hash: str, left: int) -> None:
+    async def _record_tip(self, index: int, client: Client, block_hash: str, left: int) -> None:
         """Record that node `index` has a new tip, for which it disconnected `left` blocks."""
         if not self._recording.knows(block_hash):
-            await self._learn(index, client, block_hash)
+            await self._fetch_blocks(index, client, block_hash)
         number = self._recording.block(self._now_s, block_hash, 0, "")
-        self._arrived(index, block_hash, number)
+        self._record_arrival(index, block_hash, number)
         self._recording.add(TipChanged(self._now_s, index, number, left))
 
-    async def _learn(self, index: int, client: Client, block_hash: str) -> None:
+    async def _fetch_blocks(self, index: int, client: Client, block_hash: str) -> None:
         """Fetch and record a block and its unknown ancestors, oldest first.
 
         Each block's miner is recorded as the first node that had it.
@@ -114,9 +114,9 @@ class DevnetRecorder:
             self._recording.block(
                 self._now_s, block["hash"], block["height"], block.get("previousblockhash", ""), finder
             )
-            self._arrived(finder, block["hash"], None)
+            self._record_arrival(finder, block["hash"], None)
 
-    def _arrived(self, index: int, what: str, block: int | None) -> None:
+    def _record_arrival(self, index: int, what: str, block: int | None) -> None:
         """Note that node `index` has the block or transfer with hash `what`, and record a hop from the neighbour that
         had it first.
 
@@ -138,7 +138,7 @@ class DevnetRecorder:
 
     # --- state that has no events and must be polled
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         """Poll and record the links, the nodes' states and the traffic.
 
         Raises DevnetError when the devnet is stopped.
@@ -153,12 +153,12 @@ class DevnetRecorder:
                     self._links[link.nodes] = state
                     self._recording.add(LinkChanged(self._now_s, *link.nodes, state))
             for node in self._devnet.nodes:
-                self._note_state(node)
-            await asyncio.gather(*map(self._count, self._devnet.nodes))
+                self._record_state(node)
+            await asyncio.gather(*map(self._count_sent_bytes, self._devnet.nodes))
             self._recording.add(Traffic(self._now_s, self._bytes))
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
-    def _note_state(self, node: DevnetNode) -> None:
+    def _record_state(self, node: DevnetNode) -> None:
         """Record whether the node is running, paused or down, if that has changed."""
         paused = node.process.identity.is_paused
         state: NodeState = "paused" if paused else "running" if node.process.is_running else "down"
@@ -166,12 +166,12 @@ class DevnetRecorder:
             self._states[node.index] = state
             self._recording.add(NodeChanged(self._now_s, node.index, state))
 
-    async def _count(self, node: DevnetNode) -> None:
+    async def _count_sent_bytes(self, node: DevnetNode) -> None:
         """Add the bytes that a node has sent since the last poll to the total. A restarted node counts from zero."""
         if not node.is_awake:
             return
         try:
-            (totals,) = await node.client.batch([Call("getnettotals")], timeout_s=LOOK_S)
+            (totals,) = await node.client.batch([Call("getnettotals")], timeout_s=POLL_S)
         except ClientError:
             return
         if isinstance(totals, dict):

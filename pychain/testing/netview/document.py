@@ -24,15 +24,15 @@ def document(recording: bytes) -> bytes:
     """Return the page as one HTML file with everything inlined. `recording` is the JSON from `Recording.since(0)`."""
     page = _PRELOAD.sub("", _text(PAGE))
     page = page.replace("<head>", f'<head>\n    <meta http-equiv="content-security-policy" content="{POLICY}">', 1)
-    page = _ICON.sub(lambda found: f'href="{_image(found[1])}" type="image/svg+xml"', page)
+    page = _ICON.sub(lambda found: f'href="{_data_url(found[1])}" type="image/svg+xml"', page)
     page = _STYLE.sub(lambda found: f"<style>\n{_text(found[1])}</style>", page)
     page = _SCRIPT.sub(lambda found: f"<script>\n{_text(found[1])}</script>", page)
     data = recording.decode().replace("<", "\\u003c")  # so that no `</script>` in the data can end the element
     script = f'<script type="application/json" id="recording">{data}</script>\n    <script type="module">\n'
-    return _MAIN.sub(lambda found: script + "\n".join(_modules(found[1], {})) + "\n    </script>", page).encode()
+    return _MAIN.sub(lambda found: script + "\n".join(_inline_module(found[1], {})) + "\n    </script>", page).encode()
 
 
-def _modules(path: str, done: dict[str, str]) -> list[str]:
+def _inline_module(path: str, done: dict[str, str]) -> list[str]:
     """Return the JavaScript module at `path` and its imports as inline code, dependencies first.
 
     Each module becomes a function call that returns its exports. `done` maps the modules already inlined to their
@@ -44,14 +44,16 @@ def _modules(path: str, done: dict[str, str]) -> list[str]:
     text = _text(path)
     before: list[str] = []
     for _, other in _IMPORT.findall(text):
-        before += _modules(_joined(path, other), done)
-    text = _IMPORT.sub(lambda found: f"const {found[1].replace(' as ', ': ')} = {done[_joined(path, found[2])]};", text)
+        before += _inline_module(_resolve_import(path, other), done)
+    text = _IMPORT.sub(
+        lambda found: f"const {found[1].replace(' as ', ': ')} = {done[_resolve_import(path, found[2])]};", text
+    )
     exports = ", ".join(_EXPORT.findall(text))
     body = re.sub(r"^export ", "", text, flags=re.MULTILINE)
     return [*before, f"const {done[path]} = (() => {{\n{body}return {{ {exports} }};\n}})();"]
 
 
-def _joined(path: str, other: str) -> str:
+def _resolve_import(path: str, other: str) -> str:
     """Resolve the import path `other` relative to the module at `path`."""
     return posixpath.normpath(posixpath.join(posixpath.dirname(path), other))
 
@@ -60,7 +62,7 @@ def _text(path: str) -> str:
     return _read(path).decode()
 
 
-def _image(path: str) -> str:
+def _data_url(path: str) -> str:
     """Return the SVG file at `path` as a data URL."""
     return f"data:image/svg+xml;base64,{base64.b64encode(_read(path)).decode()}"
 

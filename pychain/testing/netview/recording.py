@@ -99,7 +99,7 @@ class Traffic(Happening, tag="bytes", frozen=True, gc=False):
     total: int
 
 
-class _News(msgspec.Struct):
+class _Update(msgspec.Struct):
     """A response to the page's poll.
 
     count: the number of events recorded so far.
@@ -125,7 +125,7 @@ class Recording:
         self.count = 0
         """The number of events recorded so far, including those that compaction has dropped."""
         self._happenings: list[Happening] = []
-        self._most = MAX_HAPPENINGS
+        self._compact_at = MAX_HAPPENINGS
         self._whole_from = 0
         """A reader that has seen fewer events than this must reload everything, because compaction has changed the
         list.
@@ -137,8 +137,8 @@ class Recording:
         self._happenings.append(happening)
         self.count += 1
         self.now_s = max(self.now_s, happening.at)
-        if len(self._happenings) >= self._most:
-            self._reduce()
+        if len(self._happenings) >= self._compact_at:
+            self._compact()
 
     def knows(self, block_hash: str) -> bool:
         """Return True if the block has been recorded."""
@@ -159,7 +159,7 @@ class Recording:
         """
         whole = not self._whole_from <= count <= self.count
         fresh = self._happenings if whole else self._happenings[len(self._happenings) - (self.count - count) :]
-        return msgspec.json.encode(_News(self.title, self.live, self.now_s, self.count, whole or count == 0, fresh))
+        return msgspec.json.encode(_Update(self.title, self.live, self.now_s, self.count, whole or count == 0, fresh))
 
     def rows(self, kind: str) -> list[dict[str, Any]]:
         """Return the events of one kind (`tip`, `block`, `hop`, `link`, `state` or `bytes`) as dictionaries, in order.
@@ -193,7 +193,7 @@ class Recording:
     def __repr__(self) -> str:
         return f"<Recording of {self.title}, {self.now_s:g} s, {len(self._blocks)} blocks>"
 
-    def _reduce(self) -> None:
+    def _compact(self) -> None:
         """Compact the older half of the events.
 
         Drop its hops and traffic samples, and all tip changes but each node's last.
@@ -210,7 +210,7 @@ class Recording:
         self._whole_from = self.count - (len(self._happenings) - half)
         self._happenings[:half] = kept
         # Raise the limit if little could be dropped, so that compaction does not run again on every event.
-        self._most = max(MAX_HAPPENINGS, 2 * len(self._happenings))
+        self._compact_at = max(MAX_HAPPENINGS, 2 * len(self._happenings))
 
 
 def rounded(seconds: float) -> float:

@@ -36,7 +36,7 @@ from pychain.testing.netview.recording import (
     rounded,
 )
 
-LOOK_NS = NS // 4
+SAMPLE_NS = NS // 4
 """The shortest interval between two samples of the traffic and of the hosts' states, which have no events."""
 CARRIERS = frozenset(
     {
@@ -63,7 +63,7 @@ def record(
     return play(scenario, seed, given, watch=watch).report, recording
 
 
-class _Line:
+class _InFlight:
     """Tracks the bytes in flight towards one end of a connection, to find out when each message was sent."""
 
     def __init__(self, limit: int) -> None:
@@ -89,26 +89,26 @@ class SimulationRecorder:
         self._ends: dict[tuple[int, int], int] = {}
         """The number of open connection ends between each pair of nodes."""
         self._links: dict[tuple[int, int], LinkState] = {}
-        self._lines: dict[tuple[str, int], _Line] = {}
-        self._told: dict[tuple[bytes, int], None] = {}
+        self._in_flight: dict[tuple[str, int], _InFlight] = {}
+        self._received: dict[tuple[bytes, int], None] = {}
         """The (block hash, node number) pairs for which the node has already received or mined the block."""
         self._bytes = 0
-        self._looked_ns = -LOOK_NS
+        self._sampled_ns = -SAMPLE_NS
         self._begin()
 
     def _begin(self) -> None:
         """Record the current tips and connections, and subscribe to the simulation's events and traffic."""
         world = self._world
-        self._look()
+        self._sample()
         for host in world.hosts.values():
             if host.is_running:
                 tip = host.node.queries.tip
-                self._tip(host, tip.header, tip.height, 0)
+                self._record_tip(host, tip.header, tip.height, 0)
         for host, other in world.connected():
-            self._count(host, other, 1)
+            self._add_ends(host, other, 1)
         world.watchers.append(self)
         world.tap = self
-        world.network.changed = self._look_at_links
+        world.network.changed = self._update_links
 
     @property
     def _now_s(self) -> float:
@@ -118,76 +118,76 @@ class SimulationRecorder:
 
     def published(self, host: Host, event: Event) -> None:
         """Record a node's new tip if `event` is one, and sample the hosts' states if that is due."""
-        self._look()
+        self._sample()
         if isinstance(event, NewTip):
-            self._tip(host, event.header, event.height, len(event.disconnected))
+            self._record_tip(host, event.header, event.height, len(event.disconnected))
 
     def found(self, host: Host, block: Block) -> None:
         """Record a block that a host has mined."""
-        finder = self._number(host)
-        self._told[block.hash, finder] = None
-        self._block(block.header, host, finder)
+        finder = self._node_number(host)
+        self._received[block.hash, finder] = None
+        self._record_block(block.header, host, finder)
 
     # --- its tap
 
     def opened(self, one: Host, other: Host) -> None:
         """Record a new connection between two hosts."""
-        self._count(one, other, 2)
+        self._add_ends(one, other, 2)
 
     def closed(self, one: Host, other: Host) -> None:
         """Record that one end of a connection has closed."""
-        self._count(one, other, -1)
+        self._add_ends(one, other, -1)
 
     def sent(self, target: Host, end: int, size: int) -> None:
         """Count `size` bytes sent towards connection end `end` of `target`, and remember when they were sent."""
         self._bytes += size
         if end == NO_END:
             return
-        line = self._lines.get((target.name, end))
-        if line is None:
-            line = self._lines[target.name, end] = _Line(self._limit)
-        line.sent_bytes += size
-        line.sent.append((line.sent_bytes, self._world.heap.now_ns))
+        stream = self._in_flight.get((target.name, end))
+        if stream is None:
+            stream = self._in_flight[target.name, end] = _InFlight(self._limit)
+        stream.sent_bytes += size
+        stream.sent.append((stream.sent_bytes, self._world.heap.now_ns))
 
     def delivered(self, source: Host, target: Host, end: int, data: bytes) -> None:
         """Decode the messages that `data` completes, and record a hop for those that contain blocks or transfers."""
-        line = self._lines.get((target.name, end))
-        if line is None:  # it was sent before the recording began
+        stream = self._in_flight.get((target.name, end))
+        if stream is None:  # it was sent before the recording began
             return
-        line.read_bytes += len(data)
+        stream.read_bytes += len(data)
         try:
-            payloads = [payload for payload in line.reader.feed(data) if payload[0] in CARRIERS]
+            payloads = [payload for payload in stream.reader.feed(data) if payload[0] in CARRIERS]
         except DecodeError:  # the recording began in the middle of a message
-            del self._lines[target.name, end]
+            del self._in_flight[target.name, end]
             return
         # Drop the writes that have been read past. The first remaining write contains the last byte of `data`, and
         # gives the send time.
-        while len(line.sent) > 1 and line.sent[0][0] < line.read_bytes:
-            line.sent.popleft()
+        while len(stream.sent) > 1 and stream.sent[0][0] < stream.read_bytes:
+            stream.sent.popleft()
         for payload in payloads:
-            self._carried(payload, line.sent[0][1], source, target)
+            self._record_hops(payload, stream.sent[0][1], source, target)
 
     # --- recording
 
-    def _carried(self, payload: bytes, sent_ns: int, source: Host, target: Host) -> None:
+    def _record_hops(self, payload: bytes, sent_ns: int, source: Host, target: Host) -> None:
         """Record a hop for a message with transfers, or for each block in the message that is new to `target`."""
         at_s, sent_s = self._now_s, rounded(sent_ns / NS)
-        ends = self._number(source), self._number(target)
+        ends = self._node_number(source), self._node_number(target)
         if payload[0] == messages.MessageType.TXS:
             self._recording.add(Carried(at_s, sent_s, *ends, None))
             return
         for header in _headers(payload):
-            if (header.hash, ends[1]) not in self._told and source.is_running:
-                self._told[header.hash, ends[1]] = None
-                number = self._block(header, source)
+            if (header.hash, ends[1]) not in self._received and source.is_running:
+                self._received[header.hash, ends[1]] = None
+                number = self._record_block(header, source)
                 self._recording.add(Carried(at_s, sent_s, *ends, number))
 
-    def _tip(self, host: Host, header: Header, height: int, left: int) -> None:
+    def _record_tip(self, host: Host, header: Header, height: int, left: int) -> None:
         """Record that `host` has a new tip, for which it disconnected `left` blocks."""
         number = self._recording.block(self._now_s, hash_hex(header.hash), height, hash_hex(header.prev_hash))
-        self._recording.add(TipChanged(self._now_s, self._number(host), number, left))
+        self._recording.add(TipChanged(self._now_s, self._node_number(host), number, left))
 
-    def _block(self, header: Header, host: Host, finder: int | None = None) -> int:
+    def _record_block(self, header: Header, host: Host, finder: int | None = None) -> int:
         """Return a block's number in the recording, adding the block if it is new.
 
         Its height comes from its parent in `host`'s block tree.
@@ -196,7 +196,7 @@ class SimulationRecorder:
         height = 0 if parent is None else parent.height + 1
         return self._recording.block(self._now_s, hash_hex(header.hash), height, hash_hex(header.prev_hash), finder)
 
-    def _number(self, host: Host) -> int:
+    def _node_number(self, host: Host) -> int:
         """Return a host's number in the recording.
 
         New hosts are recorded in the order in which they were added to the world.
@@ -209,19 +209,19 @@ class SimulationRecorder:
                     self._recording.add(NodeAdded(self._now_s, name, self._urls.get(name, "")))
         return self._nodes[host.name]
 
-    def _count(self, one: Host, other: Host, ends: int) -> None:
+    def _add_ends(self, one: Host, other: Host, ends: int) -> None:
         """Add `ends` to the number of open connection ends between two hosts, and update their link's state."""
-        first, second = sorted((self._number(one), self._number(other)))
+        first, second = sorted((self._node_number(one), self._node_number(other)))
         self._ends[first, second] = self._ends.get((first, second), 0) + ends
-        self._look_at_link((first, second))
+        self._update_link((first, second))
 
     # --- state that has no events and must be polled
 
-    def _look_at_links(self) -> None:
+    def _update_links(self) -> None:
         for pair in self._ends:
-            self._look_at_link(pair)
+            self._update_link(pair)
 
-    def _look_at_link(self, pair: tuple[int, int]) -> None:
+    def _update_link(self, pair: tuple[int, int]) -> None:
         """Record whether the link between a pair of nodes is cut, open or closed, if that has changed."""
         is_cut = self._world.network.is_cut(self._names[pair[0]], self._names[pair[1]])
         state: LinkState = "cut" if is_cut else "open" if self._ends[pair] > 0 else "closed"
@@ -229,17 +229,17 @@ class SimulationRecorder:
             self._links[pair] = state
             self._recording.add(LinkChanged(self._now_s, *pair, state))
 
-    def _look(self) -> None:
+    def _sample(self) -> None:
         """Record the total traffic and any host that was started, paused or stopped.
 
         Does nothing if the last sample is recent.
         """
         now_ns = self._world.heap.now_ns
-        if now_ns - self._looked_ns < LOOK_NS:
+        if now_ns - self._sampled_ns < SAMPLE_NS:
             return
-        self._looked_ns = now_ns
+        self._sampled_ns = now_ns
         for host in self._world.hosts.values():
-            number = self._number(host)
+            number = self._node_number(host)
             state: NodeState = "down" if not host.is_running else "paused" if host.is_paused else "running"
             if self._states.get(host.name, "running") != state:
                 self._states[host.name] = state

@@ -39,10 +39,10 @@ class Gate:
         self._allowed_ns = 0
         self._has_ended = False
         self._is_closed = False
-        self._go, self._back = threading.Semaphore(0), threading.Semaphore(0)
+        self._scenario_may_run, self._caller_may_run = threading.Semaphore(0), threading.Semaphore(0)
         self._thread = threading.Thread(target=self._play, args=(play,), name="scenario", daemon=True)
         self._thread.start()
-        self._back.acquire()
+        self._caller_may_run.acquire()
 
     @property
     def world(self) -> World:
@@ -55,8 +55,8 @@ class Gate:
         """Advance virtual time by `duration_s`, running the scenario if it has not finished."""
         self._allowed_ns = self.world.heap.now_ns + seconds(duration_s)
         if not self._has_ended:
-            self._go.release()
-            self._back.acquire()
+            self._scenario_may_run.release()
+            self._caller_may_run.acquire()
         # The nodes keep running after the scenario has finished.
         while self.world.heap.step(self._allowed_ns):
             pass
@@ -64,20 +64,20 @@ class Gate:
     def close(self) -> None:
         """Abort the scenario and wait for its thread."""
         self._is_closed = True
-        self._go.release()
+        self._scenario_may_run.release()
         self._thread.join()
 
     def _play(self, play: Callable[[Watch], object]) -> None:
         """Run the scenario on its thread, and hand control back to the caller when it finishes or fails."""
         try:
-            play(self._opened)
+            play(self._on_world_created)
         except _Closed:
             pass
         finally:
             self._has_ended = True
-            self._back.release()
+            self._caller_may_run.release()
 
-    def _opened(self, world: World) -> None:
+    def _on_world_created(self, world: World) -> None:
         """Remember the scenario's new world, and route its steps through this gate."""
         self._world = world
         world.step = self._step
@@ -89,8 +89,8 @@ class Gate:
         heap = self.world.heap
         while min(until_ns, until_ns if heap.next_ns is None else heap.next_ns) > self._allowed_ns:
             heap.step(self._allowed_ns)
-            self._back.release()
-            self._go.acquire()
+            self._caller_may_run.release()
+            self._scenario_may_run.acquire()
             if self._is_closed:
                 raise _Closed
         return heap.step(until_ns)

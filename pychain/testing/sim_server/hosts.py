@@ -29,7 +29,7 @@ MAX_BODY_BYTES = 130_000_000
 """The largest block that any chain spec allows, in hex."""
 EVENTS = f"{ROOT}/events"
 USER = "__cookie__"
-WAITING = {"waitfornewblock", "waitforblock", "waitforblockheight"}
+LONG_POLLS = {"waitfornewblock", "waitforblock", "waitforblockheight"}
 """The long-polling methods. They do not advance virtual time, and stay open until something else does."""
 
 
@@ -45,7 +45,7 @@ class HostSite:
 
     def __init__(self, host: Host, turns: Turns, password: str) -> None:
         self._host = host
-        self._turns = turns
+        self._lock = turns
         self.login = f"{USER}:{password}"
         self._router = Router(HostGuard(), BasicAuth({USER: credential(password)}), RateLimiter(0), open_reads=True)
         self._router.mount(
@@ -75,13 +75,13 @@ class HostSite:
         answer: asyncio.Future[Response] = loop.create_future()
 
         def answered(pending: Pending[Response]) -> None:
-            loop.call_soon_threadsafe(_settle, answer, pending)
+            loop.call_soon_threadsafe(_resolve_future, answer, pending)
 
-        waits = _method(request) in WAITING
+        waits = _rpc_method(request) in LONG_POLLS
         request.caller.waits(waits)
         try:
             # Use a worker thread, because waiting for the lock and running the simulation would block the event loop.
-            pending = await asyncio.to_thread(self._turns.serve, self._host, request, answered, waits=waits)
+            pending = await asyncio.to_thread(self._lock.serve, self._host, request, answered, waits=waits)
         except HostDownError as error:
             return line(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
         try:
@@ -89,17 +89,17 @@ class HostSite:
         except CutError as cut:
             return cut.answer
         except asyncio.CancelledError:
-            await asyncio.to_thread(self._turns.cancel, pending)
+            await asyncio.to_thread(self._lock.cancel, pending)
             raise
 
     async def _listen(self, request: Request) -> Outcome:
         """Open the node's event stream for a real connection. Returns status 503 if the node is down."""
         request.headers[OPERATOR] = b"1"  # injected API faults do not apply to streams here
         try:
-            server, outcome = await asyncio.to_thread(self._turns.take, lambda: self._host.api.stream(request))
+            server, outcome = await asyncio.to_thread(self._lock.take, lambda: self._host.api.stream(request))
         except HostDownError as error:
             return line(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
-        return outcome if isinstance(outcome, Response) else _Stream(server, outcome, self._turns)
+        return outcome if isinstance(outcome, Response) else _Stream(server, outcome, self._lock)
 
 
 class _Stream:
@@ -108,27 +108,27 @@ class _Stream:
     def __init__(self, server: Server, stream: EventStream, turns: Turns) -> None:
         self._server = server
         self._stream = stream
-        self._turns = turns
-        self._across: _Across | None = None
+        self._lock = turns
+        self._sink: _ThreadSafeSink | None = None
         self.headers = stream.headers
 
     def opened(self, sink: Sink) -> None:
         """Start sending the node's events to the connection's `sink`."""
-        across = self._across = _Across(asyncio.get_running_loop(), sink)
-        self._turns.take(lambda: self._server.connect(self._stream, across))
+        safe_sink = self._sink = _ThreadSafeSink(asyncio.get_running_loop(), sink)
+        self._lock.take(lambda: self._server.connect(self._stream, safe_sink))
 
     def paused(self, paused: bool) -> None:
         """Pass the connection's backpressure on to the node's stream."""
-        self._turns.take(lambda: self._stream.paused(paused))
+        self._lock.take(lambda: self._stream.paused(paused))
 
     def gone(self) -> None:
         """Unsubscribe from the node's events, because the client has disconnected."""
-        across = self._across
-        if across is not None:
-            self._turns.take(lambda: self._server.disconnect(across))
+        safe_sink = self._sink
+        if safe_sink is not None:
+            self._lock.take(lambda: self._server.disconnect(safe_sink))
 
 
-class _Across:
+class _ThreadSafeSink:
     """A thread-safe sink. The thread that runs the simulation writes to it, and the event loop does the real writes."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, sink: Sink) -> None:
@@ -145,7 +145,7 @@ class _Across:
         self._loop.call_soon_threadsafe(self._sink.abort)
 
 
-def _settle(answer: asyncio.Future[Response], pending: Pending[Response]) -> None:
+def _resolve_future(answer: asyncio.Future[Response], pending: Pending[Response]) -> None:
     """Copy the result or exception of the finished `pending` call to the future, unless the future is already done."""
     if answer.done():
         return
@@ -155,7 +155,7 @@ def _settle(answer: asyncio.Future[Response], pending: Pending[Response]) -> Non
         answer.set_exception(error)
 
 
-def _method(request: Request) -> str:
+def _rpc_method(request: Request) -> str:
     """Return the method name of a JSON-RPC request, or an empty string for any other request."""
     try:
         return msgspec.json.decode(request.body, type=_Call).method if request.body else ""

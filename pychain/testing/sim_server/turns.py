@@ -24,7 +24,7 @@ class Turns:
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
-        self._open: dict[Pending[Response], Callable[[Pending[Response]], None]] = {}
+        self._callbacks: dict[Pending[Response], Callable[[Pending[Response]], None]] = {}
 
     def take(self, action: Callable[[], T]) -> T:
         """Call `action` while holding the lock and return its result.
@@ -35,8 +35,8 @@ class Turns:
             try:
                 return action()
             finally:
-                for pending in [pending for pending in self._open if pending.done]:
-                    self._open.pop(pending)(pending)
+                for pending in [pending for pending in self._callbacks if pending.done]:
+                    self._callbacks.pop(pending)(pending)
 
     def serve(
         self, host: Host, request: Request, answered: Callable[[Pending[Response]], None], *, waits: bool
@@ -50,7 +50,7 @@ class Turns:
 
         def begin() -> Pending[Response]:
             pending = host.api.forward(request)
-            self._open[pending] = answered
+            self._callbacks[pending] = answered
             if not waits:
                 host.api.run_for(lambda: pending.done, ANSWER_S)
             return pending
@@ -60,5 +60,5 @@ class Turns:
     def cancel(self, pending: Pending[Response]) -> None:
         """Cancel a pending request whose client has disconnected."""
         with self._lock:
-            self._open.pop(pending, None)
+            self._callbacks.pop(pending, None)
             pending.cancel()
