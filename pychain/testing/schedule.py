@@ -181,7 +181,7 @@ def _named_nodes(step: Step) -> list[tuple[str, Sequence[int]]]:
 
 
 def _check_duration(text: str, key_path: str, duration: Duration, least_s: float = 0) -> None:
-    """Raise ConfigError for the key path `key_path` if `duration` is malformed, below `least_s`, or longer than a year."""
+    """Raise ConfigError for `key_path` if `duration` is malformed, below `least_s`, or longer than a year."""
     try:
         seconds = parse_duration(duration)
     except ConfigError as error:

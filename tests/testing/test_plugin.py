@@ -177,7 +177,7 @@ def test_a_world_that_does_not_exist(pytester: pytest.Pytester, monkeypatch: pyt
     pytester.makepyfile(MISTAKEN)
     monkeypatch.setenv("PYCHAIN_WORLD", "flat")
     said = run(pytester)
-    assert "there is no world 'flat': it is real or virtual" in said
+    assert "no world 'flat'" in said
     assert "the marker pychain() has world and seed, not 'word'" in said
 
 

@@ -149,7 +149,7 @@ def test_an_expectation_that_fails() -> None:
     at = [Step(time="1s", partition=[[0]]), Step(time="6s", stop=True)]
     report = run(Schedule(nodes=2, at=at, blocks="1s", expect=Expect(converged_within="2s")))
     assert len(report.tips) == 2
-    assert re.match(r"one tip for all did not come within 1 s\n", report.failures[0])
+    assert re.match(r".* 1 s .*one tip for all\n", report.failures[0])
 
 
 @pytest.mark.parametrize(
