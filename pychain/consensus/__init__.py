@@ -1,8 +1,13 @@
-"""The consensus rules, each with its documented code.
+"""The consensus rules, each with a documented error code.
 
-Three levels of validity, one module each: `structure` (bytes alone), `semantic` (one block alone), `contextual` (the
-parent's state). `state` applies and undoes blocks; `retarget`, `fork_choice` and `subsidy` are the rules that a chain
-spec names.
+Validation has three levels, one module each:
+
+1. `structure` needs only the bytes.
+2. `semantic` needs only the block.
+3. `contextual` needs the parent block and its state.
+
+`state` applies blocks and produces their undo records. `retarget`, `fork_choice` and `subsidy` hold the rules that a
+chain spec selects.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Accounts one by one, as objects, and by the thousand, as rows that only the C core reads.
+"""Accounts in two forms: `Account` objects for single lookups, and packed rows that the C core processes in bulk.
 
-A row is `32 key | u64 balance | u64 sequence`, little-endian: the same in memory, in undo records and in the store.
+A row is `32 key | u64 balance | u64 sequence`, little-endian. Memory, undo records and the store all use this layout.
 """
 
 from __future__ import annotations
@@ -32,21 +32,23 @@ class AccountReader(Protocol):
     """A source of accounts."""
 
     def account(self, key: bytes) -> Account:
-        """The account of a 32-byte public key; `ABSENT` if there is none."""
+        """Return the account of a 32-byte public key, or `ABSENT` if it does not exist."""
         ...
 
 
 class BulkAccountReader(AccountReader, Protocol):
-    """A source of accounts that can read those of a whole block at once. One that keeps rows also has `account_rows`:
-    see `rows_of`."""
+    """A source of accounts that can read many in one call.
+
+    A source that stores packed rows may also offer `account_rows`, which `read_rows` prefers.
+    """
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        """`account` of each key, in order; cheaper than one by one."""
+        """Return the account of each key, in order. This is cheaper than calling `account` for each."""
         ...
 
 
 def rows_of(reader: BulkAccountReader, keys: bytes) -> bytes:
-    """The row of each key, both back to back."""
+    """Read the accounts of concatenated 32-byte keys, and return them as concatenated rows in the same order."""
     read: Callable[[bytes], bytes] | None = getattr(reader, "account_rows", None)
     if read is not None:
         return read(keys)
@@ -57,19 +59,22 @@ def rows_of(reader: BulkAccountReader, keys: bytes) -> bytes:
 
 
 def encode_rows(accounts: Iterable[tuple[bytes, Account]]) -> bytes:
+    """Pack (key, account) pairs into concatenated rows."""
     return b"".join([ROW.pack(key, account.balance, account.sequence) for key, account in accounts])
 
 
 def decode_rows(rows: bytes) -> list[tuple[bytes, Account]]:
+    """Unpack concatenated rows into (key, account) pairs."""
     return [(key, Account(balance, sequence)) for key, balance, sequence in ROW.iter_unpack(rows)]
 
 
 def accounts_in(rows: bytes) -> list[Account]:
+    """Unpack concatenated rows into accounts, without their keys."""
     return [Account(*values) for values in _VALUES.iter_unpack(rows)]
 
 
 class AccountTable(Mapping[bytes, Account]):
-    """Accounts by key, kept as rows in `table`. One thread at a time may write, while any others read."""
+    """A mapping from key to account, stored as packed rows. One thread at a time may write while others read."""
 
     __slots__ = ("table",)
 
@@ -77,14 +82,16 @@ class AccountTable(Mapping[bytes, Account]):
         self.table = native.Table(ROW.size, rows)
 
     def find(self, key: bytes) -> Account | None:
+        """Return the account of a key, or None if the table has no row for it."""
         row = self.table.get(key)
         return None if row is None else Account(*_VALUES.unpack(row))
 
     def update(self, accounts: Mapping[bytes, Account] | Iterable[tuple[bytes, Account]]) -> None:
+        """Insert or overwrite the given accounts."""
         self.table.put(as_rows(accounts) if isinstance(accounts, Mapping) else encode_rows(accounts))
 
     def items(self) -> ItemsView[bytes, Account]:
-        """As they are now."""
+        """Return a snapshot of all (key, account) pairs, which later writes do not affect."""
         return dict(decode_rows(self.table.rows())).items()
 
     def __getitem__(self, key: bytes) -> Account:
@@ -107,4 +114,5 @@ class AccountTable(Mapping[bytes, Account]):
 
 
 def as_rows(accounts: Mapping[bytes, Account]) -> bytes:
+    """Return a mapping of accounts as concatenated rows. An `AccountTable` needs no re-encoding."""
     return accounts.table.rows() if type(accounts) is AccountTable else encode_rows(accounts.items())

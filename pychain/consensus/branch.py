@@ -1,4 +1,4 @@
-"""A branch: one chain of headers as the contextual rules see it."""
+"""The view of a header chain that the contextual rules need, and its median time past."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Protocol
 from pychain.chain.header import Header
 
 MEDIAN_TIME_SPAN = 11
-"""A new header's time must be above the median of this many (as in Bitcoin: no lone miner can turn the clock back)."""
+"""The number of headers in the median time past. A median keeps a single miner from turning the clock back."""
 
 
 class Branch(Protocol):
-    """One chain of headers, genesis to `height`."""
+    """A read-only chain of headers from genesis to `height`. It need not be the active chain."""
 
     @property
     def height(self) -> int:
@@ -20,7 +20,7 @@ class Branch(Protocol):
         ...
 
     def header(self, height: int) -> Header:
-        """The header at a height from 0 to `self.height`."""
+        """Return the header at a height from 0 to `self.height`."""
         ...
 
     @property
@@ -30,12 +30,12 @@ class Branch(Protocol):
 
 
 def times_of_last(branch: Branch) -> list[int]:
-    """`Branch.last_times` read from the headers."""
+    """Return the timestamps of the last 11 headers, oldest first. This is a generic `Branch.last_times`."""
     first = max(0, branch.height - MEDIAN_TIME_SPAN + 1)
     return [branch.header(height).time for height in range(first, branch.height + 1)]
 
 
 def median_time_past(branch: Branch) -> int:
-    """Median time of the branch's last 11 headers, or of all if there are fewer: element n // 2 of the sorted times."""
+    """Return the median timestamp of the branch's last 11 headers, or of all headers if there are fewer."""
     times = sorted(branch.last_times)
     return times[len(times) // 2]

@@ -1,6 +1,7 @@
-"""Level 3, contextual: rules that need the parent and its state. Height, time, bits, coinbase, balances.
+"""Validation level 3 (contextual): the rules that need the parent block.
 
-Headers are checked here. Rules about balances and sequences are checked in `state`, where transfers are applied.
+This module checks a header's bits and timestamp, and timelocks. The coinbase's height and amount, balances and
+sequences are checked in `state`, where transfers are applied.
 """
 
 from __future__ import annotations
@@ -13,7 +14,10 @@ from pychain.consensus.rules import Rule, RuleError
 
 
 def check_header_in_context(rulebook: Rulebook, header: Header, branch: Branch) -> None:
-    """Check that `header` may follow `branch`, apart from our clock: see `check_not_too_new`."""
+    """Check the difficulty bits and the timestamp of a header that extends `branch`. Raises RuleError.
+
+    The result does not depend on the local clock, so a failure is permanent. See also `check_not_too_new`.
+    """
     spec = rulebook.spec
     demanded = rulebook.next_bits(branch)
     if header.bits != demanded:
@@ -29,36 +33,47 @@ def check_header_in_context(rulebook: Rulebook, header: Header, branch: Branch) 
 
 
 def check_not_too_new(rulebook: Rulebook, header: Header, wall_s: int) -> None:
-    """Check that the header's time is at most max_future_s ahead of our clock. A failure is temporary: try again."""
+    """Raise RuleError if the header's time is more than `max_future_s` ahead of the local clock, `wall_s`.
+
+    The failure is temporary, so the caller should retry later.
+    """
     limit = wall_s + rulebook.spec.max_future_s
     if header.time > limit:
         raise RuleError(Rule.TIME_TOO_NEW, f"{header.time - limit} s too early")
 
 
 def check_locks(locks: tuple[int, int], branch: Branch) -> None:
-    """Check that what is locked until a height and a time (`Block.locks`, `SharedTransfer.locks`) may be in a block on
-    top of `branch`."""
+    """Raise RuleError if a timelock has not expired for a block on top of `branch`.
+
+    locks: (height, time), from `Block.locks` or `SharedTransfer.locks`. 0 means no lock.
+    """
     height, time = locks
     if height > branch.height + 1:
         raise RuleError(Rule.TX_LOCKED, f"until block {height}, this is {branch.height + 1}")
+    # As in BIP 113, a time lock is compared with the median time past. The block's own timestamp would let its miner
+    # open the lock early.
     if time and time > (median := median_time_past(branch)):
         raise RuleError(Rule.TX_LOCKED, f"until {time}, the median time before this block is {median}")
 
 
 def least_time(rulebook: Rulebook, branch: Branch) -> int:
-    """The earliest time that the rules allow for a block on `branch`."""
+    """Return the earliest valid timestamp for a block on top of `branch`."""
     least = max(median_time_past(branch) + 1, rulebook.least_time(branch))
     return max(least, rulebook.spec.start_time) if branch.height == 0 else least
 
 
 def template_time(rulebook: Rulebook, branch: Branch, wall_s: int) -> int:
-    """The time of a block mined now on `branch`: the clock, or the earliest allowed time if the clock is behind it or
-    past `LAST_TIME`."""
+    """Return the timestamp for a block mined now on `branch`.
+
+    This is the clock `wall_s`, capped at `LAST_TIME` and then raised to the earliest valid timestamp if necessary.
+    """
     return max(min(wall_s, LAST_TIME), least_time(rulebook, branch))
 
 
 def latest_time(rulebook: Rulebook, branch: Branch, wall_s: int) -> int:
-    """The latest time that a miner may give a block on `branch` now. Below `template_time` where no block can be valid
-    yet, or ever."""
+    """Return the latest timestamp that a miner may now give a block on top of `branch`.
+
+    The result is below `template_time` if no block can be valid yet, or ever.
+    """
     last = min(max(LAST_TIME, least_time(rulebook, branch)), MAX_WALL_S)
     return min(wall_s + rulebook.spec.max_future_s, last)

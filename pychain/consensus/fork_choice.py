@@ -1,7 +1,7 @@
-"""Fork-choice rules by name: which of several valid chains a node follows. The first seen wins a tie.
+"""Fork-choice rules, which decide which of several valid chains a node follows. The first chain seen wins a tie.
 
-Built in are `most-work` and `longest` (for teaching and comparison). Packages add more through the entry point group
-`pychain.fork_choice`, users through files.
+`most-work` and `longest` (for teaching and comparison) are built in. Packages add rules through the entry point group
+`pychain.fork_choice`, and users through plugin files.
 """
 
 from __future__ import annotations
@@ -16,25 +16,28 @@ from pychain.chain.spec import ChainSpec
 
 
 class ForkChoiceRule(ABC):
-    """A fork-choice rule; derive a class from this to write one. `name` and `parameters` are as in a retarget rule."""
+    """The base class of fork-choice rules. Subclass it, set `name` and implement `weight`.
+
+    `name` and `parameters` have the same meaning as in `RetargetRule`.
+    """
 
     name: ClassVar[str]
     parameters: ClassVar[Mapping[str, int]] = MappingProxyType({})
 
     @abstractmethod
     def weight(self, spec: ChainSpec, chain_work: int, height: int) -> int:
-        """The weight of a chain, from its total work and its height; the heaviest chain is followed.
+        """Return the weight of a chain with this total work and height. Nodes follow the heaviest chain.
 
         A child must weigh more than its parent, or nodes would not follow a growing chain.
         """
 
     def check(self, spec: ChainSpec) -> None:
-        """ConfigError if the rule cannot work under this spec. Its parameters are within their bounds."""
+        """Raise ConfigError if the rule cannot work with this spec. The parameters' minimums are already checked."""
         return
 
 
 class MostWork(ForkChoiceRule):
-    """The most work, as in Bitcoin."""
+    """Follow the chain with the most cumulative work, as Bitcoin does."""
 
     name = "most-work"
 
@@ -43,7 +46,7 @@ class MostWork(ForkChoiceRule):
 
 
 class Longest(ForkChoiceRule):
-    """The most blocks, whatever their difficulty."""
+    """Follow the chain with the most blocks, regardless of their difficulty."""
 
     name = "longest"
 
@@ -52,7 +55,7 @@ class Longest(ForkChoiceRule):
 
 
 def _of_function(name: str, function: Callable[[int, int], int]) -> ForkChoiceRule:
-    """The rule of a function of chain work and height."""
+    """Wrap a function `(chain_work, height) -> weight` as a fork-choice rule with this name."""
 
     class Function(ForkChoiceRule):
         parameters = ANY_PARAMETERS

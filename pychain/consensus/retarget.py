@@ -1,10 +1,16 @@
-"""Retarget rules by name: which bits the next header of a branch must have.
+"""Retarget (difficulty adjustment) rules, which compute the bits that the next header of a branch must have.
 
-Built in are `asert` (aserti3-2d,
-https://github.com/bitcoincashorg/bitcoincash.org/blob/master/spec/2020-11-15-asert.md), `fixed`, `bitcoin` (Core's,
-with its off-by-one), `bip54` (the same, closed to the time-warp attack) and `lwma` (zawy12's LWMA-1).
-Packages add more through the entry point group `pychain.retarget`, users through files. Under every built-in rule block
-1 carries genesis' bits. All arithmetic is on integers.
+These rules are built in:
+
+- `asert`: aserti3-2d, https://github.com/bitcoincashorg/bitcoincash.org/blob/master/spec/2020-11-15-asert.md
+- `fixed`: the difficulty never changes.
+- `bitcoin`: Bitcoin Core's rule, including its off-by-one error.
+- `bip54`: Bitcoin's rule with the fix for the time-warp attack.
+- `lwma`: zawy12's LWMA-1.
+
+Packages add rules through the entry point group `pychain.retarget`, and users through plugin files. Under every
+built-in rule, block 1 has the bits of genesis. All arithmetic uses integers, so that every platform gets the same
+result.
 """
 
 from __future__ import annotations
@@ -24,10 +30,10 @@ from pychain.consensus.branch import Branch
 BITCOIN_WINDOW = 2016
 BITCOIN_CLAMP = 4
 BIP54_GRACE = 12
-"""Spacings that the first block of a window may be older than the one before it: two hours on Bitcoin."""
+"""How many block spacings a window's first block may predate its parent. On Bitcoin this is two hours."""
 LWMA_WINDOW = 60
 LWMA_SOLVE_CLAMP = 6
-"""Solve times count at most this many spacings, to either side."""
+"""Each solve time is clamped to plus or minus this many block spacings."""
 LWMA_FLOOR = 20
 """The weighted sum of solve times counts as at least a 20th of the expected one, so one window raises the difficulty by
 at most a factor of 20.
@@ -35,50 +41,59 @@ at most a factor of 20.
 
 
 class RetargetRule(ABC):
-    """A retarget rule; derive a class from this to write one.
+    """The base class of retarget (difficulty adjustment) rules. Subclass it, set `name` and implement `next_bits`.
 
-    Genesis commits only to `name` and the parameters' values, so a name should include a version: nodes whose rules
-    have the same name but differ split at the first block on which they disagree.
+    Genesis commits only to `name` and the parameter values, not to the code. Include a version in the name, because
+    nodes that run different code under one name split at the first block on which they disagree.
     """
 
     name: ClassVar[str]
-    """1 to 64 of a-z, 0-9, '.', '_' and '-'; not the name of a built-in rule."""
+    """The name that chain specs use: 1 to 64 characters of a-z, 0-9, '.', '_' and '-'. It must not be built in."""
     parameters: ClassVar[Mapping[str, int]] = MappingProxyType({})
-    """The parameters that a chain spec may set, all integers and optional, with the least value of each."""
+    """The optional integer parameters that a chain spec may set, each mapped to its minimum value."""
 
     @abstractmethod
     def next_bits(self, spec: ChainSpec, branch: Branch) -> int:
-        """The compact target of the header after the branch's last one: from 1 to spec.pow_limit, in the canonical
-        encoding (`chain.target.bits_from_target`).
+        """Return the compact target that the next header on `branch` must have.
 
-        A pure function of the spec and the branch, in integers: every node must get the same result.
+        The target must be between 1 and `spec.pow_limit`, and canonically encoded (use `bits_from_target`). Every node
+        must get the same result, so use only the spec, the branch and integer arithmetic.
         """
 
     def least_time(self, spec: ChainSpec, branch: Branch) -> int:
-        """The earliest time that the rule allows for the next header, besides the median of the last ones; 0 for any.
-        As pure as `next_bits`."""
+        """Return the earliest timestamp that this rule allows for the next header, or 0 if it sets no limit.
+
+        The median-time-past rule applies in addition. Like `next_bits`, this must be deterministic.
+        """
         return 0
 
     def check(self, spec: ChainSpec) -> None:
-        """ConfigError if the rule cannot work under this spec. Its parameters are within their bounds."""
+        """Raise ConfigError if the rule cannot work with this spec. The parameters' minimums are already checked."""
         return
 
 
 def asert_target(
     anchor_target: int, time_delta: int, height_delta: int, spacing_s: int, half_life_s: int, pow_limit: int
 ) -> int:
-    """aserti3-2d: the target after `height_delta` blocks in `time_delta` seconds since the anchor's parent.
+    """Return the next target under aserti3-2d. The target doubles for each half-life that the chain is behind schedule.
 
-    The result is within [1, pow_limit] and not yet rounded by the compact encoding."""
+    time_delta: seconds from the anchor block's parent to the tip.
+    height_delta: the tip's height minus the anchor's height.
+
+    The result is between 1 and `pow_limit`, and is not yet rounded to the compact encoding.
+    """
+    # The exponent is a fixed-point number with 16 fractional bits.
     scaled = (time_delta - spacing_s * (height_delta + 1)) * 65536
     exponent = abs(scaled) // half_life_s
     if scaled < 0:  # the reference divides as C does: towards zero
         exponent = -exponent
     shifts, fraction = exponent >> 16, exponent & 0xFFFF
+    # Beyond 256 shifts the result is clamped anyway. Returning early avoids building a huge integer.
     if shifts > 256:
         return pow_limit
     if shifts < -256:
         return 1
+    # The specification's cubic approximation of 2^fraction, scaled by 65536.
     factor = ((195766423245049 * fraction + 971821376 * fraction**2 + 5127 * fraction**3 + 2**47) >> 48) + 65536
     product = anchor_target * factor
     target = product << shifts - 16 if shifts >= 16 else product >> 16 - shifts
@@ -86,13 +101,15 @@ def asert_target(
 
 
 class Asert(RetargetRule):
-    """aserti3-2d from block 1 on: the half-life is the spec's."""
+    """aserti3-2d, anchored at block 1, with the spec's `half_life_s`."""
 
     name = "asert"
 
     def next_bits(self, spec: ChainSpec, branch: Branch) -> int:
         if branch.height == 0:
             return spec.genesis_bits
+        # Block 1 is the anchor, and its parent is assumed to be exactly one spacing older. So a delay between genesis
+        # and the start of mining does not lower the difficulty.
         tip, anchor = branch.header(branch.height), branch.header(1)
         target = asert_target(
             target_from_bits(spec.genesis_bits),
@@ -106,7 +123,7 @@ class Asert(RetargetRule):
 
 
 class Fixed(RetargetRule):
-    """Always the bits of genesis."""
+    """Every block has the bits of genesis."""
 
     name = "fixed"
 
@@ -141,30 +158,34 @@ class Bitcoin(RetargetRule):
 
 
 class Bip54(Bitcoin):
-    """Bitcoin's rule, with bounds for the times at both ends of a window, so that it is measured whole: BIP 54.
+    """Bitcoin's rule with the timestamp limits of BIP 54 for the first and last block of each window.
 
-    Without them, whoever has most of the hash rate can let the time of each window's last block run ahead and that of
-    the next one's first block fall back, and the difficulty falls without end (the time-warp attack)."""
+    The limits prevent the time-warp attack, in which a majority miner dates the last block of each window ahead and the
+    first block of the next window back, so that the difficulty falls indefinitely.
+    """
 
     name = "bip54"
     parameters = MappingProxyType({"window": 2, "grace": 0})
 
     def least_time(self, spec: ChainSpec, branch: Branch) -> int:
         window, height = _bitcoin_window(spec), branch.height + 1
+        # The first block of a window may predate its parent only by the grace period.
         if height % window == 0:
             grace_s = spec.retarget_params.get("grace", BIP54_GRACE) * spec.spacing_s
             return branch.header(branch.height).time - grace_s
+        # The last block of a window may not predate the first, so a window never has a negative duration.
         if height % window == window - 1:
             return branch.header(height - (window - 1)).time
         return 0
 
 
 def _bitcoin_window(spec: ChainSpec) -> int:
+    """Return the number of blocks between two difficulty adjustments."""
     return spec.retarget_params.get("window", BITCOIN_WINDOW)
 
 
 class Lwma(RetargetRule):
-    """The mean target of the last N blocks, scaled by their linearly weighted solve time over the expected one."""
+    """LWMA-1: the mean target of the last `window` blocks, scaled by weighted solve time / expected solve time."""
 
     name = "lwma"
     parameters = MappingProxyType({"window": 2})
@@ -174,6 +195,7 @@ class Lwma(RetargetRule):
         if branch.height <= window:
             return spec.genesis_bits
         clamp = LWMA_SOLVE_CLAMP * spec.spacing_s
+        # The weighted sum that results if every block takes exactly one spacing. The weights are 1 to `window`.
         due = window * (window + 1) // 2 * spec.spacing_s
         headers = [branch.header(height) for height in range(branch.height - window, branch.height + 1)]
         weighted = 0
@@ -188,7 +210,7 @@ class Lwma(RetargetRule):
 
 
 def _of_function(name: str, function: Callable[[ChainSpec, Branch], int]) -> RetargetRule:
-    """The rule of a function that is its `next_bits`."""
+    """Wrap a function `(spec, branch) -> bits` as a retarget rule with this name."""
 
     class Function(RetargetRule):
         parameters = ANY_PARAMETERS

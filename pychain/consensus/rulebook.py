@@ -1,4 +1,4 @@
-"""The rulebook: a chain spec together with the rules that it names, looked up once when a node is made."""
+"""The rulebook: a chain spec together with the retarget and fork-choice rules that it names, resolved once."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from pychain.consensus.retarget import RETARGET_RULES, RetargetRule
 from pychain.consensus.subsidy import MAX_SUPPLY, total_supply
 
 MAX_PERIODS = 64
-"""There is one for each upgrade, and for each branch that parts before it with other bits."""
+"""The size of the period cache. Each retarget upgrade needs an entry for each distinct bits value before it."""
 
 
 class _Later(NamedTuple):
-    """A retarget rule that takes over at a height."""
+    """A retarget rule that an upgrade activates at `height`."""
 
     height: int
     new: NewRetarget
@@ -28,19 +28,23 @@ class _Later(NamedTuple):
 
 
 class _Period(NamedTuple):
-    """The part of a chain in which one retarget rule holds. It begins at block `start`, which the rule takes for
-    genesis: without the blocks before, no rule can jump."""
+    """The range of a chain in which one retarget rule applies.
+
+    The rule sees block `start` as genesis. Earlier blocks are hidden from it, so that blocks mined under another rule
+    cannot make the difficulty jump.
+    """
 
     rule: RetargetRule
     spec: ChainSpec
     start: int
 
     def part_of(self, branch: Branch) -> Branch:
+        """Return the part of `branch` that this period's rule may see."""
         return _Since(branch, self.start) if self.start else branch
 
 
 class _Since:
-    """A branch without its first blocks."""
+    """A view of a branch in which the block at `start` has height 0."""
 
     def __init__(self, branch: Branch, start: int) -> None:
         self._branch = branch
@@ -56,11 +60,15 @@ class _Since:
 
 
 class Rulebook:
-    """The spec and its retarget and fork-choice rules."""
+    """A chain spec with its retarget and fork-choice rules resolved and validated."""
 
     def __init__(self, spec: ChainSpec, plugins: Iterable[Plugin] = ()) -> None:
-        """`plugins`: rules that are neither built in nor installed. ConfigError if a rule is unknown, does not fit the
-        spec or does not take a given parameter, or if the supply is too large."""
+        """Look up the rules that `spec` names.
+
+        plugins: extra rules that are neither built in nor installed.
+
+        Raises ConfigError if a rule is unknown or rejects the spec or a parameter, or if the total supply is too large.
+        """
         self.spec = spec
         given = tuple(plugins)
         try:
@@ -78,25 +86,28 @@ class Rulebook:
             raise ConfigError(where + str(error).removeprefix(where)) from None
         self._retarget = _Period(retarget, spec, 0)
         self._periods: dict[tuple[int, int], _Period] = {}
-        """The last ones that began at an upgrade, by its height and the bits before it."""
+        """A cache of periods, keyed by (activation height, bits of the block before it)."""
         self._weight = fork_choice.weight
         if total_supply(spec) > MAX_SUPPLY:
             raise ConfigError(f"chain spec '{spec.name}': allocations and subsidies add up to over 2^63 - 1")
 
     def next_bits(self, branch: Branch) -> int:
-        """The bits that a header on top of `branch` must have."""
+        """Return the bits that a header on top of `branch` must have."""
         period = self._period_on(branch)
         return period.rule.next_bits(period.spec, period.part_of(branch))
 
     def least_time(self, branch: Branch) -> int:
-        """The earliest time that the retarget rule allows for a header on top of `branch`; 0 for any."""
+        """Return the retarget rule's earliest timestamp for a header on top of `branch`, or 0 if it sets no limit."""
         period = self._period_on(branch)
         return period.rule.least_time(period.spec, period.part_of(branch))
 
     def _period_on(self, branch: Branch) -> _Period:
-        """The rule that demands the bits of a header on top of `branch`, and its part of the chain."""
+        """Return the retarget period that applies to the next header on `branch`."""
+        # The upgrades are sorted latest first, so the first active one applies.
         for later in self._later:
             if later.height <= branch.height + 1:
+                # The new rule starts from the bits of the block before its activation, which can differ between
+                # branches.
                 bits = branch.header(later.height - 1).bits
                 period = self._periods.get((later.height, bits))
                 if period is None:
@@ -108,12 +119,12 @@ class Rulebook:
         return self._retarget
 
     def weight(self, chain_work: int, height: int) -> int:
-        """The weight that fork choice compares."""
+        """Return the fork-choice weight of a chain with this total work and height. The heaviest chain wins."""
         return self._weight(self.spec, chain_work, height)
 
 
 def _retarget_rule(spec: ChainSpec, plugins: Sequence[Plugin]) -> RetargetRule:
-    """The rule that a spec names, which fits it."""
+    """Look up the retarget rule that a spec names. Raises ConfigError if it is unknown or rejects the spec."""
     rule = RETARGET_RULES.named(spec.retarget, plugins)
     _check_parameters("retarget", spec.retarget, rule.parameters, spec.retarget_params)
     rule.check(spec)
@@ -121,7 +132,7 @@ def _retarget_rule(spec: ChainSpec, plugins: Sequence[Plugin]) -> RetargetRule:
 
 
 def _check_parameters(kind: str, rule: str, known: Mapping[str, int], given: Mapping[str, int]) -> None:
-    """ConfigError if a rule does not take a given parameter, or the value is below its least."""
+    """Raise ConfigError if a given parameter is unknown to the rule or below its minimum value in `known`."""
     if known is ANY_PARAMETERS:
         return
     for name, value in given.items():

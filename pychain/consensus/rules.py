@@ -1,7 +1,7 @@
-"""All consensus rules: code, level, and what a violation proves.
+"""The table of consensus rules: each rule's error code, its validation level, and what a violation proves invalid.
 
-Codes are Bitcoin Core's reject reasons where the meaning is the same. To add a rule: add a row here, check it in the
-module of its level, and add a case for it to the executable chain specification in the tests.
+The codes are Bitcoin Core's reject reasons if the meaning is the same. To add a rule, add a row here, check it in the
+module of its level, and add a case to the executable chain specification in the tests.
 """
 
 from __future__ import annotations
@@ -13,30 +13,32 @@ from pychain.base.errors import PychainError
 
 
 class Level(Enum):
-    """The data that a rule needs."""
+    """The validation level of a rule, which is defined by the data needed to check it."""
 
     STRUCTURE = "structure"
-    """The bytes alone."""
+    """Needs only the bytes."""
     SEMANTIC = "semantic"
-    """The block alone, hashed and verified."""
+    """Needs only the block, including its hashes and signatures."""
     CONTEXTUAL = "contextual"
-    """The parent and its state."""
+    """Needs the parent block and its state."""
 
 
 class Blame(Enum):
     """The object that a violation proves invalid."""
 
     HEADER = "header"
-    """The header is permanently invalid: a peer that sends it, or a child of it, did not check."""
+    """The header is permanently invalid. A peer that sends it, or a child of it, has skipped validation."""
     BODY = "body"
-    """These bytes are not the block's body: only the sender is at fault, and the hash is not marked invalid."""
+    """The bytes are not the body that the header commits to. The sender is at fault, but the block may be valid."""
     BLOCK = "block"
     """The block is permanently invalid; a peer may have relayed it in good faith before checking it."""
     VERSION = "version"
-    """The block follows rules of a later version: it is invalid here until a version that knows them judges it, and a
-    peer that sends it is honest."""
+    """The block follows the rules of a newer version.
+
+    It stays invalid until this node is upgraded, and the peer that sent it is not at fault.
+    """
     NOBODY = "nobody"
-    """Nothing is invalid, it is only too early to tell: try again later."""
+    """Validity cannot be decided yet, so the block should be retried later."""
 
 
 class _Row(NamedTuple):
@@ -47,11 +49,15 @@ class _Row(NamedTuple):
 
 
 class Rule(Enum):
-    """The rules; `rule.code` is for programs, `rule.meaning` is the documentation."""
+    """A consensus rule. `code` is its stable error code, and `meaning` describes a violation for people."""
 
-    BLOCK_ENCODING = _Row("bad-blk-encoding", Level.STRUCTURE, Blame.BODY, "the bytes are not one whole block")
+    BLOCK_ENCODING = _Row(
+        "bad-blk-encoding", Level.STRUCTURE, Blame.BODY, "the bytes do not decode as exactly one block"
+    )
     BLOCK_LENGTH = _Row("bad-blk-length", Level.STRUCTURE, Blame.BODY, "the block is longer than max_block_bytes")
-    TX_ENCODING = _Row("bad-tx-encoding", Level.STRUCTURE, Blame.BODY, "the bytes are not one whole transaction")
+    TX_ENCODING = _Row(
+        "bad-tx-encoding", Level.STRUCTURE, Blame.BODY, "the bytes do not decode as exactly one transaction"
+    )
     TX_MEMO_LENGTH = _Row("bad-tx-memo-length", Level.STRUCTURE, Blame.BLOCK, "a memo is longer than 512 bytes")
     COINBASE_EXTRA_LENGTH = _Row(
         "bad-cb-length", Level.STRUCTURE, Blame.BLOCK, "a coinbase's extra is not 32 to 132 bytes long"
@@ -74,7 +80,7 @@ class Rule(Enum):
     )
 
     BITS_ENCODING = _Row(
-        "bad-bits-encoding", Level.SEMANTIC, Blame.HEADER, "bits are negative, zero, overflow, or pass pow_limit"
+        "bad-bits-encoding", Level.SEMANTIC, Blame.HEADER, "the target is negative, zero or above pow_limit"
     )
     HIGH_HASH = _Row("high-hash", Level.SEMANTIC, Blame.HEADER, "the hash is above the target: no proof of work")
     MERKLE_ROOT = _Row("bad-txnmrklroot", Level.SEMANTIC, Blame.BODY, "the transactions do not hash to the merkle root")
@@ -82,7 +88,7 @@ class Rule(Enum):
         "bad-txns-duplicate", Level.SEMANTIC, Blame.BODY, "equal neighbours in the merkle tree (CVE-2012-2459)"
     )
     COINBASE_MISSING = _Row("bad-cb-missing", Level.SEMANTIC, Blame.BLOCK, "the first transaction is no coinbase")
-    COINBASE_MULTIPLE = _Row("bad-cb-multiple", Level.SEMANTIC, Blame.BLOCK, "a coinbase that is not the first one")
+    COINBASE_MULTIPLE = _Row("bad-cb-multiple", Level.SEMANTIC, Blame.BLOCK, "a coinbase is not the first transaction")
     UPGRADE_MARK = _Row(
         "bad-cb-mark",
         Level.SEMANTIC,
@@ -96,18 +102,18 @@ class Rule(Enum):
 
     PREVIOUS_UNKNOWN = _Row("prev-blk-not-found", Level.CONTEXTUAL, Blame.NOBODY, "the parent is not known here")
     PREVIOUS_INVALID = _Row("bad-prevblk", Level.CONTEXTUAL, Blame.HEADER, "the parent, or one before it, is invalid")
-    BITS_MISMATCH = _Row("bad-diffbits", Level.CONTEXTUAL, Blame.HEADER, "bits are not what the retarget rule demands")
+    BITS_MISMATCH = _Row("bad-diffbits", Level.CONTEXTUAL, Blame.HEADER, "bits do not match the retarget rule")
     TIME_TOO_OLD = _Row(
         "time-too-old",
         Level.CONTEXTUAL,
         Blame.HEADER,
         "time is not after the median of the last 11 headers, or too early for the retarget rule",
     )
-    TIME_TOO_NEW = _Row("time-too-new", Level.CONTEXTUAL, Blame.NOBODY, "time is past our clock by over max_future_s")
+    TIME_TOO_NEW = _Row("time-too-new", Level.CONTEXTUAL, Blame.NOBODY, "time is over max_future_s ahead of our clock")
     TIME_BEFORE_START = _Row(
         "time-before-start", Level.CONTEXTUAL, Blame.HEADER, "block 1 is dated before the network's start_time"
     )
-    COINBASE_HEIGHT = _Row("bad-cb-height", Level.CONTEXTUAL, Blame.BLOCK, "the coinbase names another height")
+    COINBASE_HEIGHT = _Row("bad-cb-height", Level.CONTEXTUAL, Blame.BLOCK, "the coinbase has the wrong height")
     COINBASE_AMOUNT = _Row(
         "bad-cb-amount", Level.CONTEXTUAL, Blame.BLOCK, "the coinbase does not claim exactly subsidy + fees"
     )
@@ -115,7 +121,7 @@ class Rule(Enum):
         "bad-txns-nonfinal",
         Level.CONTEXTUAL,
         Blame.BLOCK,
-        "a shared account pays by a way that is still locked",
+        "a shared account uses a spending path that is still timelocked",
     )
     TX_SEQUENCE = _Row("bad-tx-sequence", Level.CONTEXTUAL, Blame.BLOCK, "sequence is not the account's next one")
     TX_BALANCE = _Row("bad-tx-balance", Level.CONTEXTUAL, Blame.BLOCK, "the balance does not cover amount + fee")
@@ -138,7 +144,7 @@ class Rule(Enum):
 
 
 class RuleError(PychainError):
-    """A rule is violated. `rule` says which; the detail is for people."""
+    """A consensus rule is violated. `rule` identifies the rule, and `detail` is an optional explanation for people."""
 
     def __init__(self, rule: Rule, detail: str = "") -> None:
         super().__init__(f"{rule.code}: {detail or rule.meaning}")
@@ -146,5 +152,5 @@ class RuleError(PychainError):
         self.detail = detail
 
     def __reduce__(self) -> tuple[type[RuleError], tuple[Rule, str]]:
-        """Pickled by its arguments, to cross to another process."""
+        """Pickle the error by its constructor arguments, so that it can be sent to another process."""
         return type(self), (self.rule, self.detail)

@@ -1,8 +1,11 @@
-"""Level 2, semantic: rules that need one header or block alone. Proof of work, merkle root, position of the coinbase,
-bounds, signatures.
+"""Validation level 2 (semantic): the rules that need only one header or block.
 
-They need no chain state, so blocks are verified on worker threads, many at once. Blocks verified together have their
-signatures checked together, since larger batches cost less per signature.
+They cover proof of work, the merkle root, the position of the coinbase, numeric bounds and signatures. They need no
+chain state, so worker threads verify many blocks at once. The signatures of those blocks are checked in one batch,
+because larger batches cost less per signature.
+
+The order of checks matters. Anyone can attach a wrong body to a valid header, so a block may be declared invalid only
+after its merkle root has proved that the body is the real one.
 """
 
 from __future__ import annotations
@@ -47,11 +50,11 @@ from pychain.consensus.structure import (
 from pychain.consensus.upgrades import rules_at
 
 ReadTransfer = tuple[bytes, Transfer | RuleError]
-"""The id of a raw transfer, and the transfer or the rule that it breaks."""
+"""A txid with either the decoded transfer or the error that rejects it."""
 
 
 def check_proof_of_work(spec: ChainSpec, header: Header) -> None:
-    """Check that the bits are a valid encoding within pow_limit, and the hash as a little-endian integer meets them."""
+    """Raise RuleError unless the bits encode a valid target within `pow_limit` and the header's hash meets it."""
     try:
         target = target_from_bits(header.bits)
     except DecodeError as error:
@@ -63,27 +66,32 @@ def check_proof_of_work(spec: ChainSpec, header: Header) -> None:
 
 
 def check_body(block: Block) -> None:
-    """Check that the transactions are the ones that the header commits to, and not a mutation of them."""
+    """Raise RuleError unless the transactions match the header's merkle root and the tree is not mutated."""
     if not block.count:
         raise RuleError(Rule.MERKLE_ROOT, "no transactions")
     root, mutated = (block.txids, False) if block.count == 1 else native.merkle_root_checked(block.txids)
     if root != block.header.merkle_root:
         raise RuleError(Rule.MERKLE_ROOT)
+    # Repeating the last transactions can leave the root unchanged (CVE-2012-2459).
     if mutated:
         raise RuleError(Rule.MERKLE_MUTATION)
 
 
 def check_bounds(transfer: Transfer) -> None:
-    """Check the bounds of a transfer that do not depend on the state."""
+    """Raise RuleError if the transfer's sequence is 2^64 - 1, or if amount + fee overflows 64 bits."""
     _check_bounds(transfer.sequence, transfer.amount, transfer.fee)
 
 
 def read_transfers(raws: Sequence[bytes]) -> Sequence[ReadTransfer]:
-    """Raw transfers from outside a block, checked as far as that needs neither the state nor a signature."""
+    """Decode raw transfers and run the checks that need neither chain state nor signature verification.
+
+    Returns (txid, transfer or RuleError) for each input, in order.
+    """
     return [(txid, _read_transfer(raw, txid)) for raw, txid in zip(raws, transaction_ids(raws), strict=True)]
 
 
 def _read_transfer(raw: bytes, txid: bytes) -> Transfer | RuleError:
+    """Decode one transfer and check its bounds. Returns the RuleError instead of raising it."""
     try:
         transfer = parse_transfer(raw, txid)
         check_bounds(transfer)
@@ -100,15 +108,18 @@ def _check_bounds(sequence: int, amount: int, fee: int) -> None:
 
 
 def coinbase_of(block: Block) -> Coinbase:
-    """The coinbase, which is the first transaction of a block."""
+    """Return the block's coinbase. Raises RuleError if the first transaction is not a coinbase."""
     if block.coinbase is None:
         raise RuleError(Rule.COINBASE_MISSING)
     return block.coinbase
 
 
 def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
-    """Check that this version knows the block's rules, that the coinbase is first and only once, and the sizes and
-    bounds of each transaction."""
+    """Check the transaction types, the coinbase's position and upgrade mark, and all sizes and numeric bounds.
+
+    Signatures are not checked. Raises RuleError for the first violation.
+    """
+    # This comes first, because a newer version may have changed any of the rules below.
     later = later_rule(rules_at(spec, height), block)
     if later is not None:
         raise RuleError(Rule.NEEDS_NEWER, later)
@@ -124,20 +135,24 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
         _check_memos(block)
     if SHARED_TYPE in block.types:
         _check_shared(block)
+    # The C core counts the leading transfers that are within bounds. The first bad one is checked again here, to raise
+    # the matching error.
     sound = native.transfers_in_bounds(block.columns.transfers)
     if sound < block.count - 1:
         _check_bounds(*block.columns.move(sound)[2:])
 
 
 def _check_memos(block: Block) -> None:
-    """Name the first memo that is too long; `_check_shared` judges those of shared accounts."""
+    """Raise RuleError for the first single-key transfer whose memo is too long."""
     for kind, start, end in zip(block.types, block.offsets, block.offsets[1:], strict=False):
         if kind == TRANSFER_TYPE and end - start > TRANSFER_BYTES + MAX_MEMO_BYTES:
             raise memo_too_long(end - start - TRANSFER_BYTES)
 
 
 def _check_shared(block: Block) -> None:
-    """Check that each transfer from a shared account has a whole condition, and what one of its ways needs."""
+    """Raise RuleError unless each shared-account transfer has a valid memo, condition and witness."""
+    # Computing the locks parses all of these transfers in C. Only after a failure are they parsed one by one, to find
+    # the violated rule.
     try:
         _ = block.locks
     except ValueError:
@@ -148,19 +163,23 @@ def _check_shared(block: Block) -> None:
 
 
 class KnownTxids(Container[bytes], Sized, Protocol):
-    """Txids of transfers whose signature is valid."""
+    """A set of txids whose signatures have already been verified."""
 
 
 def check_signatures(
     spec: ChainSpec, blocks: Sequence[Block], known: KnownTxids | None = None
 ) -> list[RuleError | None]:
-    """For each block, the error of its first invalid signature under ZIP-215, or None; all are checked in one call.
+    """Verify the signatures of all blocks in one batch, under ZIP-215.
 
-    Signatures of transfers in `known`, by txid, have been checked before and are skipped.
+    known: txids whose signatures are already verified and can be skipped.
+
+    Returns, for each block, the error for its first invalid signature, or None.
     """
     starts, ends = array("I"), array("I")
     positions: list[Sequence[int]] = []
     """For each block, the positions of the transfers whose signatures are to be checked."""
+    # The C core takes one buffer and each transfer's start and end in it, so the offsets of every block but the first
+    # must be recomputed.
     raws, base = b"".join([block.raw for block in blocks]), 0
     for block in blocks:
         positions.append(_unknown(block, known))
@@ -187,11 +206,11 @@ def check_signatures(
 
 
 def check_strictly(spec: ChainSpec, transfers: Sequence[Transfer], threads: int = 1) -> list[bool]:
-    """Whether the signatures of each transfer hold under the strict policy (`native.verify_strict`)."""
+    """Return, for each transfer, whether all its signatures pass the strict policy (`native.verify_strict`)."""
     keys, signatures = [transfer.sender for transfer in transfers], [transfer.signature for transfer in transfers]
     messages = [signed_message(spec.genesis_hash, transfer) for transfer in transfers]
     further: dict[int, slice] = {}
-    """Of shared accounts: the first signature takes the transfer's place, and the others follow at the end."""
+    """The batch positions of each multisig transfer's extra signatures. Its first one is at the transfer's index."""
     for at, transfer in enumerate(transfers):
         if isinstance(transfer, SharedTransfer):
             (keys[at], signatures[at]), *others = signatures_of(transfer)
@@ -206,7 +225,7 @@ def check_strictly(spec: ChainSpec, transfers: Sequence[Transfer], threads: int 
 
 
 def _unknown(block: Block, known: KnownTxids | None) -> Sequence[int]:
-    """The positions of a block's transfers whose txids are not known."""
+    """Return the positions of the block's transfers whose txids are not in `known`."""
     if not known:
         return range(1, block.count)
     txids = block.txid_list()
@@ -214,9 +233,12 @@ def _unknown(block: Block, known: KnownTxids | None) -> Sequence[int]:
 
 
 def check_block(spec: ChainSpec, block: Block, height: int | None = None) -> None:
-    """Check all semantic rules of a block except its signatures, cheapest first; rules that only prove the sender at
-    fault come before those that make the block invalid."""
+    """Check all level 2 rules of a block except its signatures. Raises RuleError.
+
+    height: selects the rules that apply. The default is the height in the coinbase.
+    """
     check_proof_of_work(spec, block.header)
+    # The body must match the header before any fault in it can be blamed on the block.
     check_body(block)
     check_transactions(spec, block, claimed_height(block.raw) if height is None else height)
 
@@ -224,13 +246,20 @@ def check_block(spec: ChainSpec, block: Block, height: int | None = None) -> Non
 def verify_blocks(
     spec: ChainSpec, raws: Sequence[bytes], known: KnownTxids | None = None, heights: Sequence[int] = ()
 ) -> list[Block | RuleError]:
-    """Check levels 1 and 2 of raw blocks: a job that runtimes run beside the node. `known`: see `check_signatures`.
-    `heights`: of the blocks, by whose rules they are judged; by default the heights that their coinbases name."""
+    """Decode raw blocks and run all checks that need no chain state (levels 1 and 2), including signatures.
+
+    known: txids whose signatures are already verified and can be skipped.
+    heights: the height of each block, which selects its rules. The default is the height in each coinbase.
+
+    Returns a `Block` or a `RuleError` for each input, in order. Runtimes call this outside the node's state machine,
+    for example on a worker thread.
+    """
     return signed_blocks(spec, sound_blocks(spec, parsed_blocks(spec, raws, heights), heights), known)
 
 
 def parsed_blocks(spec: ChainSpec, raws: Sequence[bytes], heights: Sequence[int] = ()) -> list[Block | RuleError]:
-    """The first part of `verify_blocks`: level 1."""
+    """Decode raw blocks (level 1), and return a `Block` or a `RuleError` for each. Step 1 of `verify_blocks`."""
+    # Coinbase-only blocks are common, so their headers and coinbases are hashed in batches.
     begins = [raw[:HEADER_BYTES] for raw in raws]
     empty = empty_blocks(raws, decode_headers(begins)) if set(map(len, begins)) == {HEADER_BYTES} else {}
     return [
@@ -242,7 +271,7 @@ def parsed_blocks(spec: ChainSpec, raws: Sequence[bytes], heights: Sequence[int]
 def sound_blocks(
     spec: ChainSpec, results: Sequence[Block | RuleError], heights: Sequence[int] = ()
 ) -> list[Block | RuleError]:
-    """The second part, for blocks that passed the first: level 2 except signatures."""
+    """Replace each block that fails `check_block` by its error, and keep earlier errors. Step 2 of `verify_blocks`."""
     return [
         _sound(spec, result, heights[at] if heights else None) if isinstance(result, Block) else result
         for at, result in enumerate(results)
@@ -252,7 +281,7 @@ def sound_blocks(
 def signed_blocks(
     spec: ChainSpec, results: Sequence[Block | RuleError], known: KnownTxids | None = None
 ) -> list[Block | RuleError]:
-    """The last part: the signatures, in C."""
+    """Replace each block with an invalid signature by its error, and keep earlier errors. Step 3 of `verify_blocks`."""
     judged = list(results)
     signed = {at: block for at, block in enumerate(results) if isinstance(block, Block) and block.count > 1}
     for at, error in zip(signed, check_signatures(spec, list(signed.values()), known), strict=True):
@@ -277,7 +306,7 @@ def _sound(spec: ChainSpec, block: Block, height: int | None) -> Block | RuleErr
 
 
 def verify_block(spec: ChainSpec, raw: bytes, height: int | None = None) -> Block:
-    """`verify_blocks` of one block; raises its RuleError."""
+    """Decode one raw block and run the checks of levels 1 and 2, including signatures. Raises RuleError."""
     (result,) = verify_blocks(spec, [raw], heights=() if height is None else [height])
     if isinstance(result, RuleError):
         raise result

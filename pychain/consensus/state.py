@@ -1,8 +1,9 @@
-"""The state transition: accounts in, accounts and an undo record out, exactly reversible.
+"""The state transition: applying a block yields the changed accounts and an undo record that reverses it exactly.
 
-State is `account -> (balance, sequence)`; an absent account is (0, 0). The sequence is the account's nonce: the number
-that its next transfer must have. Connecting block h applies its transfers in order and then credits the coinbase of
-block h - maturity on the same branch, so a reward can first be spent in the next block.
+The state maps each account to (balance, sequence), and an absent account is (0, 0). The sequence is the account's
+nonce, which its next transfer must have. Connecting block h applies its transfers in order and then credits the
+coinbase of block h - maturity on the same branch. So a reward can first be spent in the block after the one that
+credits it.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ _NO_ROW, _ONE_ROW = compact_size(0), compact_size(1)
 
 
 class Reward(NamedTuple):
-    """A coinbase that has not matured."""
+    """The recipient and amount of a coinbase, which are credited when it matures."""
 
     recipient: bytes
     amount: int
@@ -44,40 +45,45 @@ def reward_of(coinbase: Coinbase) -> Reward:
 
 
 def maturing_height(spec: ChainSpec, height: int) -> int | None:
-    """The height whose coinbase is credited when block `height` connects, None if nothing matures."""
+    """Return the height whose coinbase is credited when block `height` connects, or None if no coinbase matures."""
     matures = height - spec.maturity
     return matures if matures >= 1 else None
 
 
 def genesis_accounts(spec: ChainSpec) -> dict[bytes, Account]:
-    """The state at height 0."""
+    """Return the accounts at height 0, which are the spec's non-zero allocations."""
     return {key: Account(amount, 0) for key, amount in spec.allocations if amount}
 
 
 class BlockConnection:
-    """One block being applied to a state. Its accounts are read in slices, since they may come from a disk; then the C
-    core applies all transfers at once.
+    """Applies one block to a state, in steps.
 
-    Call `advance` until it returns True; then `changes` has the touched accounts as they are after the block and `undo`
-    as they were before. A RuleError leaves the state unchanged: nothing is written until the caller takes `changes`.
-    The block's transfers must have passed level 2.
+    The accounts are read in slices, because they may come from disk. The C core then applies all transfers at once.
+
+    Call `advance` until it returns True. Then `changes` holds the touched accounts after the block, and `undo` holds
+    them before it. This class never writes to the state, so a RuleError leaves the state unchanged. The block must have
+    passed level 2.
     """
 
     def __init__(
         self, spec: ChainSpec, block: Block, height: int, accounts: BulkAccountReader, matured: Reward | None
     ) -> None:
-        """`matured` is the reward of the block at `maturing_height`; with maturity 0 the block's own reward is used."""
+        """Prepare to connect `block` at `height`. Raises RuleError if its coinbase has another height.
+
+        matured: the reward of the block at `maturing_height`. With maturity 0, the block's own reward is used instead.
+        """
         self.coinbase = _coinbase_at(block, height)
         self._spec = spec
         self._accounts = accounts
         self._credit = _credit(spec, self.coinbase, matured)
         self._columns, self._transfers = block.columns, block.count - 1
         self._keys = self._columns.keys
+        # The recipient of the maturing reward changes too, so it must be read and be part of the undo record.
         if self._credit is not None and index_in(self._keys, self._credit.recipient) < 0:
             self._keys += self._credit.recipient
         self._before = b""
         self.rows = b""
-        """`changes` as rows."""
+        """The touched accounts after the block, as packed rows. Empty until `advance` returns True."""
 
     @property
     def changes(self) -> AccountTable:
@@ -89,16 +95,19 @@ class BlockConnection:
 
     @property
     def undo_record(self) -> bytes:
-        """`undo` encoded."""
+        """The undo record as it is stored: a count, then the touched accounts' rows before the block."""
         return compact_size(self.work_done) + self._before
 
     @property
     def work_done(self) -> int:
-        """Accounts read so far."""
+        """The number of accounts read so far."""
         return len(self._before) // ROW.size
 
     def advance(self, budget: int) -> bool:
-        """Read up to `budget` accounts; True when they were the last ones, and the whole block is applied."""
+        """Read up to `budget` more accounts, and apply the block once all are read.
+
+        Returns True if the block has been applied. Raises RuleError for a wrong sequence, balance or coinbase amount.
+        """
         start, end = KEY_BYTES * self.work_done, KEY_BYTES * (self.work_done + budget)
         self._before += rows_of(self._accounts, self._keys[start:end])
         if end < len(self._keys):
@@ -107,6 +116,7 @@ class BlockConnection:
         if applied < self._transfers:
             raise self._fault(rows, applied)
         _check_amount(self._spec, self.coinbase, fees)
+        # The reward is credited after the transfers, so this block cannot spend it.
         if self._credit is not None:
             at = ROW.size * index_in(self._keys, self._credit.recipient)
             key, balance, sequence = ROW.unpack_from(rows, at)
@@ -115,7 +125,7 @@ class BlockConnection:
         return True
 
     def _fault(self, rows: bytes, applied: int) -> RuleError:
-        """Why the next transfer cannot be applied to these accounts."""
+        """Return the error (wrong sequence or insufficient balance) for the transfer after the `applied` valid ones."""
         sender, _, sequence, amount, fee = self._columns.move(applied)
         _, balance, due = ROW.unpack_from(rows, ROW.size * sender)
         if sequence != due:
@@ -126,15 +136,18 @@ class BlockConnection:
 def connect_block(
     spec: ChainSpec, block: Block, height: int, accounts: BulkAccountReader, matured: Reward | None
 ) -> BlockConnection:
-    """A completed `BlockConnection`."""
+    """Apply a whole block in one step, and return the finished `BlockConnection`. Raises RuleError."""
     connection = BlockConnection(spec, block, height, accounts, matured)
+    # Each transfer touches at most two accounts and the reward one, so this budget covers them all.
     connection.advance(2 * block.count)
     return connection
 
 
 class EmptyBlocks:
-    """Consecutive blocks without transfers being applied to a state, as `BlockConnection` would, at a fraction of its
-    cost. `changes` has the accounts that they have credited."""
+    """Applies consecutive coinbase-only blocks, with the same result as `BlockConnection` but much faster.
+
+    `changes` holds the accounts credited so far.
+    """
 
     def __init__(self, spec: ChainSpec, accounts: AccountReader) -> None:
         self._spec = spec
@@ -142,7 +155,7 @@ class EmptyBlocks:
         self.changes: dict[bytes, Account] = {}
 
     def connect(self, block: Block, height: int, matured: Reward | None) -> bytes:
-        """Apply the next block. Returns its undo record."""
+        """Apply the next coinbase-only block and return its undo record. Raises RuleError if the coinbase is wrong."""
         coinbase = _coinbase_at(block, height)
         _check_amount(self._spec, coinbase, 0)
         credit = _credit(self._spec, coinbase, matured)
@@ -155,6 +168,7 @@ class EmptyBlocks:
 
 
 def _coinbase_at(block: Block, height: int) -> Coinbase:
+    """Return the block's coinbase. Raises RuleError if it is missing or has another height."""
     coinbase = coinbase_of(block)
     if coinbase.height != height:
         raise RuleError(Rule.COINBASE_HEIGHT, f"it names {coinbase.height}, the block is at {height}")
@@ -162,24 +176,25 @@ def _coinbase_at(block: Block, height: int) -> Coinbase:
 
 
 def _check_amount(spec: ChainSpec, coinbase: Coinbase, fees: int) -> None:
+    """Raise RuleError unless the coinbase claims exactly the subsidy plus the fees."""
     due = subsidy(spec, coinbase.height) + fees
     if coinbase.amount != due:
         raise RuleError(Rule.COINBASE_AMOUNT, f"it claims {coinbase.amount} where {due} is due")
 
 
 def _credit(spec: ChainSpec, coinbase: Coinbase, matured: Reward | None) -> Reward | None:
-    """The reward that a block credits; one of nothing touches no account."""
+    """Return the reward that matures in this block, or None if there is none or its amount is 0."""
     reward = reward_of(coinbase) if spec.maturity == 0 else matured
     return reward if reward is not None and reward.amount else None
 
 
 def decode_undo(data: bytes) -> Undo:
-    """The undo record in `data`; DecodeError if it is damaged."""
+    """Decode an undo record. Raises DecodeError if it is corrupt."""
     return tuple(decode_rows(rows_of_undo(data)))
 
 
 def rows_of_undo(data: bytes) -> bytes:
-    """The accounts of an undo record, as rows; DecodeError if it is damaged."""
+    """Return the packed account rows of an undo record. Raises DecodeError if it is corrupt."""
     reader = Reader(data)
     count = reader.compact_size()
     if count * ROW.size != reader.remaining:

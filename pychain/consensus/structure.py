@@ -1,4 +1,4 @@
-"""Level 1, structure: the bytes decode and sizes are within limits. Needs only the spec's limits."""
+"""Validation level 1 (structure): the bytes must decode, and sizes must be within the spec's limits."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ SHARED_RULES = {
 }
 """The rule that a transfer from a shared account breaks, by its fault."""
 _OF_SHARED = (Rule.TX_CONDITION, Rule.TX_WITNESS, Rule.TX_PREIMAGE)
-"""Those that no other transfer can break."""
+"""The rules that only a shared-account transfer can violate."""
 _MARKS = range(MAX_EXTRA_BYTES + 1, MAX_MARK_BYTES + 1)
-"""Lengths of a coinbase's extra."""
+"""The lengths of a coinbase's extra that are reserved for upgrade marks."""
 
 
 def claimed_height(raw: bytes) -> int:
@@ -56,8 +56,12 @@ def check_length(rules: HeightRules, raw: bytes) -> None:
 
 
 def parse_block(spec: ChainSpec, raw: bytes, height: int | None = None) -> Block:
-    """The block in `raw`, by the rules of its height (by default `claimed_height`). The length is checked before the
-    rest is decoded, the sizes of its parts later by `check_sizes`."""
+    """Check a raw block's length and decode it. Raises RuleError.
+
+    height: selects the size limit. The default is the height in the coinbase.
+
+    The sizes of memos and of the coinbase's extra are checked later, after the merkle root.
+    """
     check_length(rules_at(spec, claimed_height(raw) if height is None else height), raw)
     try:
         return decode_block(raw)
@@ -66,10 +70,11 @@ def parse_block(spec: ChainSpec, raw: bytes, height: int | None = None) -> Block
 
 
 def later_rule(rules: HeightRules, block: Block) -> str | None:
-    """The sign that a block follows rules of a later version than those of its height; None if there is none.
+    """Return the reason why a block needs a newer version (an unknown transaction type or upgrade mark), or None.
 
-    No other rule about its contents applies to such a block, as later versions may have changed any of them.
+    No other rule about its contents applies to such a block, because a newer version may have changed any of them.
     """
+    # Deleting the allowed types leaves the unknown ones.
     later = block.types.translate(None, rules.transaction_types)
     if later:
         return f"a transaction has type {later[0]}"
@@ -80,15 +85,20 @@ def later_rule(rules: HeightRules, block: Block) -> str | None:
 
 
 def check_mark(spec: ChainSpec, coinbase: Coinbase, height: int) -> None:
-    """Check that the first block under new rules says so: one that does not is of miners who have not followed."""
+    """Raise RuleError if an upgrade activates at this height and the coinbase lacks its mark.
+
+    Such a block comes from a miner who has not upgraded.
+    """
     mark = spec.upgrades.required_marks.get(height)
     if mark and (len(coinbase.extra) not in _MARKS or not coinbase.extra.startswith(mark)):
         raise RuleError(Rule.UPGRADE_MARK, "the rules change at this block, and its coinbase does not mark it")
 
 
 def check_rules_of_height(spec: ChainSpec, block: Block, height: int) -> None:
-    """Check the rules of levels 1 and 2 that `[upgrades]` can change. A stored block may have passed these levels under
-    an earlier spec."""
+    """Check the rules of levels 1 and 2 that `[upgrades]` can change. Raises RuleError.
+
+    This is needed for stored blocks, which may have been validated under an earlier version of the spec.
+    """
     rules = rules_at(spec, height)
     check_length(rules, block.raw)
     later = later_rule(rules, block)
@@ -99,7 +109,10 @@ def check_rules_of_height(spec: ChainSpec, block: Block, height: int) -> None:
 
 
 def parse_transaction(raw: bytes, txid: bytes | None = None) -> Transaction:
-    """The transaction that is exactly `raw`, its sizes checked; `txid` is its id if already known."""
+    """Decode one transaction and check its sizes. Raises RuleError if it is malformed or has trailing bytes.
+
+    txid: the transaction's id if already known, which saves hashing it.
+    """
     try:
         transaction = decode_transaction(raw, txid)
     except LaterTypeError as error:
@@ -113,7 +126,10 @@ def parse_transaction(raw: bytes, txid: bytes | None = None) -> Transaction:
 
 
 def parse_transfer(raw: bytes, txid: bytes | None = None) -> Transfer:
-    """As `parse_transaction`, for a transaction outside a block, which must not be a coinbase."""
+    """Decode a standalone transfer and check its sizes. Raises RuleError if it is malformed or is a coinbase.
+
+    txid: the transfer's id if already known, which saves hashing it. The signature is not verified.
+    """
     if txid is not None and (usual := usual_transfer(raw, txid)) is not None:
         return usual
     transaction = parse_transaction(raw, txid)
@@ -123,7 +139,10 @@ def parse_transfer(raw: bytes, txid: bytes | None = None) -> Transfer:
 
 
 def known_at(spec: ChainSpec, height: int, read: Transfer | RuleError) -> Transfer | RuleError:
-    """The result of `parse_transfer`, unless it is from a shared account and a block at that height has none."""
+    """Reject a shared-account transfer if shared accounts are not active at `height`.
+
+    read: a decoded transfer or its error. It is returned unchanged, or replaced by a `needs-newer-version` error.
+    """
     is_shared = read.rule in _OF_SHARED if isinstance(read, RuleError) else isinstance(read, SharedTransfer)
     if not is_shared or SHARED_TYPE in rules_at(spec, height).transaction_types:
         return read
@@ -133,8 +152,10 @@ def known_at(spec: ChainSpec, height: int, read: Transfer | RuleError) -> Transf
 
 
 def check_sizes(transaction: Transaction) -> None:
-    """Check the sizes of the variable parts. In a block this comes after the merkle root: only a body with the right
-    root can make the block invalid."""
+    """Raise RuleError if a coinbase's extra or a transfer's memo has an invalid length.
+
+    In a block, call this after checking the merkle root, because only the real body can make the block invalid.
+    """
     if isinstance(transaction, Coinbase):
         if not MIN_EXTRA_BYTES <= len(transaction.extra) <= MAX_MARK_BYTES:
             raise RuleError(Rule.COINBASE_EXTRA_LENGTH, f"{len(transaction.extra)} bytes of extra")

@@ -1,4 +1,4 @@
-"""Subsidy: how much a block may create, and the supply at any height. Amounts in base units."""
+"""The block subsidy and the coin supply at any height, in base units."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pychain.chain.spec import ChainSpec
 
 MAX_HALVINGS = 64
 MAX_SUPPLY = 2**63 - 1
-"""The limit of allocations and all subsidies: no balance can overflow, and any amount fits a signed 64-bit integer."""
+"""The limit on allocations plus all subsidies. It keeps every balance and amount within a signed 64-bit integer."""
 
 
 def subsidy(spec: ChainSpec, height: int) -> int:
@@ -18,7 +18,7 @@ def subsidy(spec: ChainSpec, height: int) -> int:
 
 
 def issued(spec: ChainSpec, height: int) -> int:
-    """The supply once block `height` has been mined, immature rewards included."""
+    """Return the supply after block `height`: the allocations plus all subsidies, including immature ones."""
     total = sum(amount for _, amount in spec.allocations)
     if spec.halving_interval == 0:
         return total

@@ -1,6 +1,7 @@
-"""The rules of one height: each block is judged, and made, by those of its own.
+"""Looks up the rules of a height. Each block is mined and validated under the rules of its own height.
 
-They stand beside the chain spec, which never changes: with another genesis, every signature would be invalid.
+Upgrades are separate from the committed part of the chain spec, because changing that part would change the genesis
+hash and invalidate every signature.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from pychain.chain.upgrades import HeightRules as HeightRules
 
 
 def rules_at(spec: ChainSpec, height: int) -> HeightRules:
-    """The rules for the block at a height."""
+    """Return the rules that apply to the block at a height, after all upgrades up to that height."""
     for since, rules in spec.rules:
         if since <= height:
             return rules

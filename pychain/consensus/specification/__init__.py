@@ -1,13 +1,22 @@
-"""The specification: docs/consensus.md as a slow and readable program.
+"""The executable specification: docs/consensus.md as a slow, readable program.
 
-It judges the consensus tests, the cases for other implementations and every block of a simulation, so it imports only
-the standard library. It is not fast: a chain computes its state from genesis whenever it is read, and a signature is
-checked with Python's integers. The order of reading:
+It is the oracle for the consensus tests, the conformance cases and every simulated block. To stay independent of the
+node, it imports only the standard library. It recomputes the state from genesis on every read, and verifies signatures
+with Python integers.
 
-`rules` the rules and what a violation proves; `encoding` layouts, integers and counts; `hashing` hashes and the merkle
-tree; `signatures` Ed25519 under ZIP-215; `network` the parameters of a network, and its genesis; `headers` targets,
-work and proof of work; `retarget` the next bits; `branch` a header on its parent; `transactions`; `blocks` levels 1 and
-2; `state` the state transition; `chain` fork choice.
+Read the modules in this order:
 
-A chain takes raw bytes and answers with rule codes, so any implementation can be compared with it.
+- `rules`: the error codes, and what a violation proves
+- `encoding`: byte layouts, integers and counts
+- `hashing`: hashes and the merkle tree
+- `signatures`: Ed25519 under ZIP-215
+- `network`: a network's parameters and genesis block
+- `headers`: targets, work and proof of work
+- `retarget`: difficulty adjustment
+- `branch`: checks of a header against its ancestors
+- `transactions` and `blocks`: validation levels 1 and 2
+- `state`: the state transition
+- `chain`: fork choice
+
+A `Chain` accepts raw bytes and returns error codes, so any implementation can be compared with it.
 """

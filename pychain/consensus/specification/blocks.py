@@ -49,7 +49,7 @@ class Block:
 
 
 def decode_header(raw: bytes) -> Header:
-    """The header that a block begins with, whatever follows."""
+    """Decode the header at the start of a raw block, ignoring the rest."""
     try:
         return read_header(Reader(raw))
     except EncodingError:
@@ -57,7 +57,7 @@ def decode_header(raw: bytes) -> Header:
 
 
 def decode_block(network: Network, raw: bytes, height: int) -> Block:
-    """The block that is exactly `raw`."""
+    """Decode a raw block. Raises BrokenRuleError if it is malformed or exceeds the size limit of its height."""
     require(len(raw) <= network.rules_at(height).max_block_bytes, "bad-blk-length")
     reader = Reader(raw)
     try:
@@ -73,10 +73,10 @@ def decode_block(network: Network, raw: bytes, height: int) -> Block:
 
 
 def judge_block(network: Network, raw: bytes, height: int, check_signature: SignatureCheck = check_signature) -> Block:
-    """The block in these bytes, valid at levels 1 and 2. Its height is known from its header.
+    """Decode a block and run all checks of levels 1 and 2. Returns the block, or raises BrokenRuleError.
 
-    Only the true body, with the right root and not mutated, can make a block invalid. So the rules about header and
-    body come first, and those about the block, including the sizes of its transactions, come after.
+    Only the real body (matching merkle root, not mutated) can make a block invalid. So the header and body checks come
+    first, and all others, including the sizes of transactions, come after them.
     """
     block = decode_block(network, raw, height)
     check_proof_of_work(network, block.header)
@@ -105,7 +105,10 @@ def check_body(block: Block) -> None:
 
 
 def check_version(network: Network, block: Block, height: int) -> None:
-    """Check that the block follows only rules that are known here. Later versions may change all that come after."""
+    """Raise BrokenRuleError if the block has an unknown upgrade mark or transaction type.
+
+    A newer version may change any rule that is checked after this one.
+    """
     first = block.transactions[0]
     is_strange = isinstance(first, Coinbase) and first.marks_new_rules and not is_marked(network, first, height)
     types = network.rules_at(height).transaction_types
@@ -114,12 +117,13 @@ def check_version(network: Network, block: Block, height: int) -> None:
 
 
 def is_marked(network: Network, coinbase: Coinbase, height: int) -> bool:
-    """Whether a coinbase has the mark of the upgrade at its height."""
+    """Return True if the coinbase carries the mark of the upgrade at this height."""
     mark = network.rules_at(height).mark
     return bool(mark) and coinbase.marks_new_rules and coinbase.extra.startswith(mark)
 
 
 def check_coinbase_place(block: Block) -> None:
+    """Check that the first transaction is a coinbase, and that no other is."""
     first, *others = block.transactions
     require(isinstance(first, Coinbase), "bad-cb-missing")
     require(not any(isinstance(other, Coinbase) for other in others), "bad-cb-multiple")

@@ -1,4 +1,4 @@
-"""A header on its parent: the bits and the time that it must have on its branch."""
+"""Contextual checks against a block's ancestors: difficulty bits, timestamps and timelocks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def check_header_on(network: Network, branch: Branch, header: Header) -> None:
 
 
 def check_time_on(network: Network, branch: Branch, header: Header) -> None:
-    """The part of it that is about time."""
+    """Check the header's timestamp against the median time past, the retarget rule and the network's start time."""
     require(header.time > median_time(branch), "time-too-old")
     require(header.time >= least_time(network, branch), "time-too-old")
     if len(branch) == 1:
@@ -33,7 +33,7 @@ def check_time_on(network: Network, branch: Branch, header: Header) -> None:
 
 
 def check_locks(branch: Branch, block: Block) -> None:
-    """Check that the locks of all shared accounts that pay in the block have opened."""
+    """Check that the timelock of every shared-account transfer has expired for a block on top of `branch`."""
     for transfer in block.transfers:
         if isinstance(transfer, SharedTransfer):
             now = (0, len(branch), median_time(branch))[transfer.way.lock]

@@ -1,7 +1,7 @@
-"""The chain: all known blocks, their failures, and the branch that is followed.
+"""The block tree and fork choice: all known blocks, which of them are invalid, and the active tip.
 
-The bodies of competing branches are checked alone (levels 1 and 2) when they arrive, and on the state of their parents
-when they could become the tip. Early blocks are kept without bound.
+A block gets the checks of levels 1 and 2 when it arrives. It is applied to its parent's state only when it could become
+the tip. Blocks that arrive too early are kept without limit.
 """
 
 from __future__ import annotations
@@ -22,10 +22,12 @@ NEWER = "needs-newer-version"
 
 @dataclass
 class Node:
-    """A header that is valid on its parent, and the status of its block.
+    """An entry of the block tree: a header that passed its contextual checks, and the status of its block.
 
-    work: of the branch up to here. block: set once its body is known and valid at levels 1 and 2. arrival: the order in
-    which blocks were first seen, each with all ancestors. failure: why the block itself is invalid, or None.
+    work: the cumulative work up to this block.
+    block: set once the body has passed levels 1 and 2.
+    arrival: the order in which blocks became available together with all their ancestors. It breaks ties.
+    failure: why this block itself is invalid, or None.
     """
 
     header: Header
@@ -36,7 +38,7 @@ class Node:
     failure: str | None = None
 
     def branch(self) -> list[Node]:
-        """From genesis to here."""
+        """Return the entries from genesis to this one."""
         nodes = [self]
         while (parent := nodes[-1].parent) is not None:
             nodes.append(parent)
@@ -44,27 +46,27 @@ class Node:
 
     @property
     def is_invalid(self) -> bool:
-        """A block on an invalid block is invalid; an invalid block says nothing about its ancestors."""
+        """Whether this block or one of its ancestors has failed validation."""
         return any(node.failure for node in self.branch())
 
     @property
     def needs_newer(self) -> bool:
-        """Whether it is invalid for this version alone."""
+        """Whether the only failures on this branch are due to rules of a newer version."""
         return {node.failure for node in self.branch() if node.failure} == {NEWER}
 
     @property
     def refusal(self) -> str | None:
-        """The code for this block where it is invalid."""
+        """The error code with which this block is rejected, or None if it is not known to be invalid."""
         return NEWER if self.needs_newer else self.failure or ("bad-prevblk" if self.is_invalid else None)
 
     @property
     def may_lead(self) -> bool:
-        """Whether this may become the tip."""
+        """Whether this block can become the tip: it and all its ancestors have arrived, and none is invalid."""
         return self.arrival is not None and not self.is_invalid
 
 
 class Chain:
-    """A chain made from a network's TOML and a clock; its answers are rule codes, None if no rule is broken."""
+    """A reference chain for the network in a TOML text. The submit methods return an error code, or None on success."""
 
     def __init__(self, network_toml: str, clock: int) -> None:
         self.network: Network = read_network(network_toml)
@@ -74,12 +76,12 @@ class Chain:
         self.nodes = {genesis.hash: self.tip}
         self.arrivals = 0
         self.waiting: list[bytes] = []
-        """Raw blocks that were too early, in the order in which they came."""
+        """Raw blocks with an unknown parent or a future timestamp, in order of arrival."""
 
     # --- inputs
 
     def submit(self, raw: bytes) -> str | None:
-        """Take a raw block, and choose the tip again."""
+        """Process a raw block and update the tip. Returns the code of the violated rule, or None."""
         try:
             node = self._admit(raw)
         except BrokenRuleError as broken:
@@ -93,7 +95,7 @@ class Chain:
         return code
 
     def submit_transaction(self, raw: bytes) -> str | None:
-        """Check a transaction outside a block."""
+        """Check a standalone transaction without the state. Returns the code of the violated rule, or None."""
         try:
             judge_transfer(self.network, raw, height=len(self.tip.branch()))
         except BrokenRuleError as broken:
@@ -101,11 +103,12 @@ class Chain:
         return None
 
     def set_clock(self, clock: int) -> None:
+        """Set the current time, and retry the blocks that arrived too early."""
         self.clock = clock
         self._try_waiting()
 
     def invalidate(self, block_hash: bytes) -> None:
-        """The operator declares a block invalid."""
+        """Mark a block as invalid on the operator's request, and update the tip."""
         self.nodes[block_hash].failure = OPERATOR
         self._choose_tip()
 
@@ -124,10 +127,10 @@ class Chain:
     # --- the rules
 
     def _admit(self, raw: bytes) -> Node:
-        """The block's node, a new one if its header was not known.
+        """Validate a raw block at levels 1 and 2, and return its tree entry, which is created if the header is new.
 
-        The header is checked first, alone and on its parent: that is cheap, while making one takes work. A failure of
-        the block is stored, but not if the bytes are not the block's body.
+        The header is checked first, because it is cheap to check and expensive to forge. Raises BrokenRuleError. A
+        failure is recorded in the entry only if the bytes are the block's real body.
         """
         header = decode_header(raw)
         check_proof_of_work(self.network, header)
@@ -144,7 +147,7 @@ class Chain:
         return node
 
     def _place(self, header: Header) -> Node:
-        """A new node for a header that is valid on its parent."""
+        """Check a new header against its parent and the clock, and add it to the tree. Raises BrokenRuleError."""
         parent = self.nodes.get(header.prev_hash)
         if parent is None:
             raise BrokenRuleError("prev-blk-not-found")
@@ -153,7 +156,7 @@ class Chain:
         try:
             check_header_on(self.network, [node.header for node in parent.branch()], header)
         except BrokenRuleError:
-            if parent.is_invalid:  # by rules that may have changed
+            if parent.is_invalid:  # the parent needs a newer version, which may have other header rules too
                 raise BrokenRuleError(NEWER) from None
             raise
         check_not_too_new(self.network, header, self.clock)
@@ -162,13 +165,14 @@ class Chain:
         return node
 
     def _count_arrivals(self) -> None:
-        """Number the blocks that have arrived; their headers came in the order of `nodes`, parents first."""
+        """Give an arrival number to each block whose body and ancestors are now all available."""
+        # `nodes` is in insertion order, so parents come before their children and one pass is enough.
         for node in self.nodes.values():
             if node.block and node.parent and node.parent.arrival is not None and node.arrival is None:
                 node.arrival = self.arrivals = self.arrivals + 1
 
     def _choose_tip(self) -> None:
-        """Choose the heaviest valid branch, the first seen of equals. Invalid blocks are found on the way."""
+        """Move the tip to the heaviest valid branch, preferring the first seen. Marks blocks that fail to apply."""
         while True:
             best = max((node for node in self.nodes.values() if node.may_lead), key=self._preference)
             try:
@@ -180,11 +184,13 @@ class Chain:
                 return
 
     def _preference(self, node: Node) -> tuple[int, int]:
+        """Return the fork-choice sort key: greater weight wins, then earlier arrival."""
         assert node.arrival is not None
         weight = {"most-work": node.work, "longest": len(node.branch())}[self.network.fork_choice]
         return weight, -node.arrival
 
     def _state_after(self, last: Node) -> State:
+        """Compute the state after a block by replaying its branch from genesis. Raises InvalidNodeError."""
         state, branch = genesis_state(self.network), last.branch()
         for height, node in enumerate(branch[1:], 1):
             assert node.block is not None
@@ -196,14 +202,14 @@ class Chain:
         return state
 
     def _try_waiting(self) -> None:
-        """Retry waiting blocks until nothing changes: one block may be the parent of others."""
+        """Retry the waiting blocks until nothing changes, because one of them may be the parent of another."""
         before = None
         while self.waiting != before:
             before = self.waiting
             self.waiting = [raw for raw in before if self._is_too_early(raw)]
 
     def _is_too_early(self, raw: bytes) -> bool:
-        """Retry one waiting block; if it is no longer early, it is removed whatever the result."""
+        """Resubmit a waiting block. Returns True if it must keep waiting, and False if it was accepted or rejected."""
         try:
             self._admit(raw)
         except BrokenRuleError as broken:

@@ -1,6 +1,6 @@
-"""The layouts of headers and transactions, all little-endian, and reading bytes by them.
+"""The little-endian byte layouts of headers and transactions, and a reader for them.
 
-Counts are Bitcoin's CompactSize, in its shortest form only.
+Counts use Bitcoin's CompactSize, in its shortest form only.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ TRANSFER = Struct("<32sQ32sQQH")
 SHARED = Struct("<Q32sQQH")
 """After type 2 and the size of the rest: sequence, recipient, amount, fee, size of the memo, which follows."""
 LOCK = Struct("<BIB")
-"""After the keys of a way: kind and value of its lock, and whether there is a hash."""
+"""After the keys of a spending path: the timelock's kind and value, and whether a hash lock follows."""
 LATER = Struct("<H")
 """After any other type: size of the rest."""
 
@@ -28,6 +28,7 @@ COMPACT_SIZES = {0xFD: (2, 0xFD), 0xFE: (4, 2**16), 0xFF: (8, 2**32)}
 
 
 def compact_size(value: int) -> bytes:
+    """Encode a count as the shortest CompactSize."""
     for first, (width, least) in reversed(COMPACT_SIZES.items()):
         if value >= least:
             return bytes((first,)) + value.to_bytes(width, "little")
@@ -50,8 +51,9 @@ class Reader:
         return len(self.data) - self.position
 
     def take(self, size: int) -> bytes:
+        """Consume and return the next `size` bytes. Raises EncodingError if fewer are left."""
         if size > self.left:
-            raise EncodingError(f"{size} bytes wanted, {self.left} left")
+            raise EncodingError(f"{size} bytes expected, {self.left} left")
         self.position += size
         return self.data[self.position - size : self.position]
 
@@ -62,6 +64,7 @@ class Reader:
         return layout.unpack(self.take(layout.size))
 
     def compact_size(self) -> int:
+        """Read a CompactSize. Raises EncodingError if it is not in its shortest form."""
         first = self.unsigned(1)
         if first not in COMPACT_SIZES:
             return first

@@ -12,7 +12,10 @@ def sha256d(data: bytes) -> bytes:
 
 
 def merkle_levels(leaves: Sequence[bytes]) -> list[list[bytes]]:
-    """The tree from the leaves (at least one) to the root. An odd last node is not doubled in the lists themselves."""
+    """Return the levels of the merkle tree, from the leaves (at least one) to the root.
+
+    An odd last node is hashed with itself, but appears only once in the result.
+    """
     levels = [list(leaves)]
     while len(levels[-1]) > 1:
         nodes = levels[-1]
@@ -26,6 +29,6 @@ def merkle_root(leaves: Sequence[bytes]) -> bytes:
 
 
 def is_mutated(leaves: Sequence[bytes]) -> bool:
-    """CVE-2012-2459: at some level two equal nodes form a pair, neither of them the copy that fills an odd level."""
+    """Return True if two siblings in the merkle tree are equal (CVE-2012-2459), not counting odd-level padding."""
     levels = merkle_levels(leaves)
     return any(nodes[i] == nodes[i + 1] for nodes in levels for i in range(0, len(nodes) - 1, 2))

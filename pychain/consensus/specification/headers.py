@@ -33,7 +33,7 @@ def read_header(reader: Reader) -> Header:
 
 
 def target_of(bits: int) -> int:
-    """digits * 256^(size - 3), rounded down; not negative, not zero, not over 256 bits."""
+    """Decode compact bits to a target. Raises BrokenRuleError if it is negative, zero or wider than 256 bits."""
     size, digits = bits >> 24, bits & DIGITS
     target = digits << 8 * size >> 8 * 3
     if bits & SIGN or not 0 < target < 2**256:
@@ -42,7 +42,7 @@ def target_of(bits: int) -> int:
 
 
 def bits_of(target: int) -> int:
-    """The canonical encoding: the size in bytes, and the leading three bytes."""
+    """Encode a target as canonical compact bits: its size in bytes, then its three leading bytes."""
     size = (target.bit_length() + 7) // 8
     digits = target << 8 * 3 >> 8 * size
     if digits & SIGN:  # the leading bit would be read as a sign
@@ -51,7 +51,7 @@ def bits_of(target: int) -> int:
 
 
 def work_of(bits: int) -> int:
-    """The mean number of hashes needed to find one that is at most the target."""
+    """Return the expected number of hashes needed to meet the target that `bits` encode."""
     return 2**256 // (target_of(bits) + 1)
 
 

@@ -1,6 +1,6 @@
-"""A network: the committed fields of its TOML file, the text that genesis commits to, and genesis itself.
+"""A network's consensus parameters, the canonical text that genesis commits to, and the genesis block.
 
-The file is taken to be one that docs/consensus.md allows.
+The TOML file is assumed to be valid according to docs/consensus.md.
 """
 
 from __future__ import annotations
@@ -18,8 +18,11 @@ BECH32_SYMBOLS = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 
 
 class HeightRules(NamedTuple):
-    """The rules of one height. Transactions of other types than these belong to later versions. mark: the beginning of
-    the coinbase's extra where rules change, else nothing."""
+    """The rules that apply at one height.
+
+    transaction_types: the allowed types. Any other type needs a newer version.
+    mark: the prefix of the coinbase's extra at an activation height, otherwise empty.
+    """
 
     max_block_bytes: int
     transaction_types: tuple[int, ...]
@@ -29,7 +32,7 @@ class HeightRules(NamedTuple):
 
 @dataclass(frozen=True)
 class Network:
-    """Times in seconds, amounts in base units, sizes in bytes."""
+    """A network's consensus parameters. Times are in seconds, amounts in base units and sizes in bytes."""
 
     hrp: str
     spacing_s: int
@@ -51,8 +54,10 @@ class Network:
     allocations: tuple[tuple[bytes, int], ...]
     """(public key, amount), credited at height 0."""
     upgrades: tuple[dict[str, Any], ...] = ()
-    """Those of the file, the lowest first, with all defaults; of one height the block size first. The file's
-    `shared_accounts_mark = N` is two entries: shared accounts at block 1, and again at block N."""
+    """The upgrades by ascending height, with defaults filled in. At equal heights the block size comes first.
+
+    `shared_accounts_mark = N` becomes two entries, which activate shared accounts at block 1 and again at block N.
+    """
 
     def rules_at(self, height: int) -> HeightRules:
         """The rules for the block at a height."""
@@ -69,7 +74,7 @@ class Network:
         )
 
     def needs_mark(self, height: int) -> bool:
-        """Whether the block at a height is invalid without its mark, which it is wherever a rule changes."""
+        """Return True if a rule changes at this height, so that the block is invalid without the upgrade mark."""
         here = [upgrade for upgrade in self.upgrades if upgrade["height"] == height]
         has_shared = 2 in self.rules_at(height - 1).transaction_types
         return height > 1 and any("shared_accounts" not in upgrade or not has_shared for upgrade in here)
@@ -107,7 +112,7 @@ class Network:
 
     @cached_property
     def genesis_hash(self) -> bytes:
-        """The name of the chain."""
+        """The hash of the genesis block, which identifies the chain."""
         return sha256d(self.genesis[:80])
 
 
@@ -116,7 +121,7 @@ def _json(value: Any) -> bytes:
 
 
 def _read_upgrades(file: dict[str, Any]) -> tuple[dict[str, Any], ...]:
-    """Each rule that changes has a table, or a list of them."""
+    """Return the `[upgrades]` table of a parsed spec file as one entry per change, sorted by height."""
     found = []
     for name in ("max_block_bytes", "retarget"):
         given = file.get("upgrades", {}).get(name, [])
@@ -137,15 +142,16 @@ def _read_upgrades(file: dict[str, Any]) -> tuple[dict[str, Any], ...]:
 
 
 def _account(allocation: dict[str, Any]) -> bytes:
-    """An allocation names its account in hex or by its address, whose 52 symbols of 5 bits come before the checksum."""
+    """Return the 32-byte account of an allocation, which gives either a hex `key` or a bech32m `address`."""
     if "key" in allocation:
         return bytes.fromhex(allocation["key"])
+    # An address ends in 52 data symbols of 5 bits, followed by 6 checksum symbols.
     bits = "".join(f"{BECH32_SYMBOLS.index(symbol):05b}" for symbol in allocation["address"].lower()[-58:-6])
     return int(bits[:256], 2).to_bytes(32, "big")
 
 
 def read_network(toml: str) -> Network:
-    """The network in a chain spec file."""
+    """Parse the text of a chain spec file."""
     file: dict[str, Any] = tomllib.loads(toml)
     genesis = file["genesis"]
     return Network(

@@ -13,7 +13,7 @@ Branch = Sequence[Header]
 
 
 def next_bits(network: Network, branch: Branch) -> int:
-    """Block 1 has the bits of genesis under every rule."""
+    """Return the bits that the next header on `branch` must have. Block 1 has the bits of genesis under every rule."""
     network, branch = seen_by_rule(network, branch)
     if len(branch) == 1:
         return network.genesis_bits
@@ -21,8 +21,11 @@ def next_bits(network: Network, branch: Branch) -> int:
 
 
 def seen_by_rule(network: Network, branch: Branch) -> tuple[Network, Branch]:
-    """The network and the branch as the rule for the next header sees them. To one that took over, the block before is
-    genesis, with its bits or others."""
+    """Return the network and the branch as the active retarget rule sees them.
+
+    A rule that an upgrade activated sees the block before its activation as genesis. It starts from that block's bits,
+    unless the upgrade sets other bits.
+    """
     changes = [each for each in network.upgrades if "retarget" in each and each["height"] <= len(branch)]
     if not changes:
         return network, branch
@@ -39,7 +42,7 @@ def seen_by_rule(network: Network, branch: Branch) -> tuple[Network, Branch]:
 
 
 def encode_within_limit(network: Network, target: int) -> int:
-    """The bits of a computed target, clamped to 1 to pow_limit."""
+    """Clamp a target to the range 1 to `pow_limit`, and return it as compact bits."""
     return bits_of(clamp(target, 1, network.pow_limit))
 
 
@@ -52,7 +55,7 @@ def fixed(network: Network, branch: Branch) -> int:
 
 
 def asert(network: Network, branch: Branch) -> int:
-    """aserti3-2d: the target doubles with each half-life that the chain lags behind its schedule, seen from block 1."""
+    """Return the next bits under aserti3-2d: the target doubles for each half-life of lag since block 1."""
     parent, anchor = branch[-1], branch[1]
     time_delta = parent.time - (anchor.time - network.spacing_s)
     height_delta = len(branch) - 2
@@ -73,7 +76,7 @@ def cut_division(dividend: int, divisor: int) -> int:
 
 
 def bitcoin(network: Network, branch: Branch) -> int:
-    """The time of each window, which lacks one interval, scales the target by a factor of at most four."""
+    """Return the next bits under Bitcoin's rule: each window's duration scales the target by at most a factor of 4."""
     window = network.retarget_params.get("window", 2016)
     parent = branch[-1]
     if len(branch) % window != 0:
@@ -84,7 +87,7 @@ def bitcoin(network: Network, branch: Branch) -> int:
 
 
 def lwma(network: Network, branch: Branch) -> int:
-    """The mean target of the last N blocks, scaled by their solve times; later ones have more weight."""
+    """Return the next bits under LWMA-1: the window's mean target, scaled by its linearly weighted solve times."""
     window = network.retarget_params.get("window", 60)
     if len(branch) <= window + 1:
         return network.genesis_bits
@@ -98,7 +101,7 @@ def lwma(network: Network, branch: Branch) -> int:
 
 
 def least_time(network: Network, branch: Branch) -> int:
-    """The earliest time that the retarget rule allows for the next header, besides the median."""
+    """Return the earliest timestamp that BIP 54 allows for the next header, or 0 if no limit applies."""
     network, branch = seen_by_rule(network, branch)
     if network.retarget != "bip54":
         return 0

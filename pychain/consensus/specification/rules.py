@@ -6,10 +6,11 @@ from typing import NamedTuple
 
 
 class Rule(NamedTuple):
-    """level: structure needs only the bytes, semantic only the block, contextual the parent and its state.
+    """A rule's validation level, and what its violation proves.
 
-    blame: header or block is permanently invalid; body: these bytes are not the block's body; version: the block is
-    invalid until a later version judges it; nobody: it is too early to tell.
+    level: "structure" needs only the bytes, "semantic" only the block, and "contextual" the parent and its state.
+    blame: "header" or "block" if that object is permanently invalid, "body" if the bytes are not the block's real body,
+        "version" if the block needs a newer version, and "nobody" if validity cannot be decided yet.
     """
 
     level: str
@@ -60,6 +61,6 @@ class BrokenRuleError(Exception):
 
 
 def require(holds: bool, code: str) -> None:
-    """BrokenRuleError with this code unless the rule holds."""
+    """Raise BrokenRuleError with this code unless `holds` is true."""
     if not holds:
         raise BrokenRuleError(code)

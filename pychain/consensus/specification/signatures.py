@@ -23,7 +23,7 @@ NEUTRAL: Point = (0, 1, 1, 0)
 
 
 def add(first: Point, second: Point) -> Point:
-    """The sum of any two points, equal ones too: on this curve one formula works for all."""
+    """Add two curve points. The formula is complete, so it also works for equal points."""
     x1, y1, z1, t1 = first
     x2, y2, z2, t2 = second
     a, b = (y1 - x1) * (y2 - x2) % P, (y1 + x1) * (y2 + x2) % P
@@ -57,16 +57,16 @@ def multiply(scalar: int, point: Point) -> Point:
 
 
 def times_eight(point: Point) -> Point:
-    """The point times the cofactor, which is in the group of order L."""
+    """Multiply a point by the cofactor 8. The result is in the subgroup of order L."""
     for _ in range(3):
         point = add(point, point)
     return point
 
 
 def decompress(encoding: bytes) -> Point | None:
-    """The point encoded by 32 bytes: y in 255 bits, then the sign of x. None if there is none.
+    """Decode a 32-byte point (255 bits of y, then the sign of x). Returns None if it is not on the curve.
 
-    ZIP-215: y is taken modulo p, and a sign with x = 0 is allowed.
+    As ZIP-215 requires, y is reduced modulo p, and the sign bit may be set when x = 0.
     """
     number = int.from_bytes(encoding, "little")
     y, sign = number % 2**255 % P, number >> 255
@@ -92,7 +92,7 @@ BASE = _base()
 
 @lru_cache(maxsize=4096)
 def is_valid(key: bytes, message: bytes, signature: bytes) -> bool:
-    """ZIP-215: S < L, A and R are points, and [8][S]B = [8]R + [8][k]A."""
+    """Verify an Ed25519 signature under ZIP-215: S < L, A and R are curve points, and [8][S]B = [8]R + [8][k]A."""
     s = int.from_bytes(signature[32:], "little")
     a, r = decompress(key), decompress(signature[:32])
     if s >= L or a is None or r is None:

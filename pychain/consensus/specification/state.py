@@ -1,6 +1,6 @@
-"""The state transition: the state after a block from the state after its parent.
+"""The state transition, which computes the state after a block from the state after its parent.
 
-There is no undo: the state of any branch is computed from genesis.
+There is no undo, because the state of every branch is computed from genesis.
 """
 
 from __future__ import annotations
@@ -31,7 +31,11 @@ class Reward(NamedTuple):
 
 
 class State(NamedTuple):
-    """accounts: all that are not (0, 0). rewards: the latest ones, not credited yet, the oldest first."""
+    """The state after the block at `height`.
+
+    accounts: every account whose balance or sequence is not 0.
+    rewards: the immature coinbase rewards, oldest first.
+    """
 
     height: int
     accounts: dict[bytes, Account]
@@ -42,7 +46,7 @@ class State(NamedTuple):
 
 
 def genesis_state(network: Network) -> State:
-    """The allocations. The coinbase of genesis is never credited."""
+    """Return the state at height 0, which holds the allocations. The genesis coinbase is never credited."""
     return State(0, {key: Account(amount, 0) for key, amount in network.allocations if amount}, ())
 
 
@@ -55,7 +59,7 @@ def subsidy(network: Network, height: int) -> int:
 
 
 def apply_block(network: Network, state: State, block: Block) -> State:
-    """The state after a block that is valid at levels 1 and 2; raises if a rule is broken."""
+    """Return the state after a block that has passed levels 1 and 2. Raises BrokenRuleError if it cannot be applied."""
     height = state.height + 1
     require(block.coinbase.height == height, "bad-cb-height")
 
@@ -84,7 +88,7 @@ def _credit(accounts: dict[bytes, Account], key: bytes, amount: int) -> None:
 
 
 def total(state: State) -> int:
-    """All balances, and all rewards that are not credited yet."""
+    """Return the sum of all balances and immature rewards."""
     return sum(account.balance for account in state.accounts.values()) + sum(reward.amount for reward in state.rewards)
 
 

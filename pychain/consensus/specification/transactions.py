@@ -1,4 +1,4 @@
-"""Transactions: a transfer signed by its sender, the coinbase at the head of a block, or one of a later version."""
+"""Transactions: transfers, shared-account (multisig) transfers, coinbases, and types of newer versions."""
 
 from __future__ import annotations
 
@@ -51,7 +51,12 @@ class Transfer(NamedTuple):
 
 
 class Way(NamedTuple):
-    """One way to spend from a shared account. lock: 0 none, 1 until a height, 2 until a time."""
+    """One spending path of a shared account.
+
+    needed: how many of `keys` must sign.
+    lock: 0 for no timelock, 1 if `until` is a height, 2 if it is a time.
+    digest: the SHA-256 of the hash lock, or empty.
+    """
 
     needed: int
     keys: tuple[bytes, ...]
@@ -61,7 +66,7 @@ class Way(NamedTuple):
 
 
 class SharedTransfer(NamedTuple):
-    """A payment from a shared account. body: what is signed; signed: the keys that have, with their signatures."""
+    """A payment from a shared account. `body` is the signed bytes, and `signed` holds (key, signature) pairs."""
 
     raw: bytes
     txid: bytes
@@ -86,6 +91,7 @@ class Coinbase(NamedTuple):
 
     @property
     def marks_new_rules(self) -> bool:
+        """Whether the extra has the length that is reserved for upgrade marks (101 to 132 bytes)."""
         return MAX_EXTRA_BYTES < len(self.extra) <= MAX_MARK_BYTES
 
 
@@ -101,6 +107,7 @@ Transaction = Payment | Coinbase | Later
 
 
 def read_transaction(reader: Reader) -> Transaction:
+    """Read one transaction. Types above 1 are returned undecoded, as `Later`. Raises EncodingError."""
     start = reader.position
     kind = reader.unsigned(1)
     if kind == 0:
@@ -121,7 +128,11 @@ def read_transaction(reader: Reader) -> Transaction:
 
 
 def read_shared(later: Later) -> SharedTransfer:
-    """The payment in a transaction of type 2. Its length is known, so whatever is wrong in it is wrong for good."""
+    """Decode a shared-account transfer (type 2), and check its condition, witness and preimage.
+
+    Raises BrokenRuleError. The transaction's length is already known, so a fault inside it makes the block invalid and
+    is not an encoding error. Signatures are not verified.
+    """
     reader = Reader(later.raw[3:])
     sequence, recipient, amount, fee, size = reader.fields(SHARED)
     require(size <= MAX_MEMO_BYTES, "bad-tx-memo-length")
@@ -149,23 +160,26 @@ def read_shared(later: Later) -> SharedTransfer:
 
 
 def read_condition(reader: Reader) -> list[Way]:
+    """Read a spending condition and return its spending paths. Raises EncodingError."""
     _salt, count = reader.unsigned(1), reader.unsigned(1)
     ways = [read_way(reader) for _ in range(count)]
     if not 1 <= count <= MAX_WAYS or sum(len(way.keys) for way in ways) > MAX_KEYS:
-        raise EncodingError("too many ways or keys, or none")
+        raise EncodingError("a condition needs 1 to 8 spending paths and at most 16 keys")
     return ways
 
 
 def read_way(reader: Reader) -> Way:
+    """Read one spending path. Raises EncodingError."""
     needed, count = reader.unsigned(1), reader.unsigned(1)
     keys = tuple([reader.take(32) for _ in range(count)])
     lock, until, has_digest = reader.fields(LOCK)
     if not 1 <= needed <= len(set(keys)) == count or lock > 2 or has_digest > 1:
-        raise EncodingError("keys that are too few or stand there twice, or an unknown lock")
+        raise EncodingError("a spending path has a bad threshold, a duplicate key or an unknown lock")
     return Way(needed, keys, lock, until, reader.take(32) if has_digest else b"")
 
 
 def check_sizes(transaction: Transfer | Coinbase) -> None:
+    """Check the length of a coinbase's extra or of a transfer's memo."""
     if isinstance(transaction, Coinbase):
         require(MIN_EXTRA_BYTES <= len(transaction.extra) <= MAX_MARK_BYTES, "bad-cb-length")
     else:
@@ -178,7 +192,7 @@ def check_bounds(transfer: Payment) -> None:
 
 
 def signing_message(genesis_hash: bytes, body: bytes) -> bytes:
-    """The bytes that the sender of a transfer signs: its body, for one chain."""
+    """Return the message that a sender signs. The genesis hash in it prevents replay on other chains."""
     return b"pychain/transfer/v1" + genesis_hash + body
 
 
@@ -188,7 +202,7 @@ def shared_signing_message(genesis_hash: bytes, body: bytes) -> bytes:
 
 
 def signatures_of(network: Network, transfer: Payment) -> list[tuple[bytes, bytes, bytes]]:
-    """Key, message and signature of everybody who has signed."""
+    """Return (key, message, signature) for each signature of a transfer."""
     if isinstance(transfer, Transfer):
         return [(transfer.sender, signing_message(network.genesis_hash, transfer.body), transfer.signature)]
     message = shared_signing_message(network.genesis_hash, transfer.body)
@@ -205,7 +219,10 @@ SignatureCheck = Callable[[Network, Payment], None]
 def judge_transfer(
     network: Network, raw: bytes, check_signature: SignatureCheck = check_signature, height: int = 1
 ) -> Payment:
-    """The transfer in these bytes, valid outside a block as far as that needs no state. height: of the next block."""
+    """Decode a standalone transfer and run all checks that need no state. Raises BrokenRuleError.
+
+    height: the height of the next block, which decides the allowed transaction types.
+    """
     reader = Reader(raw)
     try:
         transaction = read_transaction(reader)
@@ -217,7 +234,7 @@ def judge_transfer(
         transaction = read_shared(transaction)
     if not isinstance(transaction, SharedTransfer):
         check_sizes(transaction)
-    if isinstance(transaction, Coinbase):  # it is only valid as the first one of a block
+    if isinstance(transaction, Coinbase):  # a coinbase is valid only as a block's first transaction
         raise BrokenRuleError("bad-cb-multiple")
     check_bounds(transaction)
     check_signature(network, transaction)
