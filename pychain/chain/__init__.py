@@ -1,8 +1,7 @@
-"""Chain: frozen data and their bytes. Specs, headers, blocks, transactions, targets, addresses, genesis; no rules are
-checked here.
+"""Immutable chain data and its serialisation: specs, headers, blocks, transactions, targets and addresses.
 
-Decoders raise only `DecodeError` and never allocate more than they were given. A hash is 32 raw bytes ("internal
-order"); `hash_hex` is what people read.
+This package checks no consensus rules. Decoders raise only `DecodeError`, and never allocate more than the size of
+their input. A hash is 32 raw bytes ("internal order"), and `hash_hex` gives the form that is shown to people.
 """
 
 from __future__ import annotations

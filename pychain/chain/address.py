@@ -1,6 +1,7 @@
-"""Addresses: bech32m (BIP 350) over a network's prefix and the 32 bytes of a public key, no version symbol.
+"""Addresses: a network's prefix and a 32-byte public key in bech32m (BIP 350), without a version symbol.
 
-The errors are for whoever pasted or typed the text: they say which character is wrong, or whose address it is.
+The error messages are meant for the person who typed or pasted the address, so they name the wrong character or
+network.
 """
 
 from __future__ import annotations
@@ -20,42 +21,45 @@ _GENERATOR = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
 _FEEDBACK = tuple(
     reduce(xor, (generator for i, generator in enumerate(_GENERATOR) if top >> i & 1), 0) for top in range(32)
 )
-"""What a step of the checksum adds for each value of its highest symbol."""
+"""The value that a checksum step XORs in, for each value of the checksum's highest symbol."""
 _TOP = {feedback & 31: top for top, feedback in enumerate(_FEEDBACK)}
-"""The way back: that symbol, by the lowest one of what it added."""
+"""The inverse of `_FEEDBACK`: maps the lowest symbol of a feedback value to the highest symbol that caused it."""
 _BECH32M = 0x2BC830A3
 _CHECKSUM_SYMBOLS = 6
 _KEY_SYMBOLS = -(-8 * KEY_BYTES // 5)
 MAX_ADDRESS_CHARACTERS = 90
-"""BIP 173: the checksum's guarantees end there."""
+"""The limit of BIP 173, beyond which the checksum's guarantees no longer hold."""
 PACKAGED_PREFIXES: Mapping[str, str] = MappingProxyType({"pyc": "main", "tpyc": "test", "rpyc": "race", "dpyc": "dev"})
-"""The networks that come with the package, by the prefix of their addresses."""
+"""The name of each built-in network, by its address prefix."""
 
 
 def encode_address(hrp: str, public_key: bytes) -> str:
-    """The address of a 32-byte key under a human-readable prefix."""
+    """Return the bech32m address of a 32-byte public key. `hrp` is the network's address prefix."""
     return bech32m_encode(hrp, _regroup(public_key, 8, 5, pad=True))
 
 
 def decode_address(hrp: str, address: str) -> bytes:
-    """The 32-byte key behind an address of the network with this prefix."""
+    """Return the 32-byte public key in an address. `hrp` is the network's address prefix.
+
+    Raises DecodeError if the address is malformed, mistyped or belongs to another network.
+    """
     start = f"{hrp}1"
     if not address.isascii():
         place, character = next(each for each in enumerate(address, 1) if not each[1].isascii())
         raise DecodeError(f"an address is ASCII, but at position {place} it has {described(character)}")
     if address.split() not in ([address], []):
-        raise DecodeError("the address has a blank or a line break in it")
+        raise DecodeError("the address contains a blank or a line break")
     if not address.lower().startswith(start):
-        raise DecodeError(f"{_foreign(address)}: those of this network begin with '{start}'")
+        raise DecodeError(f"{_foreign(address)}: addresses of this network begin with '{start}'")
     length = len(start) + _KEY_SYMBOLS + _CHECKSUM_SYMBOLS
     if len(address) != length:
-        raise DecodeError(f"the address has {len(address)} characters, those of this network have {length}")
+        raise DecodeError(f"the address has {len(address)} characters, but addresses of this network have {length}")
     _, symbols = bech32m_decode(address)
     return bytes(_regroup(symbols, 5, 8, pad=False))
 
 
 def _foreign(text: str) -> str:
-    """The kind of a text that does not begin like an address of the network."""
+    """Explain what a text without this network's prefix is: a payment link, another network's address, or neither."""
     scheme, colon, _ = text.partition(":")
     if colon and scheme.isalpha():
         return "this is a payment link, not the address in it"
@@ -70,7 +74,10 @@ def _foreign(text: str) -> str:
 
 
 def key_prefix(hrp: str, beginning: str) -> bytes:
-    """The bytes with which all keys begin whose addresses begin with a text; DecodeError if no address can."""
+    """Return the leading key bytes that a partial address determines.
+
+    Raises DecodeError if no address of this network can begin with that text.
+    """
     prefix, separator, data = beginning.lower().partition("1")
     if prefix != hrp or not separator or any(character not in _VALUES for character in data):
         raise DecodeError(f"no address of this network begins with '{beginning}'")
@@ -82,14 +89,14 @@ def key_prefix(hrp: str, beginning: str) -> bytes:
 
 
 def bech32m_encode(hrp: str, symbols: list[int]) -> str:
-    """Prefix, separator, 5-bit symbols and checksum."""
+    """Encode a prefix and 5-bit symbols as a bech32m string with a checksum."""
     checksum = _polymod([*_expand(hrp), *symbols, *[0] * _CHECKSUM_SYMBOLS]) ^ _BECH32M
     tail = [checksum >> 5 * (_CHECKSUM_SYMBOLS - 1 - i) & 31 for i in range(_CHECKSUM_SYMBOLS)]
     return hrp + "1" + "".join(_CHARSET[symbol] for symbol in [*symbols, *tail])
 
 
 def bech32m_decode(text: str) -> tuple[str, list[int]]:
-    """Prefix and 5-bit symbols without checksum; DecodeError if BIP 350 says invalid."""
+    """Decode a bech32m string into its prefix and 5-bit data symbols. Raises DecodeError if it violates BIP 350."""
     if len(text) > MAX_ADDRESS_CHARACTERS:
         raise DecodeError(f"an address has at most {MAX_ADDRESS_CHARACTERS} characters")
     if any(not 33 <= ord(character) <= 126 for character in text):
@@ -112,12 +119,13 @@ def bech32m_decode(text: str) -> tuple[str, list[int]]:
 
 
 def _wrong_place(difference: int, length: int) -> int | None:
-    """The place of the one symbol whose change explains the checksum's difference from a valid one; None if there is
-    none among the last `length`.
+    """Return the index of the single mistyped symbol that explains a checksum error, or None if no single one does.
 
-    An error in the last symbol is the difference itself, and each symbol after an error multiplies it once: so this
-    divides until a single symbol is left. The correct symbol would be known too, but BIP 173 advises against
-    suggesting it.
+    difference: the computed checksum XOR the valid one.
+    length: the number of symbols to consider, counted from the end.
+
+    An error in the last symbol equals the difference, and each later symbol multiplies an error once. So this divides
+    until one symbol is left. That also reveals the correct symbol, but BIP 173 advises against suggesting it.
     """
     for place in reversed(range(length)):
         if difference < 32:
@@ -128,10 +136,12 @@ def _wrong_place(difference: int, length: int) -> int | None:
 
 
 def _expand(hrp: str) -> list[int]:
+    """Expand the prefix into the 5-bit symbols that the checksum covers (BIP 173)."""
     return [*[ord(c) >> 5 for c in hrp], 0, *[ord(c) & 31 for c in hrp]]
 
 
 def _polymod(symbols: list[int]) -> int:
+    """Compute the bech32 checksum polynomial over 5-bit symbols (BIP 173)."""
     check = 1
     for symbol in symbols:
         top = check >> 25
@@ -140,7 +150,11 @@ def _polymod(symbols: list[int]) -> int:
 
 
 def _regroup(values: Iterable[int], width_in: int, width_out: int, *, pad: bool) -> list[int]:
-    """Groups of bits regrouped, most significant first; without padding the rest must be zero."""
+    """Convert `width_in`-bit values to `width_out`-bit values, most significant bit first.
+
+    With `pad`, leftover bits are padded with zeros. Without it, they are dropped, and DecodeError is raised if they are
+    not zero.
+    """
     accumulator = bits = 0
     out = []
     for value in values:

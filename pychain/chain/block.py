@@ -1,7 +1,7 @@
-"""A block: `80 header | CompactSize tx_count (minimal form) | transactions`, Bitcoin's framing.
+"""Blocks, framed as in Bitcoin: `80 header | CompactSize tx_count (minimal form) | transactions`.
 
-The C core reads a block's transactions in bulk: their offsets, their ids, the transfers' fields. Single `Transaction`
-objects are made only on request, which validation and connecting never do.
+The C core reads the offsets, ids and fields of a block's transactions in bulk. `Transaction` objects are created only
+on request, so validating and connecting a block does not create one per transfer.
 """
 
 from __future__ import annotations
@@ -34,25 +34,25 @@ Move = tuple[int, int, int, int, int]
 """The effect of a transfer: sender and recipient as indexes into a block's `accounts`, sequence, amount, fee."""
 
 _MAX_COUNT_BYTES = 9
-"""Of a CompactSize."""
+"""The maximum length of a CompactSize."""
 HEAD_BYTES = HEADER_BYTES + _MAX_COUNT_BYTES + MIN_TRANSACTION_BYTES
-"""Of a block, that surely hold its header and the height that its coinbase names."""
+"""The length of a block prefix that always contains the header and the coinbase's height."""
 
 _FIRST = HEADER_BYTES + 1
-"""Where the first transaction of a block begins that has under 253 of them."""
+"""The offset of the first transaction in a block with fewer than 253 transactions."""
 _ONLY_A_COINBASE = bytes((1, COINBASE_TYPE))
 
 _MOVE = struct.Struct("=IIQQQ")
 
 
 class Columns(NamedTuple):
-    """The transfers of a block as the C core reads them (`native.transfer_rows`), and the keys of their accounts."""
+    """A block's transfers as packed records (`native.transfer_rows`), and the concatenated keys of their accounts."""
 
     transfers: bytes
     keys: bytes
 
     def move(self, number: int) -> Move:
-        """One transfer, from 0."""
+        """Return (sender index, recipient index, sequence, amount, fee) of the transfer with this 0-based number."""
         return _MOVE.unpack_from(self.transfers, number * _MOVE.size)
 
     def parties(self) -> tuple[array[int], array[int]]:
@@ -67,10 +67,11 @@ _COINBASE_ALONE = bytes((COINBASE_TYPE,)), 0
 
 
 class Block:
-    """A header and its decoded transactions; the rules check whether the first is a coinbase.
+    """A decoded block. Create it with `new_block` or `decode_block`. No consensus rule has been checked.
 
-    raw: the whole block. offsets: where in `raw` each transaction begins, and where the last one ends. txids: all
-    transaction ids (32 bytes each), joined: the leaves of the merkle tree.
+    raw: the serialised block.
+    offsets: the start of each transaction in `raw`, followed by the end of the last one.
+    txids: the concatenated 32-byte transaction ids, which are the leaves of the merkle tree.
     """
 
     __slots__ = (
@@ -108,56 +109,65 @@ class Block:
 
     @property
     def transactions(self) -> tuple[Transaction, ...]:
+        """All transactions, decoded on first use and then cached."""
         if self._transactions is None:
             self._transactions = tuple([self.transaction(position) for position in range(self.count)])
         return self._transactions
 
     @property
     def types(self) -> bytes:
-        """The type of each transaction."""
+        """One byte per transaction, holding its type."""
         return (self._types or self._survey())[0]
 
     @property
     def longest_transfer(self) -> int:
-        """The bytes of the longest transfer that is not from a shared account, 0 if there is none."""
+        """The size in bytes of the longest single-key transfer, or 0 if there is none."""
         return (self._types or self._survey())[1]
 
     def _survey(self) -> tuple[bytes, int]:
+        """Compute and cache the transaction types and the size of the longest single-key transfer."""
         self._types = native.transaction_types(self.raw, self.offsets)
         return self._types
 
     @property
     def locks(self) -> tuple[int, int]:
-        """The latest height and time until which a transfer from a shared account is locked. ValueError where one has a
-        fault."""
+        """The greatest height lock and time lock of the block's shared-account transfers, each 0 if there is none.
+
+        Raises ValueError if one of these transfers is malformed.
+        """
         if self._locks is None:
             self._locks = native.shared_locks(self.raw, self.offsets) if SHARED_TYPE in self.types else (0, 0)
         return self._locks
 
     @property
     def is_marked(self) -> bool:
-        """Whether its coinbase marks new rules."""
+        """Whether the coinbase's extra is long enough to be an upgrade mark."""
         return self.coinbase is not None and len(self.coinbase.extra) > MAX_EXTRA_BYTES
 
     @property
     def has_new_rules(self) -> bool:
-        """Whether programs that know no upgrades refuse it: it has a mark, or a shared account pays."""
+        """Whether the block has an upgrade mark or a shared-account transfer, so that versions without upgrades reject
+        it.
+        """
         return self.is_marked or SHARED_TYPE in self.types
 
     def transaction(self, position: int) -> Transaction:
-        """The transaction at a position (0 to count - 1), decoded at each call. Raises `LaterTypeError`."""
+        """Decode the transaction at a position (0 to count - 1).
+
+        Raises DecodeError if it is of an unknown type or malformed.
+        """
         raw = self.raw[self.offsets[position] : self.offsets[position + 1]]
         return build_transaction(raw, self.txids[HASH_BYTES * position : HASH_BYTES * (position + 1)])
 
     def txid_list(self) -> list[bytes]:
-        """The ids one by one."""
+        """Return the transaction ids as a list, in block order."""
         return split_hashes(self.txids)
 
-    # --- effects of the transactions after the first, all of them transfers (ValueError if one is not)
+    # --- effects of the transactions after the coinbase (these raise ValueError if one is not a transfer)
 
     @property
     def columns(self) -> Columns:
-        """`moves` and `accounts` without an object for each, which is all that validation and the store need."""
+        """The data of `moves` and `accounts` in packed form, which is all that validation and the store need."""
         columns = self._columns
         if columns is None:
             columns = self._columns = Columns(*native.transfer_rows(self.raw, self.offsets[1:]))
@@ -165,16 +175,16 @@ class Block:
 
     @property
     def moves(self) -> list[Move]:
-        """The effect of each transfer, in order."""
+        """(sender index, recipient index, sequence, amount, fee) of each transfer. The indexes refer to `accounts`."""
         return self._look()[0]
 
     @property
     def accounts(self) -> list[bytes]:
-        """The accounts that transfers name, each once, in the order of first appearance, senders before recipients."""
+        """The distinct accounts that the transfers touch, in order of first appearance, sender before recipient."""
         return self._look()[1]
 
     def _look(self) -> tuple[list[Move], list[bytes]]:
-        """Any thread may call it; the first call computes it for all."""
+        """Unpack and cache `moves` and `accounts`. Safe to call from any thread."""
         seen = self._moves_and_keys
         if seen is None:
             rows, keys = self.columns
@@ -183,7 +193,7 @@ class Block:
         return seen
 
     def forget_moves(self) -> None:
-        """Drop what can be recomputed: it takes several times the memory of the raw block."""
+        """Drop the cached `moves`, `accounts` and `columns`, which take several times the memory of the raw block."""
         if self.count > 1:
             self._moves_and_keys = self._columns = None
 
@@ -198,7 +208,7 @@ class Block:
 
 
 def new_block(header: Header, transactions: Sequence[Transaction]) -> Block:
-    """The block made of these parts, serialized."""
+    """Serialise a header and transactions into a block. The header's merkle root is neither set nor checked."""
     raws = [transaction.raw for transaction in transactions]
     head = header.raw + compact_size(len(raws))
     offsets = array("I", [len(head)])
@@ -208,14 +218,17 @@ def new_block(header: Header, transactions: Sequence[Transaction]) -> Block:
 
 
 def decode_block(raw: bytes, header: Header | None = None) -> Block:
-    """The block that is exactly `raw`; `header` saves decoding its first part. The count is checked against the bytes
-    left before anything is allocated."""
+    """Decode a serialised block. Raises DecodeError if it is malformed or has trailing bytes.
+
+    header: the block's header, if it is already decoded.
+    """
     if header is None:
         header = decode_header(raw[:HEADER_BYTES])
     if _is_empty(raw):
         return _empty_block(raw, header, native.sha256d(raw[_FIRST:]))
     reader = Reader(raw, HEADER_BYTES)
     count = reader.compact_size()
+    # The count is untrusted, so it is bounded by the input's size before anything is allocated.
     if count > reader.remaining // MIN_TRANSACTION_BYTES:
         raise DecodeError(f"{count} transactions cannot fit in {reader.remaining} bytes")
     offsets = native.transaction_offsets(raw, reader.position, count)
@@ -236,14 +249,17 @@ def transactions_at(raw: bytes, positions: Sequence[int]) -> list[Transaction]:
 
 
 def empty_blocks(raws: Sequence[bytes], headers: Sequence[Header]) -> dict[int, Block]:
-    """Those of some raw blocks that are a header and one coinbase, by their numbers. Long chains are full of them, so
-    they are hashed together."""
+    """Decode only the coinbase-only blocks in `raws`, and return them by their index.
+
+    Long chains have many such blocks, so their coinbases are hashed in one batch.
+    """
     chosen = [at for at, raw in enumerate(raws) if _is_empty(raw)]
     txids = transaction_ids([raws[at][_FIRST:] for at in chosen])
     return {at: _empty_block(raws[at], headers[at], txid) for at, txid in zip(chosen, txids, strict=True)}
 
 
 def _is_empty(raw: bytes) -> bool:
+    """Return True if a raw block consists of exactly a header and one coinbase."""
     has_one = raw.startswith(_ONLY_A_COINBASE, HEADER_BYTES)
     return has_one and _FIRST + MIN_TRANSACTION_BYTES <= len(raw) == coinbase_end(raw, _FIRST)
 
@@ -253,7 +269,7 @@ def _empty_block(raw: bytes, header: Header, txid: bytes) -> Block:
 
 
 def named_height(raw: bytes) -> int:
-    """The height that a block's coinbase names, from the block's first `HEAD_BYTES`. It is not decoded any further."""
+    """Return the height in a raw block's coinbase, without validating the block. `HEAD_BYTES` of it are enough."""
     reader = Reader(raw, HEADER_BYTES)
     reader.compact_size()
     reader.u8()

@@ -1,11 +1,16 @@
-"""Shared accounts: accounts that stand for a condition, such as "2 of 3", or "Alice, or Bob after June".
+"""Shared (multisig) accounts, which are controlled by a spending condition such as "2 of 3" or "Alice, or Bob after
+June".
 
-condition   u8 salt | u8 number of ways (1 to 8) | the ways
-way         u8 k | u8 n | n keys | u8 lock (0 none, 1 height, 2 time) | u32 value | u8 0, or u8 1 and a SHA-256
+A condition has one or more spending paths, which the code calls ways:
 
-The account is sha256d("pychain/condition/v1" | condition). One way is taken: k of its n keys sign, its lock has passed,
-and the 32 bytes behind its hash are shown. The salt has no meaning: wallets choose the least with which the account
-looks like a public key, as older wallets and miners pay only to such.
+    condition   u8 salt | u8 number of ways (1 to 8) | the ways
+    way         u8 k | u8 n | n keys | u8 lock (0 none, 1 height, 2 time) | u32 value | u8 0, or u8 1 and a SHA-256
+
+The account is sha256d("pychain/condition/v1" | condition). A transfer uses one path: k of its n keys must sign, its
+timelock must have expired, and the 32-byte preimage of its hash lock must be revealed.
+
+The salt has no effect on spending. Wallets choose the smallest salt that makes the account look like a public key,
+because older wallets and miners pay only to public keys.
 """
 
 from __future__ import annotations
@@ -46,12 +51,12 @@ __all__ = [
 
 _SALTS = range(256)
 _LENGTH_END = 3
-"""A transaction's length counts what follows it."""
+"""The offset at which the length field ends. The field counts only the bytes after it."""
 _SIGNERS_BYTES = 2
 
 
 class Lock(IntEnum):
-    """The lock of a way: none, until a height, or until a time (the median of the 11 headers before)."""
+    """The kind of a spending path's timelock: none, a block height, or a time (compared with the median time past)."""
 
     NONE = 0
     HEIGHT = 1
@@ -59,23 +64,27 @@ class Lock(IntEnum):
 
 
 class Condition(msgspec.Struct, frozen=True, dict=True):
-    """Whoever meets one of the ways spends."""
+    """The spending condition of a shared (multisig) account. Satisfying any one spending path in `ways` is enough.
+
+    salt: a byte that changes the account without changing who can spend. See `payable_condition`.
+    """
 
     ways: tuple[Way, ...]
     salt: int = 0
 
     @cached_property
     def raw(self) -> bytes:
+        """The serialised condition."""
         return bytes((self.salt, len(self.ways))) + b"".join(map(_encode_way, self.ways))
 
     @cached_property
     def account(self) -> bytes:
-        """The 32 bytes that others pay to."""
+        """The 32-byte account that others pay to, which is a hash of the condition."""
         return account_of(self.raw)
 
     @property
     def keys(self) -> list[bytes]:
-        """Everybody who may have to sign, each once."""
+        """The distinct public keys of all spending paths."""
         return list(dict.fromkeys(key for way in self.ways for key in way.keys))
 
 
@@ -85,7 +94,7 @@ def _encode_way(way: Way) -> bytes:
 
 
 def decode_condition(raw: bytes) -> Condition:
-    """The condition that is exactly `raw`, within the bounds of consensus."""
+    """Decode a serialised condition. Raises DecodeError if it is malformed or exceeds the consensus limits."""
     try:
         ways, _, end = read_ways(raw, 0)
     except (IndexError, struct.error):
@@ -98,8 +107,11 @@ def decode_condition(raw: bytes) -> Condition:
 
 
 def payable_condition(ways: Iterable[Way]) -> Condition:
-    """The condition of these ways to which every wallet can pay. Who means the same gets the same account, so keys and
-    ways are sorted. DecodeError where they are out of bounds."""
+    """Build a condition from spending paths, with a salt that makes its account look like a valid public key.
+
+    Every wallet can pay to such an account. Keys and paths are sorted, so that the same policy always gives the same
+    account. Raises DecodeError if the paths exceed the consensus limits.
+    """
     ordered = tuple(sorted(way._replace(keys=tuple(sorted(way.keys))) for way in ways))
     decode_condition(Condition(ordered).raw)
     candidates = (Condition(ordered, salt) for salt in _SALTS)
@@ -109,7 +121,7 @@ def payable_condition(ways: Iterable[Way]) -> Condition:
 def shared_transfer_body(
     condition: Condition, way: int, sequence: int, recipient: bytes, amount: int, fee: int, memo: bytes
 ) -> bytes:
-    """All bytes of a transfer from a shared account that its signatures cover."""
+    """Serialise the signed part of a shared-account transfer. `way` is the 0-based index of the spending path."""
     assert len(recipient) == KEY_BYTES
     size = shared_transfer_bytes(condition, way) + len(memo)
     head = HEAD.pack(SHARED_TYPE, size - _LENGTH_END, sequence, recipient, amount, fee, len(memo))
@@ -117,27 +129,31 @@ def shared_transfer_body(
 
 
 def shared_transfer_bytes(condition: Condition, way: int) -> int:
-    """The size of a transfer by this way, without its memo."""
+    """Return the size in bytes of a signed transfer without a memo that uses the spending path with index `way`."""
     chosen = condition.ways[way]
     witness = _SIGNERS_BYTES + SIGNATURE_BYTES * chosen.needed + len(chosen.digest)
     return HEAD.size + len(condition.raw) + 1 + witness
 
 
 def signed_way(body: bytes) -> Way:
-    """The way that a `shared_transfer_body` takes. DecodeError where it is none."""
+    """Return the spending path that a `shared_transfer_body` uses. Raises DecodeError if the body is malformed."""
     try:
         ways, _, end = read_ways(body, HEAD.size + HEAD.unpack_from(body)[-1])
         way = ways[body[end]]
     except (ValueError, IndexError, struct.error):
-        raise DecodeError("this is no transfer from a shared account") from None
+        raise DecodeError("this is not a transfer from a shared account") from None
     if end + 1 != len(body):
-        raise DecodeError(f"{len(body) - end - 1} bytes after the way")
+        raise DecodeError(f"{len(body) - end - 1} trailing bytes after the spending path")
     return way
 
 
 def new_shared_transfer(body: bytes, signatures: Mapping[int, bytes], preimage: bytes = b"") -> SharedTransfer:
-    """The transfer made of a `shared_transfer_body` and its signatures, each by the number of its key in the way.
-    DecodeError where that is not what the way needs."""
+    """Assemble a shared-account transfer from its body, its signatures and the preimage of its hash lock, if any.
+
+    signatures: keyed by the index of the signer's key in the spending path. They are not verified.
+
+    Raises DecodeError if the signers or the preimage do not satisfy the path.
+    """
     signers = u16(sum(1 << number for number in signatures))
     ordered = [signature for _, signature in sorted(signatures.items())]
     transfer = decode_transaction(b"".join((body, signers, *ordered, preimage)))

@@ -16,9 +16,9 @@ def split_hashes(joined: bytes) -> list[bytes]:
 
 
 def index_in(joined: bytes, wanted: bytes) -> int:
-    """The number of a hash or key among joined ones; -1 if it is none of them."""
+    """Return the index of a 32-byte hash or key among concatenated ones, or -1 if it is absent."""
     at = joined.find(wanted)
-    while at > 0 and at % HASH_BYTES:  # the end of one and the beginning of the next
+    while at > 0 and at % HASH_BYTES:  # a match that straddles two hashes does not count
         at = joined.find(wanted, at + 1)
     return at // HASH_BYTES
 
@@ -26,7 +26,10 @@ def index_in(joined: bytes, wanted: bytes) -> int:
 def matching(
     hashes: bytes | bytearray, part: bytes, at: int, limit: int, start: int = 0, stop: int | None = None
 ) -> list[int]:
-    """Numbers of up to `limit` of some joined hashes, from `start` to `stop`, that have `part` at the offset `at`."""
+    """Search concatenated hashes, and return the indexes of up to `limit` that contain `part` at byte offset `at`.
+
+    Only the indexes from `start` up to `stop` (exclusive) are searched.
+    """
     found: list[int] = []
     position, end = HASH_BYTES * start, len(hashes) if stop is None else HASH_BYTES * stop
     while len(found) < limit and (position := hashes.find(part, position, end)) >= 0:
@@ -37,12 +40,12 @@ def matching(
 
 
 def hash_hex(block_or_tx_hash: bytes) -> str:
-    """Display order: the 32 bytes reversed, in hex."""
+    """Return a hash as hex in display order, which is byte-reversed as in Bitcoin."""
     return block_or_tx_hash[::-1].hex()
 
 
 def parse_hash_hex(text: str) -> bytes:
-    """The raw hash behind 64 hex digits in display order."""
+    """Convert 64 hex digits in display order to a raw hash. Raises DecodeError for any other text."""
     if len(text) != 2 * HASH_BYTES:
         raise DecodeError(f"a hash has {2 * HASH_BYTES} hex digits, not {len(text)}")
     if any(character not in hexdigits for character in text):  # bytes.fromhex would skip spaces

@@ -1,4 +1,4 @@
-"""The block header: Bitcoin's 80 bytes, so that every SHA-256d miner and years of public test data fit."""
+"""The block header. It has Bitcoin's 80-byte layout, so SHA-256d miners and Bitcoin's test vectors work with it."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ from pychain.chain.hashes import HASH_BYTES, split_hashes
 
 HEADER_BYTES = 80
 PREV_HASH = slice(4, 36)
-"""The place of the parent's hash."""
+"""The position of the parent's hash in a raw header."""
 OWN_BYTES = HEADER_BYTES - HASH_BYTES
-"""A header without the hash of its parent."""
+"""The size of a header without its parent's hash."""
 LAST_TIME = MAX_WALL_S - 2**24
-"""The latest time that a miner gives a block by its clock; then it takes the least that the rules allow. A block's time
-must be above the median of those before, so a few blocks of the last second would end the chain. By least steps the
-median rises by a second in six blocks, so this leaves room for a hundred million."""
+"""The latest timestamp that a miner takes from its clock. After that it uses the earliest valid timestamp.
+
+A timestamp must exceed the median time past, so a few blocks with the maximum timestamp would end the chain. With
+minimal steps the median rises by one second in six blocks, so this margin leaves room for 100 million blocks.
+"""
 _FIELDS = struct.Struct("<i32s32sIII")
 
 
@@ -37,41 +39,41 @@ class Header(msgspec.Struct, frozen=True, gc=False):
 
 
 def new_header(version: int, prev_hash: bytes, merkle_root: bytes, time: int, bits: int, nonce: int) -> Header:
-    """A header from its fields (int32, 32 bytes, 32 bytes, uint32 each)."""
+    """Serialise and hash a header. `version` is an int32, the hashes have 32 bytes, and the other fields are uint32."""
     assert len(prev_hash) == len(merkle_root) == HASH_BYTES  # struct would silently cut or pad other lengths
     raw = _FIELDS.pack(version, prev_hash, merkle_root, time, bits, nonce)
     return Header(raw, native.header_hash(raw), version, prev_hash, merkle_root, time, bits, nonce)
 
 
 def decode_header(raw: bytes) -> Header:
-    """The header in exactly 80 bytes."""
+    """Decode and hash a header. Raises DecodeError unless `raw` has exactly 80 bytes."""
     if len(raw) != HEADER_BYTES:
         raise DecodeError(f"a header has {HEADER_BYTES} bytes, not {len(raw)}")
     return Header(raw, native.header_hash(raw), *_FIELDS.unpack(raw))
 
 
 def own_parts(raws: bytes) -> bytes:
-    """Headers without the hashes of their parents, `OWN_BYTES` each; both back to back."""
+    """Remove the parent hash from each of the concatenated headers, which leaves `OWN_BYTES` per header."""
     return native.record_fields(raws, HEADER_BYTES, (0, PREV_HASH.start), (PREV_HASH.stop, HEADER_BYTES))
 
 
 def parent_hashes(raws: bytes) -> bytes:
-    """The hashes of the parents of headers, both back to back."""
+    """Return the concatenated parent hashes of concatenated headers."""
     return native.record_fields(raws, HEADER_BYTES, (PREV_HASH.start, PREV_HASH.stop))
 
 
 def whole_header(own: bytes | bytearray, prev_hash: bytes) -> bytes:
-    """The 80 bytes of a header, from its own part and the hash of its parent."""
+    """Rebuild an 80-byte header from its parent's hash and its other 48 bytes, `own`."""
     return b"".join((own[: PREV_HASH.start], prev_hash, own[PREV_HASH.start :]))
 
 
 def known_header(raw: bytes, block_hash: bytes) -> Header:
-    """The header in 80 bytes whose hash is already known."""
+    """Decode an 80-byte header whose hash is already known, without hashing it again."""
     return Header(raw, block_hash, *_FIELDS.unpack(raw))
 
 
 def decode_headers(raws: list[bytes]) -> list[Header]:
-    """Many headers, hashed in one call."""
+    """Decode headers and hash them in one batch. Raises DecodeError unless each has 80 bytes."""
     if set(map(len, raws)) - {HEADER_BYTES}:
         raise DecodeError(f"a header has {HEADER_BYTES} bytes")
     if len(raws) < 2:

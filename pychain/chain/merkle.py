@@ -1,4 +1,4 @@
-"""Merkle branches: the root above a block's leftmost leaf, from its siblings alone."""
+"""Computes a merkle root from the coinbase's txid and its merkle branch."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pychain import native
 
 
 def fold_branch(leaf: bytes, branch: Iterable[bytes]) -> bytes:
-    """The merkle root over the leftmost leaf (its 32-byte hash) and its siblings, lowest first."""
+    """Return the merkle root, given the hash of the leftmost leaf and its sibling hashes from the bottom up."""
     node = leaf
     for sibling in branch:
         node = native.sha256d(node + sibling)

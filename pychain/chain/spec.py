@@ -1,8 +1,8 @@
-"""Chain specs: a network is data, a TOML file, not code.
+"""Chain specs: the TOML files that define a network.
 
-Most fields are committed: their canonical text is hashed into the genesis coinbase, so nodes with different rules have
-different genesis hashes. The `[node]` table (ports, seeds, minimum work, dev, plain, libp2p) is advice for nodes
-and is not committed; nor is `[upgrades]`, by which a running chain changes its rules.
+Most fields are committed, which means that their canonical text is hashed into the genesis coinbase. So nodes with
+different rules have different genesis hashes. The name and two tables are not committed: `[node]` holds defaults for
+nodes, such as ports and seeds, and `[upgrades]` schedules the hard forks of a running chain.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ from pychain.chain.upgrades import MAX_UPGRADES, NO_UPGRADES, HeightRules, NewRe
 
 PACKAGED_NETWORKS = ("main", "test", "race", "dev")
 MAX_SPEC_BYTES = 4_000_000
-"""About 30,000 allocations; a larger file is refused before it is parsed."""
+"""The size limit of a spec file, which is enough for about 30,000 allocations."""
 MAX_BLOCK_BYTES_LIMIT = 64_000_000
-"""The largest block size that a spec may have: frames carry whole blocks, and nodes hold several in memory."""
+"""The largest block size that a spec may set. A frame carries a whole block, and nodes hold several in memory."""
 MIN_BLOCK_BYTES_LIMIT = 80 + 3 + COINBASE_BYTES + MAX_EXTRA_BYTES
 """A block with the longest coinbase must fit."""
 _ADDRESS_DATA_CHARACTERS = 1 + 52 + 6
@@ -50,7 +50,7 @@ Hex32 = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{64}\Z")]
 _IN_WORDS = {
     _NAME: "1 to 32 of a-z, 0-9, '_' and '-'",
     _HRP: "1 to 16 of a-z",
-    NAME_PATTERN: "a-z, 0-9, '.', '_' and '-' alone",
+    NAME_PATTERN: "only a-z, 0-9, '.', '_' and '-'",
 }
 
 
@@ -101,7 +101,7 @@ class _NewRetarget(_Rule, kw_only=True):
 
 
 class _Upgrades(_Table):
-    """Each rule changes once, or again and again: then it has a list."""
+    """The `[upgrades]` table. A rule that changes more than once has a list of tables."""
 
     max_block_bytes: _NewBlockSize | list[_NewBlockSize] = []
     retarget: _NewRetarget | list[_NewRetarget] = []
@@ -130,7 +130,19 @@ class _SpecFile(_Table):
 
 @dataclass(frozen=True)
 class ChainSpec:
-    """The rules of one network. Times in seconds, amounts in base units, sizes in bytes."""
+    """The parameters of one network. Get one from `parse_spec` or `packaged_spec`.
+
+    Times are in seconds, amounts in base units and sizes in bytes. The constructor raises ConfigError if values are
+    inconsistent.
+
+    hrp: the address prefix.
+    spacing_s: the target time between blocks.
+    half_life_s: the half-life of the `asert` retarget rule.
+    start_time: the earliest timestamp of block 1.
+    pow_limit: the easiest allowed target.
+    maturity: the number of blocks after which a coinbase reward is credited.
+    max_future_s: how far a block's timestamp may be ahead of a node's clock.
+    """
 
     # committed
     hrp: str
@@ -160,11 +172,11 @@ class ChainSpec:
     min_chain_work: int = 0
     dev: bool = False
     plain: bool = False
-    """Nodes may also speak without encryption."""
+    """Whether nodes also allow unencrypted connections."""
     libp2p: bool = True
     """Nodes also accept libp2p connections."""
     upgrades: Upgrades = NO_UPGRADES
-    """Rules that this chain adopts while it runs."""
+    """The hard forks that are scheduled for this chain."""
 
     def __post_init__(self) -> None:
         if not 0 < self.pow_limit < 2**256:
@@ -179,7 +191,7 @@ class ChainSpec:
             "spacing_s must be at least 1": self.spacing_s < 1,
             "half_life_s must be at least 1": self.half_life_s < 1,
             f"max_future_s {self.max_future_s} is over half_life_s {self.half_life_s}: "
-            "under asert, dating blocks ahead would buy difficulty": self.retarget == "asert"
+            "under asert, miners could lower the difficulty by dating ahead": self.retarget == "asert"
             and self.max_future_s > self.half_life_s,
             "halving_interval 0 needs initial_subsidy 0": self.halving_interval == 0 and self.initial_subsidy > 0,
             f"genesis.allocations name an account twice: {twice and encode_address(self.hrp, twice[0])}": bool(twice),
@@ -214,18 +226,20 @@ class ChainSpec:
 
     @cached_property
     def largest_block_bytes(self) -> int:
-        """The largest block at any height."""
+        """The greatest block size limit at any height, including future upgrades."""
         return max([self.max_block_bytes, *[upgrade.max_block_bytes for upgrade in self.upgrades.all]])
 
     @cached_property
     def rules(self) -> tuple[tuple[int, HeightRules], ...]:
-        """The rules from each height on at which they change, latest first."""
+        """(first height, rules) for each range of heights with the same rules, highest range first."""
         upgrades = self.upgrades
         heights = {0, *[upgrade.height for upgrade in upgrades.all], *upgrades.marks}
+        # A mark applies to one block only, so a new range starts right after it.
         heights |= {height + 1 for height in upgrades.marks}
         return tuple((height, self._rules_at(height)) for height in sorted(heights, reverse=True))
 
     def _rules_at(self, height: int) -> HeightRules:
+        """Compute the rules at a height from the spec and the upgrades that are active there."""
         upgrades = self.upgrades
         sizes = [each.max_block_bytes for each in upgrades.block_sizes if each.height <= height]
         rules = [each.retarget.rule for each in upgrades.retargets if each.retarget and each.height <= height]
@@ -238,8 +252,13 @@ class ChainSpec:
         )
 
     def under(self, new: NewRetarget, bits: int) -> ChainSpec:
-        """The spec for a retarget rule that took over from a block with these bits. For that rule alone: its genesis is
-        another. Raises ConfigError if the rule does not fit."""
+        """Return the spec that a retarget rule sees after an upgrade has activated it.
+
+        bits: the bits of the block before the activation, which become `genesis_bits` unless `new` sets its own.
+
+        Use the result only for that rule, because its genesis hash differs. Raises ConfigError if `new.bits` is
+        invalid.
+        """
         if new.bits:
             _check_bits("upgrades.retarget", new.bits, self.pow_limit)
         return replace(
@@ -253,7 +272,7 @@ class ChainSpec:
 
     @cached_property
     def genesis(self) -> Block:
-        """The first block; its hash names the chain."""
+        """The genesis block, whose hash identifies the chain."""
         return genesis_block(self.canonical(), self.genesis_time, self.genesis_bits)
 
     @cached_property
@@ -262,6 +281,7 @@ class ChainSpec:
 
 
 def _check_bits(table: str, bits: int, pow_limit: int) -> None:
+    """Raise ConfigError unless `bits` canonically encode a target within `pow_limit`. `table` prefixes the message."""
     try:
         target = target_from_bits(bits)
     except DecodeError as error:
@@ -273,7 +293,7 @@ def _check_bits(table: str, bits: int, pow_limit: int) -> None:
 
 
 def parse_spec(text: str) -> ChainSpec:
-    """The spec in a TOML text. ConfigError, one line, if anything is wrong with it."""
+    """Parse the TOML text of a chain spec. Raises ConfigError with a one-line message if it is invalid."""
     if len(text) > MAX_SPEC_BYTES:
         raise ConfigError(f"a chain spec has at most {MAX_SPEC_BYTES} characters")
     try:
@@ -330,7 +350,7 @@ def _allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:
                 raise ConfigError(f"{where}: {error}") from None
         elif entry.key is not UNSET and entry.address is UNSET:
             if not re.fullmatch("[0-9a-f]{64}", entry.key):
-                text = "`key` must be a public key, 64 hex digits in small letters. For an address, write `address`"
+                text = "`key` must be a public key, 64 hex digits in lower case. For an address, write `address`"
                 raise ConfigError(f"{where}: {text}")
             account = bytes.fromhex(entry.key)
         else:
@@ -343,9 +363,9 @@ def _allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:
 
 
 def _upgrades(file: _SpecFile) -> Upgrades:
-    """The table in the order in which its rules change. ConfigError where heights do not rise.
+    """Return the file's upgrades sorted by height. Raises ConfigError if they conflict or are too many.
 
-    Development networks have shared accounts from block 1 on, unless the table says otherwise.
+    Development networks have shared accounts from block 1, unless the file sets another height.
     """
     sizes, retargets, shared = file.upgrades.max_block_bytes, file.upgrades.retarget, file.upgrades.shared_accounts
     mark = file.upgrades.shared_accounts_mark
@@ -378,7 +398,7 @@ def _upgrades(file: _SpecFile) -> Upgrades:
 
 
 def packaged_spec(name: str) -> ChainSpec:
-    """One of the networks that come with the package."""
+    """Return the spec of a built-in network: main, test, race or dev. Raises ConfigError for any other name."""
     if name not in PACKAGED_NETWORKS:
         raise ConfigError(
             f"network '{name}' is unknown; there are {', '.join(PACKAGED_NETWORKS)}, or a file's path"

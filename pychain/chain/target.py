@@ -15,14 +15,15 @@ DIFFICULTY_1_TARGET = 0xFFFF << 208
 _SIGN = 0x0080_0000
 _DIGITS = 0x007F_FFFF
 _REMEMBERED = 1024
-"""Bits whose target and work are cached: a header's are needed several times, and again for each later header in a
-retarget rule's window.
+"""The cache size for targets and work.
+
+A header's bits are decoded several times, and again for each later header in a retarget window.
 """
 
 
 @lru_cache(maxsize=_REMEMBERED)
 def target_from_bits(bits: int) -> int:
-    """The target behind compact `bits`; DecodeError for negative, zero and overflowing encodings."""
+    """Decode compact `bits` to a target. Raises DecodeError if it is negative, zero or wider than 256 bits."""
     size, digits = bits >> 24, bits & _DIGITS
     if digits and bits & _SIGN:
         raise DecodeError(f"bits 0x{bits:08x} encode a negative target")
@@ -35,10 +36,10 @@ def target_from_bits(bits: int) -> int:
 
 
 def bits_from_target(target: int) -> int:
-    """The canonical compact encoding: the target rounded down to its leading 15 to 23 bits."""
+    """Encode a target as canonical compact bits (Bitcoin's nBits). Low digits that do not fit are rounded down."""
     size = (target.bit_length() + 7) // 8
     digits = target << 8 * (3 - size) if size <= 3 else target >> 8 * (size - 3)
-    if digits & _SIGN:  # the digit would read as a sign: one more byte of size
+    if digits & _SIGN:  # the top bit would be read as a sign, so use one more byte
         digits >>= 8
         size += 1
     return size << 24 | digits
@@ -51,5 +52,5 @@ def work_from_target(target: int) -> int:
 
 @lru_cache(maxsize=_REMEMBERED)
 def work_from_bits(bits: int) -> int:
-    """Work of a header whose bits are a valid encoding."""
+    """Return the expected number of hashes needed to meet compact `bits`. Raises DecodeError if they are invalid."""
     return work_from_target(target_from_bits(bits))

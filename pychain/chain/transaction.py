@@ -6,7 +6,7 @@ Coinbase, 46 bytes + extra:
     u8 type=0 | u32 height | 32 recipient | u64 amount | u8 extra_len | extra
 Transfer from a shared account, whose condition names the sender (see `condition`):
     u8 type=2 | u16 length of the rest | u64 sequence | 32 recipient | u64 amount | u64 fee | u16 memo_len | memo
-    | condition | u8 way | u16 signers, a bit for each of its keys | their signatures | 32 preimage, if it has a hash
+    | condition | u8 way | u16 signers, a bit for each key of the way | their signatures | 32 preimage, if it has a hash
 Types of later versions, at least 155 bytes:
     u8 type>2 | u16 length of the rest | rest
 """
@@ -33,19 +33,19 @@ SHARED_TYPE = 2
 KEY_BYTES = 32
 SIGNATURE_BYTES = 64
 TRANSFER_BYTES = 155
-"""A transfer without memo."""
+"""The size of a transfer without a memo."""
 COINBASE_BYTES = 46
-"""A coinbase without extra."""
+"""The size of a coinbase without its extra."""
 
 MIN_EXTRA_BYTES = 32
 MAX_EXTRA_BYTES = 100
-"""With these a coinbase has 78 to 146 bytes: never the 64 of an inner merkle node (CVE-2017-12842)."""
+"""These limits keep a coinbase at 78 bytes or more, so it cannot pass for a 64-byte merkle node (CVE-2017-12842)."""
 MAX_MEMO_BYTES = 512
 MAX_MARK_BYTES = 132
-"""An extra longer than `MAX_EXTRA_BYTES`, up to this, marks the block at which a chain adopts new rules."""
+"""The longest extra with an upgrade mark. Lengths above `MAX_EXTRA_BYTES` are reserved for activation blocks."""
 MIN_TRANSACTION_BYTES = COINBASE_BYTES + MIN_EXTRA_BYTES
 MIN_LATER_BYTES = TRANSFER_BYTES
-"""Of a transaction of a later version: a block has no more transactions than it can have today."""
+"""The minimum size of future transaction types, so that they cannot raise the number of transactions per block."""
 
 _SIGNING_DOMAIN = b"pychain/transfer/v1"
 _HEIGHT_LOCK, _TIME_LOCK = 1, 2
@@ -60,11 +60,11 @@ _MEMO_LENGTH_AT = _TRANSFER_HEAD.size - _MEMO_LENGTH.size
 
 
 class LaterTypeError(DecodeError):
-    """A whole transaction, of a type that only later versions know."""
+    """The transaction is correctly framed, but has a type that only newer versions know."""
 
 
 class FaultySharedError(DecodeError):
-    """A whole transfer from a shared account that can never be valid; `fault` says why."""
+    """A shared-account transfer is correctly framed, but can never be valid. `fault` gives the reason."""
 
     def __init__(self, error: SharedError) -> None:
         super().__init__(str(error))
@@ -103,7 +103,7 @@ class SharedTransfer(Transfer, frozen=True, gc=False):
 
     @property
     def parts(self) -> SharedParts:
-        """Where its parts are in `raw`."""
+        """The offsets of the condition and signatures in `raw`, with the signers and the timelock."""
         return native.read_shared(self.raw)
 
     @property
@@ -120,7 +120,7 @@ class SharedTransfer(Transfer, frozen=True, gc=False):
 
     @property
     def way(self) -> int:
-        """The number of the way that is taken, from 0."""
+        """The 0-based index of the spending path that this transfer uses."""
         return self.raw[self.parts.body - 1]
 
     @property
@@ -131,13 +131,13 @@ class SharedTransfer(Transfer, frozen=True, gc=False):
 
     @property
     def locks(self) -> tuple[int, int]:
-        """The height and the time until which the way is locked; 0 where it is not."""
+        """The spending path's timelock as (height, time). A value is 0 if there is no such lock."""
         parts = self.parts
         return parts.until if parts.lock == _HEIGHT_LOCK else 0, parts.until if parts.lock == _TIME_LOCK else 0
 
     @property
     def preimage(self) -> bytes:
-        """The 32 bytes that open the way's hash; nothing where it has none."""
+        """The 32-byte preimage of the spending path's hash lock, or empty if it has none."""
         parts = self.parts
         return self.raw[parts.signatures + SIGNATURE_BYTES * parts.signers.bit_count() :]
 
@@ -157,30 +157,30 @@ Transaction = Transfer | Coinbase
 
 
 def transfer_body(sender: bytes, sequence: int, recipient: bytes, amount: int, fee: int, memo: bytes) -> bytes:
-    """All bytes of a transfer before its signature."""
+    """Serialise an unsigned transfer. Sign its `signing_message`, and append the signature to complete it."""
     assert len(sender) == len(recipient) == KEY_BYTES  # struct would silently cut or pad other lengths
     return _TRANSFER_HEAD.pack(TRANSFER_TYPE, sender, sequence, recipient, amount, fee, len(memo)) + memo
 
 
 def signing_message(genesis_hash: bytes, body: bytes) -> bytes:
-    """The message that a transfer's signature covers: a domain, the chain, and every byte before the signature."""
+    """Return the message to sign for a `transfer_body`. The genesis hash in it prevents replay on other chains."""
     return _SIGNING_DOMAIN + genesis_hash + body
 
 
 def signed_message(genesis_hash: bytes, transfer: Transfer) -> bytes:
-    """The message that a transfer's signatures cover."""
+    """Return the message that the signatures of a finished transfer cover, for verifying them."""
     if isinstance(transfer, SharedTransfer):
         return shared_signing_message(genesis_hash, transfer.raw[: transfer.parts.body])
     return signing_message(genesis_hash, transfer.raw[:-SIGNATURE_BYTES])
 
 
 def shared_signing_message(genesis_hash: bytes, body: bytes) -> bytes:
-    """`signing_message` for a transfer from a shared account, whose body ends with the number of the way."""
+    """Return the message to sign for a `shared_transfer_body`. It has its own domain prefix."""
     return _SHARED_DOMAIN + genesis_hash + body
 
 
 def signatures_of(transfer: Transfer) -> list[tuple[bytes, bytes]]:
-    """The keys that have signed, and their signatures."""
+    """Return the (public key, signature) pairs of a transfer."""
     if isinstance(transfer, SharedTransfer):
         return signed_parts(transfer.raw, transfer.parts)
     return [(transfer.sender, transfer.signature)]
@@ -196,19 +196,19 @@ def recipient_of(raw: bytes) -> bytes | None:
 
 
 def new_transfer(body: bytes, signature: bytes) -> Transfer:
-    """The transfer made of a `transfer_body` and its signature."""
+    """Join a `transfer_body` and its signature into a transfer. The signature is not verified."""
     return decode_transfer(body + signature)
 
 
 def new_coinbase(height: int, recipient: bytes, amount: int, extra: bytes) -> Coinbase:
-    """A coinbase from its fields (uint32, 32 bytes, uint64, up to 255 bytes)."""
+    """Serialise and hash a coinbase. `recipient` has 32 bytes, and `extra` at most 255."""
     assert len(recipient) == KEY_BYTES
     raw = _COINBASE_HEAD.pack(COINBASE_TYPE, height, recipient, amount, len(extra)) + extra
     return Coinbase(raw, native.sha256d(raw), height, recipient, amount, extra)
 
 
 def transaction_ids(raws: Sequence[bytes]) -> list[bytes]:
-    """The ids of raw transactions, hashed together."""
+    """Return the txids of raw transactions, hashed in one batch."""
     if len(raws) == 1:
         return [native.sha256d(raws[0])]
     offsets = array("I", accumulate(map(len, raws), initial=0))
@@ -216,7 +216,7 @@ def transaction_ids(raws: Sequence[bytes]) -> list[bytes]:
 
 
 def decode_transfer(raw: bytes) -> Transfer:
-    """The transfer that is exactly `raw`."""
+    """Decode one transfer. Raises DecodeError if it is malformed or is a coinbase."""
     transaction = decode_transaction(raw)
     if not isinstance(transaction, Transfer):
         raise DecodeError("expected a transfer, not a coinbase")
@@ -224,7 +224,10 @@ def decode_transfer(raw: bytes) -> Transfer:
 
 
 def usual_transfer(raw: bytes, txid: bytes) -> Transfer | None:
-    """The transfer of a single key that is exactly `raw`, if it is one and its memo is allowed: nearly all are."""
+    """Decode the common case quickly: a well-formed single-key transfer with a valid memo length.
+
+    Otherwise return None.
+    """
     if TRANSFER_BYTES <= len(raw) <= TRANSFER_BYTES + MAX_MEMO_BYTES:
         kind, sender, sequence, _, amount, fee, memo_bytes = _TRANSFER_HEAD.unpack_from(raw)
         if kind == TRANSFER_TYPE and memo_bytes == len(raw) - TRANSFER_BYTES:
@@ -233,7 +236,10 @@ def usual_transfer(raw: bytes, txid: bytes) -> Transfer | None:
 
 
 def decode_transaction(raw: bytes, txid: bytes | None = None) -> Transaction:
-    """The transaction that is exactly `raw`; `txid` is its id if that is already known."""
+    """Decode one transaction. Raises DecodeError if it is malformed or has trailing bytes.
+
+    txid: the transaction's id if already known, which saves hashing it.
+    """
     end = transaction_end(raw, 0)
     if end != len(raw):
         raise DecodeError(f"{len(raw) - end} trailing bytes after the transaction")
@@ -241,7 +247,10 @@ def decode_transaction(raw: bytes, txid: bytes | None = None) -> Transaction:
 
 
 def transaction_end(data: bytes, start: int) -> int:
-    """Where the transaction at `start` ends; reads only its type and its one length field."""
+    """Return the end offset of the transaction at `start`, reading only its type and length field.
+
+    Raises DecodeError if the transaction is truncated or below the minimum size of its type.
+    """
     left = len(data) - start
     if left <= 0:
         raise DecodeError(f"expected a transaction at offset {start}, where the data end")
@@ -263,14 +272,16 @@ def transaction_end(data: bytes, start: int) -> int:
 
 
 def coinbase_end(data: bytes, start: int) -> int:
-    """`transaction_end` of a coinbase; where `data` end before its length, some number beyond them."""
+    """Return the end offset of the coinbase at `start`. If it is truncated, the result is beyond the end of `data`."""
     length_at = start + COINBASE_BYTES - 1
     return length_at + 1 + (data[length_at] if length_at < len(data) else 0)
 
 
 def build_transaction(raw: bytes, txid: bytes) -> Transaction:
-    """The transaction in `raw`, whose extent `transaction_end` has checked and whose id is known. Raises
-    `LaterTypeError` and `FaultySharedError`."""
+    """Create the transaction object for bytes whose length `transaction_end` has already checked.
+
+    Raises LaterTypeError for an unknown type, and FaultySharedError for a malformed shared-account transfer.
+    """
     if raw[0] == TRANSFER_TYPE:
         _, sender, sequence, _, amount, fee, _ = _TRANSFER_HEAD.unpack_from(raw)
         return Transfer(raw, txid, sender, sequence, amount, fee)

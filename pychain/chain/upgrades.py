@@ -1,8 +1,9 @@
-"""Upgrades: rules that a running chain adopts from a height on, as the table `[upgrades]` of its spec names them.
+"""Upgrades: hard forks that activate at the heights in the `[upgrades]` table of a chain spec.
 
-Genesis does not commit to the table, so every chain can have one. The block at an upgrade's height carries a mark in
-its coinbase: a digest of all upgrades up to there. Who has another table, or none, refuses that block, and who has this
-one refuses every other block there. So the branches exclude each other, whichever has more work.
+Genesis does not commit to the table, so it can be added to any running chain. The block at an activation height carries
+a mark in its coinbase, which is a digest of all upgrades up to that height. A node with a different table, or none,
+rejects that block, and a node with this table rejects every block there that lacks the mark. So neither branch can
+reorganise the other, whichever has more work.
 
 One mark can be optional. Version 0.3 activated shared accounts on the packaged networks at a marked height. These
 networks now have them from block 1, and `shared_accounts_mark` keeps the old mark for the chains and nodes of 0.3.
@@ -21,13 +22,15 @@ import msgspec
 from pychain import native
 
 MAX_UPGRADES = 32
-"""Heights with new rules in a spec: nodes tell each other of them all."""
+"""The maximum number of activation heights in a spec. It is limited because nodes announce them all to peers."""
 
 
 @dataclass(frozen=True)
 class NewRetarget:
-    """A retarget rule that takes over. It sees a chain that begins at the block before: that has its first bits, unless
-    `bits` sets others (0: it does not)."""
+    """The retarget rule that an upgrade activates. The rule sees the block before its activation as genesis.
+
+    bits: the difficulty to start from, or 0 to use the bits of that block.
+    """
 
     rule: str
     params: dict[str, int]
@@ -37,7 +40,7 @@ class NewRetarget:
 
 @dataclass(frozen=True)
 class Upgrade:
-    """One rule that changes at a height: the largest block, the retarget rule, or whether there are shared accounts."""
+    """One rule change at an activation height: a new block size limit, a new retarget rule, or shared accounts."""
 
     height: int
     max_block_bytes: int = 0
@@ -45,7 +48,7 @@ class Upgrade:
     shared_accounts: bool = False
 
     def described(self) -> dict[str, Any]:
-        """The fields that its mark covers, defaults included."""
+        """Return the fields that the upgrade mark commits to, including defaults."""
         if self.shared_accounts:
             return {"height": self.height, "shared_accounts": True}
         if self.retarget is None:
@@ -56,9 +59,12 @@ class Upgrade:
 
 
 class HeightRules(NamedTuple):
-    """The rules of one height. transaction_types: those that a block may have; all others belong to later versions.
-    retarget: the name of the rule that demands the block's bits. mark: the beginning of its coinbase's extra, where an
-    upgrade begins."""
+    """The rules that apply at one height.
+
+    transaction_types: the allowed types, one byte each. Any other type needs a newer version.
+    retarget: the name of the rule that sets the block's bits.
+    mark: the prefix of the coinbase's extra at an activation height, otherwise empty.
+    """
 
     max_block_bytes: int
     transaction_types: bytes
@@ -67,7 +73,7 @@ class HeightRules(NamedTuple):
 
 
 class Adopted(NamedTuple):
-    """A height with new rules, and the digest of all upgrades up to there."""
+    """An activation height, and the digest of all upgrades up to that height."""
 
     height: int
     digest: bytes
@@ -79,7 +85,7 @@ SHARED_FROM_THE_START = Adopted(1, native.sha256d(b"shared accounts"))
 
 @dataclass(frozen=True)
 class Upgrades:
-    """All upgrades of a chain, lowest first; those of one height in the order of `Upgrade`'s fields."""
+    """All upgrades of a chain by ascending height. At equal heights they follow the order of `Upgrade`'s fields."""
 
     all: tuple[Upgrade, ...] = field(default=())
     shared_accounts_mark: int | None = None
@@ -93,8 +99,11 @@ class Upgrades:
 
     @cached_property
     def adopted(self) -> tuple[Adopted, ...]:
-        """The heights from which on nodes without these upgrades go another way. Shared accounts that are there from
-        block 1 on are none, and no mark covers them: until one pays, both follow the same chain."""
+        """The activation heights, each with the digest of all upgrades up to it.
+
+        Shared accounts that are active from block 1 are left out and have no mark, because nodes with and without them
+        follow the same chain until such an account spends.
+        """
         described: list[dict[str, Any]] = []
         lines = []
         marked = [upgrade for upgrade in self.described() if upgrade != _SHARED_FROM_THE_START.described()]
@@ -105,12 +114,15 @@ class Upgrades:
 
     @cached_property
     def judging(self) -> tuple[Adopted, ...]:
-        """All by which blocks are judged: where it changes, some are to be judged again."""
+        """`adopted`, plus an entry if shared accounts are active from block 1.
+
+        This covers everything that affects validity, so stored blocks need revalidation if it changes.
+        """
         return (SHARED_FROM_THE_START, *self.adopted) if _SHARED_FROM_THE_START in self.all else self.adopted
 
     @cached_property
     def marks(self) -> dict[int, bytes]:
-        """The beginning of the coinbase's extra at a height. Block 1 needs none: no chain exists without it."""
+        """The upgrade mark for each activation height. Block 1 needs no mark, because no chain precedes it."""
         return {height: digest for height, digest in self.adopted if height > 1}
 
     @cached_property
@@ -126,17 +138,17 @@ class Upgrades:
 
     @cached_property
     def retargets(self) -> tuple[Upgrade, ...]:
-        """Those of the retarget rule, latest first."""
+        """The upgrades that change the retarget rule, latest first."""
         return tuple(upgrade for upgrade in reversed(self.all) if upgrade.retarget is not None)
 
     @cached_property
     def block_sizes(self) -> tuple[Upgrade, ...]:
-        """Those of the block size, latest first."""
+        """The upgrades that change the block size limit, latest first."""
         return tuple(upgrade for upgrade in reversed(self.all) if upgrade.max_block_bytes)
 
     @cached_property
     def shared_accounts(self) -> int | None:
-        """The height from which on shared accounts can pay; None if they never can."""
+        """The activation height of shared accounts, or None if they are never enabled."""
         return next((upgrade.height for upgrade in self.all if upgrade.shared_accounts), None)
 
 
@@ -144,6 +156,6 @@ NO_UPGRADES = Upgrades()
 
 
 def parting(ours: Iterable[Adopted], theirs: Iterable[Adopted]) -> int | None:
-    """The first height at which the rules of two tables differ; None where they are the same."""
+    """Return the lowest height at which two upgrade schedules differ, or None if they are equal."""
     differing = set(ours) ^ set(theirs)
     return min([line.height for line in differing], default=None)

@@ -103,7 +103,7 @@ def test_bip_350_valid_segwit_addresses(text: str) -> None:
         assert decode_address(prefix, ours) == program
         assert encode_address(prefix, program) == ours
     else:
-        with pytest.raises(DecodeError, match=r"has \d+ characters, those of this network have 61"):
+        with pytest.raises(DecodeError, match=r"has \d+ characters, but addresses of this network have 61"):
             decode_address(prefix, ours)
 
 
@@ -163,14 +163,14 @@ ADDRESS = encode_address("dpyc", bytes(range(32)))
 PASTED = {
     ADDRESS.replace(
         "dpyc1", "tpyc1"
-    ): "an address of another network, 'test': those of this network begin with 'dpyc1'",
+    ): "an address of another network, 'test': addresses of this network begin with 'dpyc1'",
     encode_address("pyc", bytes(32)): "an address of another network, 'main'",
     encode_address("school", bytes(32)): "an address of another network: those",
-    "1BoatSLRHtKNngkdXEeobR76b53LETtpyT": "not an address: those of this network begin with 'dpyc1'",
+    "1BoatSLRHtKNngkdXEeobR76b53LETtpyT": "not an address: addresses of this network begin with 'dpyc1'",
     "": "not an address",
     f"bitcoin:{ADDRESS}?amount=1": "a payment link, not the address in it",
     ADDRESS.capitalize(): "in lower case or in upper case, not mixed",
-    ADDRESS[:-1]: "has 62 characters, those of this network have 63",
+    ADDRESS[:-1]: "has 62 characters, but addresses of this network have 63",
     ADDRESS + ADDRESS: "has 126 characters",
     f"{ADDRESS[:30]}\n{ADDRESS[30:]}": "a blank or a line break in it",
     f" {ADDRESS}": "a blank or a line break in it",

@@ -275,7 +275,7 @@ REFUSED: list[tuple[str, Any, str]] = [
     ("genesis.message", 5, "at `$.genesis.message`"),
     ("genesis.allocations", [{"key": "01" * 32, "amount": 1}] * 2, "names the same account as entry 1"),
     ("genesis.allocations", [{"key": "01" * 31, "amount": 1}], "entry 1 of genesis.allocations: `key` must be"),
-    ("genesis.allocations", [{"key": "AB" * 32, "amount": 1}], "64 hex digits in small letters"),
+    ("genesis.allocations", [{"key": "AB" * 32, "amount": 1}], "64 hex digits"),
     ("genesis.allocations", [{"key": "dpyc1qqqq", "amount": 1}], "For an address, write `address`"),
     ("genesis.allocations", [{"key": "01" * 32, "amount": -1}], "at `$.genesis.allocations[0].amount`"),
     ("genesis.allocations", [{"key": "01" * 32, "amount": 2**63}], "at `$.genesis.allocations[0].amount`"),
@@ -321,7 +321,7 @@ def test_refusals(path: str, value: Any, line: str) -> None:
 def test_asert_bounds_the_future_by_its_half_life() -> None:
     allowed = replace(PLAIN, retarget="asert", half_life_s=600, max_future_s=600)
     assert spec_of(allowed).max_future_s == 600
-    with pytest.raises(ConfigError, match="max_future_s 601 is over half_life_s 600: under asert, dating blocks ahead"):
+    with pytest.raises(ConfigError, match="max_future_s 601 is over half_life_s 600"):
         spec_of(replace(allowed, max_future_s=601))
 
 
