@@ -1,1 +1,1 @@
-"""Base: what every package may use and what knows nothing of chains: errors, bounded codec, time, entropy, units."""
+"""Utilities for every package that do not depend on chain data: errors, codecs, time, randomness and units."""

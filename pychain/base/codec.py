@@ -39,7 +39,7 @@ class Reader:
         return len(self._data) - self._position
 
     def take(self, count: int) -> bytes:
-        """The next `count` bytes."""
+        """Consume and return the next `count` bytes."""
         end = self._position + count
         if count < 0 or end > len(self._data):
             raise DecodeError(f"{count} bytes expected at offset {self._position}, {self.remaining} left")
@@ -63,7 +63,10 @@ class Reader:
         return int.from_bytes(self.take(8), "little")
 
     def compact_size(self) -> int:
-        """A CompactSize count; a longer form than needed is an error, so each value has one encoding."""
+        """Read a CompactSize.
+
+        Raises DecodeError unless it is in its shortest form, so that each value has one encoding.
+        """
         first = self.u8()
         if first < 0xFD:
             return first
@@ -74,7 +77,7 @@ class Reader:
         return value
 
     def finish(self) -> None:
-        """Fail unless all bytes have been read."""
+        """Raise DecodeError if any bytes are left unread."""
         if self.remaining:
             raise DecodeError(f"{self.remaining} trailing bytes after offset {self._position}")
 

@@ -1,4 +1,4 @@
-"""The deadlines of all parts of a node, so that a turn polls those that are due and no others."""
+"""The timer queue of a node, which lets a turn poll only the components whose deadline has passed."""
 
 from __future__ import annotations
 
@@ -10,51 +10,54 @@ from typing import Final, Protocol
 from pychain.base.time import Now
 
 NEVER: Final = 2**63 - 1
-"""A monotonic time that does not come."""
+"""A monotonic time that is never reached."""
 Wake = Callable[[int], None]
-"""Ask to be polled at a monotonic time in ns, or earlier."""
+"""A callback that requests a poll no later than the given monotonic time in ns."""
 
 
 class Timed(Protocol):
-    """A part that has something to do when time has passed."""
+    """A component with timers."""
 
     def poll(self, now: Now) -> None:
-        """Do what is due. A call that comes too early does nothing."""
+        """Run the work that is due. A call before the deadline does nothing."""
         ...
 
     def deadline(self) -> int | None:
-        """When `poll` wants to be called next, monotonic ns; None for never. Asked after each poll."""
+        """Return the monotonic time in ns of the next needed poll, or None. It is read after each poll."""
         ...
 
 
 class Deadlines:
-    """The times at which owners want to be polled.
+    """Polls each registered component when its deadline has passed.
 
-    A part is polled when its deadline has come. Between polls it calls the function that `add` gave it whenever it
-    wants to be polled earlier than it said; later or never needs no call, since a poll that comes too early is
-    harmless. Few of a node's thirty parts wait at a time, so a sorted list is faster than a heap, and a turn in
-    which nothing is due costs one comparison.
+    If a component's deadline moves earlier between polls, it must call the `Wake` callback that `add` returned. A later
+    deadline needs no call, because an early poll is harmless. Few of a node's thirty components wait at once, so a
+    sorted list is faster than a heap.
     """
 
     def __init__(self) -> None:
         self._parts: list[Timed] = []
         self._times: list[int] = []
-        """For each part, when it wants to be polled."""
+        """The deadline of each component, or NEVER."""
         self._queue: list[tuple[int, int]] = [(NEVER, -1)]
-        """Those times that come, in order, with the numbers of their parts."""
+        """The pending (deadline, component index) pairs in order, followed by a sentinel."""
         self.next = NEVER
-        """The earliest of them."""
+        """The earliest pending deadline, or NEVER."""
 
     def add(self, part: Timed) -> Wake:
-        """Take a part in. Parts that are due at once are polled in the order in which they were added."""
+        """Register a component and return its `Wake` callback.
+
+        Components due together are polled in registration order.
+        """
         number = len(self._parts)
         self._parts.append(part)
         self._times.append(NEVER)
         return partial(self._wake, number)
 
     def poll(self, now: Now) -> None:
-        """Poll each part that is due, once."""
+        """Poll each component that is due, and schedule its next deadline."""
         queue = self._queue
+        # Collect the due components first, so that one whose new deadline has already passed cannot loop forever.
         due: list[int] = []
         while self.next <= now.mono_ns:
             _, number = queue.pop(0)
@@ -68,6 +71,7 @@ class Deadlines:
                 self._wake(number, deadline)
 
     def _wake(self, number: int, at_ns: int) -> None:
+        """Move a component's deadline to `at_ns`, if that is earlier than its current deadline."""
         before_ns = self._times[number]
         if at_ns < before_ns:
             if before_ns != NEVER:

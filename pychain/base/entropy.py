@@ -1,7 +1,7 @@
-"""Randomness as an argument.
+"""Sources of randomness, which are passed in as arguments so that simulations are reproducible.
 
-`Entropy` must be unpredictable for a real node: the daemon passes in the operating system's, a simulation a seeded
-one. `Random` is a small integer generator for choices that an attacker may know; nothing secret comes from it.
+`Entropy` must be unpredictable in a real node. The daemon passes the operating system's, and a simulation a seeded one.
+`Random` is a small generator for choices that an attacker may know. Never use it for secrets.
 """
 
 from __future__ import annotations
@@ -13,13 +13,16 @@ from pychain import native
 
 _MASK: Final = 2**64 - 1
 _STEP: Final = 0x9E3779B97F4A7C15
-"""How far each number moves the state on."""
+"""The increment of SplitMix64's state for each number."""
 _FIRST_DRAWN: Final = 8
 _MOST_DRAWN: Final = 128
-"""Numbers drawn by one call of the core, which costs as much as taking fifty of them: twice as many each time, so
-that a generator that is rarely used stays small."""
+"""The largest batch of numbers.
+
+One call of the C core costs as much as fifty buffered numbers, so they are batched. Batches start small and double, so
+that a rarely used generator stays small.
+"""
 WAIT_BITS: Final = 56
-"""Of the 64 bits of a wait, those below its mean."""
+"""The number of fractional bits in the fixed-point results of `Random.waits`."""
 
 T = TypeVar("T")
 
@@ -28,19 +31,22 @@ class Entropy(Protocol):
     """A source of bytes for keys, peer-visible nonces, salts and batch weights."""
 
     def bytes(self, count: int) -> bytes:
-        """`count` fresh random bytes."""
+        """Return `count` fresh random bytes."""
         ...
 
 
 class Random:
-    """SplitMix64 (Steele, Lea, Flood 2014): 64-bit state, integer output, the same on every machine and Python."""
+    """A seeded pseudo-random generator that gives the same numbers on every machine. It is not cryptographic.
+
+    The algorithm is SplitMix64 (Steele, Lea, Flood 2014).
+    """
 
     __slots__ = ("_ahead", "_count", "_state")
 
     def __init__(self, seed: int) -> None:
         self._state = seed & _MASK
         self._ahead: list[int] = []
-        """Numbers drawn already, the next one last."""
+        """Buffered numbers in reverse order, so that `pop` returns the next one."""
         self._count = _FIRST_DRAWN
 
     def u64(self) -> int:
@@ -48,7 +54,7 @@ class Random:
         return (self._ahead or self._draw()).pop()
 
     def _draw(self) -> list[int]:
-        """Draw the next numbers, where none is left."""
+        """Refill the empty buffer with the next batch of numbers, and return the buffer."""
         self._ahead += native.draws(self._state, self._count)
         self._ahead.reverse()
         self._state = (self._state + self._count * _STEP) & _MASK
@@ -56,13 +62,17 @@ class Random:
         return self._ahead
 
     def waits(self, count: int) -> list[int]:
-        """The results of so many calls of `exponential` with the mean 2^`WAIT_BITS`, at a fraction of the cost."""
+        """Return `count` exponentially distributed integers with mean 2^`WAIT_BITS`.
+
+        The results equal those of `count` calls of `exponential`, but are computed much faster.
+        """
+        # Rewind the state over the unused buffered numbers, so that batching does not change the sequence.
         waits, self._state = native.waits((self._state - len(self._ahead) * _STEP) & _MASK, count)
         self._ahead.clear()
         return waits
 
     def below(self, bound: int) -> int:
-        """A uniform integer in [0, bound), bound in 1 to 2^64; rejection keeps it unbiased."""
+        """Return a uniform integer in [0, bound), for a bound from 1 to 2^64. Rejection sampling avoids bias."""
         while True:
             value = self.u64()
             # Only the last few values may be above the largest multiple of the bound, which costs a division to find.
@@ -74,7 +84,7 @@ class Random:
         return (self.u64() >> 11) / (1 << 53)
 
     def shuffled(self, items: Sequence[T]) -> list[T]:
-        """The items in a uniformly drawn order (Fisher and Yates)."""
+        """Return a new list with the items in uniformly random order (Fisher-Yates)."""
         order = list(items)
         for last in range(len(order) - 1, 0, -1):
             other = self.below(last + 1)
@@ -83,7 +93,7 @@ class Random:
 
 
 def spread(random: Random, span_ns: int) -> int:
-    """Uniform between 0.5 and 1.5 times `span_ns`."""
+    """Return a uniformly random duration between 0.5 and 1.5 times `span_ns`."""
     return span_ns // 2 + random.below(span_ns + 1)
 
 

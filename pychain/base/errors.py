@@ -1,7 +1,7 @@
-"""The families of failure. A broken rule, a local fault and a bug are three different things.
+"""The base error classes. Bad input, local faults and bugs use different exceptions.
 
-`PychainError` and its children are answers to bad input: they carry one clear line for a person.
-Local faults (a full disk, a refused port) stay `OSError`; bugs stay `AssertionError` and friends.
+`PychainError` and its subclasses report bad input, in one line for the user. Local faults, such as a full disk, remain
+`OSError`. Bugs remain `AssertionError` and other built-in exceptions.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from pychain.base.text import printable
 
 
 class PychainError(Exception):
-    """Something outside the program was wrong; `str(error)` is one line that says what.
+    """The base class of errors caused by bad input. `str(error)` is a one-line message.
 
-    Messages quote the refused input, with line breaks and terminal escapes made harmless.
+    Messages may quote the input, so line breaks and terminal control codes are escaped.
     """
 
     def __str__(self) -> str:
@@ -28,10 +28,10 @@ class ConfigError(PychainError):
 
 
 def fault_line(error: OSError) -> str:
-    """One line about a local fault: what the system refused, and for which file."""
+    """Format an OSError as one printable line, with its file name if it has one."""
     why = error.strerror or str(error) or type(error).__name__
     return printable(f"{error.filename}: {why}" if error.filename else why)
 
 
 class ImpureError(PychainError):
-    """A plug-in uses chance, a clock or a thread of the machine. The text names file and line."""
+    """A plug-in is not deterministic: it uses system randomness, a clock or a thread. The message names the line."""

@@ -1,6 +1,6 @@
-"""Formats of stored data: each has a name and a version, which grows when an older program could not read the data.
+"""Versioned file formats. A format's version increases when an older program could no longer read the data.
 
-Documents are JSON with both in front: `{"format": "pychain-transfer", "version": 1, ...}`.
+Documents are JSON that begins with the format's name and version: `{"format": "pychain-transfer", "version": 1, ...}`.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ T = TypeVar("T")
 
 _PLACE = re.compile(r" \(byte (\d+)\)")
 _CUT = "Input data was truncated"
-"""What msgspec says."""
+"""The error message of msgspec for truncated input."""
 
 
 class NewerFormatError(DecodeError):
-    """Data that only a later version can read. It is whole, so nothing may be written over it."""
+    """The data was written by a newer version. It is not corrupt, so it must not be overwritten."""
 
     def __init__(self, what: str, version: int) -> None:
         super().__init__(f"{what} written by a newer pychain (format {version})")
@@ -38,9 +38,13 @@ class _Opening(msgspec.Struct):
 
 
 def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
-    """The document of the format `name` in a file's bytes. Raises `NewerFormatError`, or `DecodeError` on any damage.
+    """Decode a versioned JSON file into the struct type for its version.
 
-    `what`: the file in words, as in "a wallet file". `versions`: the types of version 1, 2 and so on.
+    name: the required value of the `format` field.
+    what: a description for error messages, such as "a wallet file".
+    versions: the struct types of version 1, 2 and so on.
+
+    Raises NewerFormatError if the version is too new, and DecodeError if the file is malformed.
     """
     data = data.removeprefix(BOM_UTF8)  # some editors write it
     try:
@@ -58,8 +62,10 @@ def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
 
 
 def refuse_repeated_keys(data: bytes, what: str) -> None:
-    """Raises DecodeError if an object in valid JSON has a key twice. Parsers take the last value, and people read the
-    first. `what` is as for `decode_document`."""
+    """Raise DecodeError if a JSON object has a duplicate key. `what` describes the file in the message.
+
+    Duplicates are dangerous because parsers use the last value while people read the first.
+    """
     import json  # msgspec cannot report repeated keys
 
     def check(pairs: list[tuple[str, object]]) -> None:
@@ -73,7 +79,7 @@ def refuse_repeated_keys(data: bytes, what: str) -> None:
 
 
 def _cause(data: bytes, error: str) -> str:
-    """Why a parser refuses a file: another encoding, or a line that an editor shows instead of its byte."""
+    """Turn a JSON parser's error into advice for the user: wrong encoding, truncated file, or the faulty line."""
     try:
         text_of(data)
     except DecodeError as other:
@@ -84,9 +90,9 @@ def _cause(data: bytes, error: str) -> str:
     if found is None:
         return plainly(error)
     line = data.count(b"\n", 0, int(found[1])) + 1
-    return f"line {line} is not JSON: {error[: found.start()]}; take out what does not belong there"
+    return f"line {line} is not JSON: {error[: found.start()]}; correct or remove that line"
 
 
 def encode_document(document: msgspec.Struct) -> bytes:
-    """The file's bytes, for people too."""
+    """Encode a document as indented JSON with a final newline."""
     return msgspec.json.format(msgspec.json.encode(document), indent=2) + b"\n"

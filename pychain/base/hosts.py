@@ -1,4 +1,4 @@
-"""Hosts as the unit by which rates and places are shared."""
+"""Groups IP addresses by subscriber, which is the unit for rate limits and connection slots."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from ipaddress import ip_address, ip_network
 
 
 def subscriber(host: str) -> str:
-    """The owner of an IP address as far as it can be told: an IPv4 address, or the /64 of an IPv6 one, which any
-    customer of a provider has whole."""
+    """Return the key for per-host limits: an IPv4 address itself, or the /64 network of an IPv6 address.
+
+    An IPv6 subscriber usually controls a whole /64, and could otherwise evade limits by changing addresses.
+    """
     address = ip_address(host.partition("%")[0])
     return host if address.version == 4 else str(ip_network((address, 64), strict=False))

@@ -1,5 +1,7 @@
-"""Text that people type, paste and save, in the form that the program works with. Editors and spreadsheets add marks
-that nobody sees, and other encodings than UTF-8: those are named, never guessed.
+"""Decodes and normalises text that users type, paste or save.
+
+Editors and spreadsheets add invisible characters and use encodings other than UTF-8. A wrong encoding is reported,
+never guessed.
 """
 
 from __future__ import annotations
@@ -14,36 +16,36 @@ from pychain.base.errors import DecodeError
 
 _QUOTES = "\"'`\u2018\u2019\u201c\u201d\u00ab\u00bb"
 _AROUND = _QUOTES + "<>()[],;."
-"""What surrounds a word in a sentence, a list or a program."""
+"""The quotes and punctuation that may surround a pasted value."""
 _TOML = 'write NAME = "TEXT", NAME = NUMBER, [TABLE] or # COMMENT'
 _HEX_PATTERN = re.compile(r"`str` matching regex '\^\(?\[0-9(A-F)?a-f\]\{(\d+)\}(?:\)[*+])?(?:\$|\\+Z)'")
-"""How msgspec tells of them."""
+"""Matches the way msgspec quotes our hex patterns in its error messages."""
 MAX_KEY_PARTS = 16
 """The keys of our files have at most four parts."""
 _DEEP_KEY = re.compile(rf"(?:\.[ \t]*+[\w-]++[ \t]*+){{{MAX_KEY_PARTS}}}")
 _STRING = re.compile(
     r'(?s:"{3}(?:\\.|[^\\])*?(?:"{3,5}|\\?\Z))|"(?:\\.|[^"\\\n])*+"?' + r"|(?s:'{3}.*?(?:'{3,5}|\Z))|'[^'\n]*+'?|#.*"
 )
-"""A string or a comment of TOML, also one that is not closed."""
+"""Matches a TOML string or comment, even an unterminated string."""
 _BEGINNING = 1024
-"""So many bytes tell text from other data."""
+"""How many leading bytes are examined to distinguish text from binary data."""
 
 
 def text_of(data: bytes) -> str:
-    """The text of a file, without a byte order mark. DecodeError says what else it is, where, and what to do."""
+    """Decode a file's bytes as UTF-8, without a byte order mark. Raises DecodeError with advice for anything else."""
     if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or data[:4].count(0) == 2:
         raise DecodeError("this is UTF-16 text: save it as UTF-8")
     try:
         return data.removeprefix(BOM_UTF8).decode("utf-8")
     except UnicodeDecodeError as error:
         if any(byte < ord("\t") for byte in data[:_BEGINNING]):
-            raise DecodeError("this is no text, but a program's data or a compressed file") from None
+            raise DecodeError("this is not text, but binary data or a compressed file") from None
         line = data.count(b"\n", 0, error.start) + 1
         raise DecodeError(f"line {line} is not UTF-8 text, but probably Latin-1: save it as UTF-8") from None
 
 
 def toml_of(text: str) -> dict[str, Any]:
-    """The table in a TOML text. DecodeError names the line."""
+    """Parse TOML text. Raises DecodeError with the line number and advice if it is invalid."""
     _refuse_deep_keys(text)
     try:
         return tomllib.loads(text.removeprefix("\ufeff"))
@@ -60,7 +62,8 @@ def toml_of(text: str) -> dict[str, Any]:
 
 
 def _refuse_deep_keys(text: str) -> None:
-    """tomllib needs memory that grows with the square of the number of a key's parts."""
+    """Raise DecodeError if a dotted TOML key has too many parts, because tomllib needs quadratic memory for them."""
+    # Dots in strings and comments do not count. Their line breaks are kept, so that line numbers stay right.
     bare = _STRING.sub(lambda found: "s" + "\n" * found[0].count("\n"), text)
     if deep := _DEEP_KEY.search(bare):
         line = bare.count("\n", 0, deep.start()) + 1
@@ -68,7 +71,7 @@ def _refuse_deep_keys(text: str) -> None:
 
 
 def _advice_on(line: str) -> str | None:
-    """Returns the likely mistake in a line, which has no strings or comment any more."""
+    """Return advice on the likely mistake in a TOML line whose strings and comment are removed, or None."""
     for each in line:
         if not each.isascii():
             is_letter = each.isalpha() and visible(each) == each
@@ -85,17 +88,17 @@ def described(character: str) -> str:
 
 
 def plainly(error: str) -> str:
-    """An error of msgspec, with words instead of a pattern for hex digits."""
+    """Rewrite a msgspec error message so that it says "hex digits" instead of quoting a regular expression."""
 
     def in_words(found: re.Match[str]) -> str:
         count = "" if found[2] == "2" else f"{found[2]} "
-        return f"{count}hex digits{'' if found[1] else ' in small letters'}"
+        return f"{count}hex digits{'' if found[1] else ' in lower case'}"
 
     return _HEX_PATTERN.sub(in_words, error)
 
 
 def expected(error: Exception, annotation: Any) -> str:
-    """An error of msgspec about a value that does not fit, with the way to write it."""
+    """Return the message of a msgspec validation error, with advice on valid choices or on writing a number."""
     text = str(error)
     while get_origin(annotation) is Annotated:
         annotation = get_args(annotation)[0]
@@ -107,18 +110,21 @@ def expected(error: Exception, annotation: Any) -> str:
 
 
 def visible(text: str) -> str:
-    """A text without characters that nobody sees, and with one form for those that look the same (NFKC)."""
+    """Remove invisible format characters from a text, and normalise it to NFKC."""
     if text.isascii():
         return text
     return unicodedata.normalize("NFKC", "".join(each for each in text if unicodedata.category(each) != "Cf"))
 
 
 def pasted(text: str) -> str:
-    """A pasted id, address or number alone: without blanks and invisible characters, and the quotes or the punctuation
-    around it. Full-width letters and digits become ASCII."""
+    """Clean up a pasted id, address or number.
+
+    Removes whitespace, invisible characters, and surrounding quotes or punctuation. Full-width letters and digits
+    become ASCII.
+    """
     return "".join(each for each in visible(text) if unicodedata.category(each)[0] not in "CZ").strip(_AROUND)
 
 
 def same_name(text: str) -> str:
-    """The form that all names share which look equal: also in capitals, and however their accents are encoded."""
+    """Normalise a name for comparison, ignoring case, extra whitespace, invisible characters and Unicode encoding."""
     return " ".join(visible(visible(text).casefold()).split())

@@ -1,4 +1,4 @@
-"""The model of a slow, lossy link: one for devnets and simulations, so that a schedule of faults means one thing."""
+"""The model of a slow, lossy link. Devnets and simulations share it, so a fault schedule means the same in both."""
 
 from __future__ import annotations
 
@@ -7,17 +7,21 @@ from collections.abc import Callable
 from pychain.base.time import NS
 
 MIN_RESEND_NS = 200_000_000
-"""The least time after which TCP sends a lost packet again, on Linux."""
+"""Linux's minimum TCP retransmission timeout."""
 PACKET_BYTES = 1_460
 
 
 def slowed_ns(size: int, lag_ns: int, jitter_ns: int, loss: float, below: Callable[[int], int]) -> int:
-    """The delay of some bytes: a fixed one, a random one up to `jitter_ns`, and the time until TCP has sent again what
-    was lost, a share `loss` of all packets. `below` draws a number from 0 to below its argument."""
+    """Return a random delay for `size` bytes on a link: latency, plus jitter, plus TCP retransmissions.
+
+    loss: the probability that a packet is lost.
+    below: a random source that returns an integer from 0 to its argument minus 1.
+    """
     delay_ns = lag_ns
     if jitter_ns:
         delay_ns += below(jitter_ns)
     if loss:
+        # The first attempt succeeds only if every packet arrives. Each retransmission is modelled as one packet.
         arrives = (1 - loss) ** -(-size // PACKET_BYTES)
         while below(NS) >= arrives * NS:
             delay_ns += max(MIN_RESEND_NS, 3 * lag_ns)

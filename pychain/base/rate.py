@@ -1,4 +1,4 @@
-"""Rates and token buckets in integers: how much of something is allowed per time."""
+"""Rate limits and token buckets, in integer arithmetic."""
 
 from __future__ import annotations
 
@@ -14,22 +14,22 @@ class Rate(NamedTuple):
 
 
 class TokenBucket:
-    """Holds up to `rate.burst` tokens and gains `rate.tokens` every `rate.period_ns`, without rounding errors.
+    """A token bucket that holds up to `rate.burst` tokens and gains `rate.tokens` every `rate.period_ns`.
 
-    The level is kept in parts of a token: `period_ns` parts make one token, and `tokens` parts come in each ns.
+    To avoid rounding errors, the level is stored in units of 1 / `period_ns` of a token.
     """
 
     __slots__ = ("_ceiling", "_level", "_period_ns", "_tokens", "_updated_ns")
 
     def __init__(self, rate: Rate, mono_ns: int, initial: int | None = None) -> None:
-        """`initial` tokens, by default a full burst."""
+        """Start at monotonic time `mono_ns` with `initial` tokens, or with a full burst by default."""
         self._tokens, self._period_ns, burst = rate
         self._ceiling = burst * rate.period_ns
         self._level = self._ceiling if initial is None else initial * rate.period_ns
         self._updated_ns = mono_ns
 
     def available(self, mono_ns: int) -> int:
-        """Whole tokens available now."""
+        """Refill the bucket up to time `mono_ns`, and return the number of whole tokens in it."""
         if self._level < self._ceiling:  # tokens added beyond the burst stay, but do not grow
             gained = (mono_ns - self._updated_ns) * self._tokens
             self._level = min(self._level + gained, self._ceiling)
@@ -42,9 +42,9 @@ class TokenBucket:
         return mono_ns + max(0, -((self._level - self._period_ns) // self._tokens))
 
     def take(self, count: int, mono_ns: int) -> bool:
-        """Take `count` tokens if all are available."""
+        """Consume `count` tokens and return True. If there are too few, consume none and return False."""
         level = self._level
-        if level < self._ceiling:  # as in `available`, without a call: each message is charged twice
+        if level < self._ceiling:  # `available`, inlined because this runs twice for each message
             level += (mono_ns - self._updated_ns) * self._tokens
             if level > self._ceiling:
                 level = self._ceiling
@@ -57,11 +57,11 @@ class TokenBucket:
         return True
 
     def spend(self, count: int, mono_ns: int) -> None:
-        """Take tokens that are used up already, even if that leaves fewer than none."""
+        """Consume `count` tokens unconditionally, for work that is already done. The level may become negative."""
         self.available(mono_ns)
         self._level -= count * self._period_ns
 
     def add(self, count: int, mono_ns: int) -> None:
-        """Put in `count` tokens at once, up to two bursts in all."""
+        """Add `count` tokens at once. The level may exceed the burst, up to twice its size."""
         self.available(mono_ns)
         self._level = min(self._level + count * self._period_ns, 2 * self._ceiling)

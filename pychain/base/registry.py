@@ -1,8 +1,8 @@
-"""Registries: what a network or a run chooses by name, such as a retarget rule or a scenario.
+"""Registries of components that are selected by name, such as retarget rules and scenarios.
 
-A registry holds what is built in. Installed packages add to it by entry points of its group, files and programs by
-`Plugin`s, which are passed to whoever looks something up: no table is shared by accident between nodes of one process.
-A name stands for one thing alone, since genesis and records of runs commit to names.
+A registry holds the built-in components. Installed packages add more through entry points. Files and programs add more
+as `Plugin`s, which are passed to each lookup, so that nodes in one process share no global table. Names must be unique,
+because genesis blocks and simulation records commit to them.
 """
 
 from __future__ import annotations
@@ -24,17 +24,20 @@ if TYPE_CHECKING:
 
 MAX_NAME = 64
 NAME_PATTERN = r"^[a-z0-9._-]+\Z"
-"""The names that rules, scenarios and participants may have: chain specs and command lines name them."""
+"""The valid names of rules, scenarios and participants, which appear in chain specs and on command lines."""
 
 ANY_PARAMETERS: Mapping[str, int] = MappingProxyType({})
-"""The parameters of a rule that checks by itself what it is given."""
+"""A sentinel for the `parameters` of a rule that validates its own parameters."""
 
 T = TypeVar("T")
 
 
 class Origin(Struct, frozen=True, kw_only=True):
-    """The kind and name of a plug-in from a file, its place in the file (none if it is the whole file), and the SHA-256
-    of the file's source."""
+    """Where a file-based plug-in came from.
+
+    attribute: its name in the file, or empty if the plug-in is the whole file.
+    digest: the SHA-256 of the file's source.
+    """
 
     kind: str
     name: str
@@ -47,20 +50,20 @@ class Origin(Struct, frozen=True, kw_only=True):
 
 
 class Plugin(Struct, frozen=True):
-    """A rule, scenario or participant that is not built in. Which registry it belongs to follows from what it is."""
+    """A rule, scenario or participant that is not built in. The type of `value` decides its registry."""
 
     value: object
     origin: Origin | None = None
-    """None of one that a program made."""
+    """The file that it was loaded from, or None if a program created it."""
 
     @property
     def name(self) -> str:
-        """The name that it declares. ConfigError where that is none."""
+        """The name that the value declares. Raises ConfigError if it is missing or invalid."""
         return name_of(self.value)
 
 
 def name_of(value: object) -> str:
-    """The `name` of a plug-in's value. ConfigError where it has none that a chain spec can hold."""
+    """Return the `name` attribute of a plug-in's value. Raises ConfigError if it is missing or invalid."""
     name = getattr(value, "name", None)
     if not isinstance(name, str) or len(name) > MAX_NAME or re.match(NAME_PATTERN, name) is None:
         raise ConfigError(f"{_known(value).__qualname__}: `name` must be 1 to {MAX_NAME} of a-z, 0-9, '.', '_' and '-'")
@@ -68,9 +71,13 @@ def name_of(value: object) -> str:
 
 
 class Table(Struct, frozen=True):
-    """How a table of numbers becomes a thing of a kind. columns: their names, which tell kinds apart; build: makes the
-    thing of its name and rows, or raises ConfigError. further: the name before the numbers 0, 1, ... of columns that
-    follow, if any may. percent: the columns that may have percentages, each with the number that 100% stands for."""
+    """Describes how to build a plug-in from a table of numbers.
+
+    columns: the column names, which identify the kind of plug-in.
+    build: creates the plug-in from its name and rows, or raises ConfigError.
+    further: the name prefix of optional extra columns, which are numbered from 0. Empty if there are none.
+    percent: the columns that accept percentages, each with the value that 100% means.
+    """
 
     columns: tuple[str, ...]
     build: Callable[[str, list[tuple[float, ...]]], object]
@@ -82,7 +89,10 @@ class Table(Struct, frozen=True):
 
 
 class Registry(Generic[T]):
-    """Everything of one kind, by name: objects of a class, or with `of_classes` the classes derived from it."""
+    """Looks up one kind of component by name.
+
+    It holds instances of `base`, or its subclasses if `of_classes` is set.
+    """
 
     def __init__(
         self,
@@ -95,8 +105,13 @@ class Registry(Generic[T]):
         table: Table | None = None,
         of_function: Callable[[str, Any], T] | None = None,
     ) -> None:
-        """`kind` is its name in messages, `group` that of its entry points. of_function: makes a thing of a name and a
-        function, for packages that were written for version 0.1."""
+        """Create a registry with the given built-in components.
+
+        kind: what error messages call a component.
+        group: the entry point group of installed packages.
+        table: how to build a component from a table of numbers, if that is possible.
+        of_function: wraps a name and a plain function as a component, for packages written for version 0.1.
+        """
         self.kind = kind
         self.group = group
         self.table = table
@@ -106,10 +121,10 @@ class Registry(Generic[T]):
         self._of_function = of_function
 
     def named(self, name: str, plugins: Iterable[Plugin] = ()) -> T:
-        """The one thing of this name. ConfigError where there is none, or where a name stands for two things."""
+        """Return the component with this name. Raises ConfigError if it is unknown, or if any name is defined twice."""
         given = tuple(plugins)
         if not given and name in self.built_in:
-            return self.built_in[name]  # seldom anything else, and entry points take long to find
+            return self.built_in[name]  # the common case, which skips the slow scan of entry points
         table = self._table(given)
         if name not in table:
             raise ConfigError(
@@ -119,26 +134,30 @@ class Registry(Generic[T]):
         return table[name]()
 
     def names(self, plugins: Iterable[Plugin] = ()) -> list[str]:
-        """All names: built in, then given, then of installed packages. ConfigError where one stands for two things."""
+        """Return all names: built-in ones, then `plugins`, then installed packages.
+
+        Raises ConfigError for a duplicate.
+        """
         return list(self._table(tuple(plugins)))
 
     def all(self, plugins: Iterable[Plugin] = ()) -> dict[str, T]:
-        """Everything there is, in the order of `names`."""
+        """Load all components and return them by name, in the order of `names`."""
         return {name: find() for name, find in self._table(tuple(plugins)).items()}
 
     def holds(self, value: object) -> bool:
-        """Whether a value is of this kind: an object of its class, or a class that objects can be made of."""
+        """Return True if a value belongs in this registry: a concrete subclass of its base, or an allowed instance."""
         if inspect.isclass(value):
             return issubclass(value, self._base) and value is not self._base and not inspect.isabstract(value)
         return isinstance(value, self._base) and not self._of_classes
 
     def made(self, value: Any) -> T:
-        """The thing that is registered for a value of this kind: where that is an object, one is made of a class."""
+        """Return the component for a plug-in's value. A class is instantiated unless the registry holds classes."""
         as_it_is = self._of_classes or not inspect.isclass(value)
         made: T = value if as_it_is else value()
         return made
 
     def _table(self, plugins: tuple[Plugin, ...]) -> dict[str, Callable[[], T]]:
+        """Map every available name to a function that loads its component. Raises ConfigError for a duplicate name."""
         table: dict[str, Callable[[], T]] = {name: partial(_same, each) for name, each in self.built_in.items()}
         for name, plugin in self._given(plugins).items():
             if name in table:
@@ -151,6 +170,7 @@ class Registry(Generic[T]):
         return table
 
     def _given(self, plugins: tuple[Plugin, ...]) -> dict[str, Plugin]:
+        """Return the plug-ins that belong in this registry, by name. Raises ConfigError for a duplicate name."""
         given: dict[str, Plugin] = {}
         for plugin in plugins:
             if self.holds(plugin.value):
@@ -161,6 +181,7 @@ class Registry(Generic[T]):
         return given
 
     def _installed(self) -> dict[str, EntryPoint]:
+        """Return the entry points of installed packages, by name. Raises ConfigError for a duplicate name."""
         from importlib.metadata import entry_points
 
         points: dict[str, EntryPoint] = {}
@@ -171,6 +192,7 @@ class Registry(Generic[T]):
         return points
 
     def _load(self, point: EntryPoint) -> T:
+        """Import the component of an entry point. Raises ConfigError if that fails or it has the wrong type or name."""
         what = f"{self.kind} '{point.name}' ({point.value})"
         try:
             value = point.load()
@@ -180,7 +202,7 @@ class Registry(Generic[T]):
         except Exception as error:
             raise ConfigError(f"{what} cannot be loaded: {type(error).__name__}: {error}") from None
         if made is None or name_of(made) != point.name:
-            raise ConfigError(f"{what}: {_called(value)} is no {self.kind} of that name")
+            raise ConfigError(f"{what}: {_called(value)} is not a {self.kind} with that name")
         return made
 
 
@@ -189,13 +211,15 @@ def _same(value: T) -> T:
 
 
 def _place(plugin: Plugin) -> str:
+    """Describe where a plug-in is defined, for error messages."""
     return _called(plugin.value) if plugin.origin is None else str(plugin.origin)
 
 
 def _called(value: object) -> str:
-    """A class or an object as messages name it."""
+    """Return `module.qualname` of a class or function, or of an object's class, for error messages."""
     return f"{_known(value).__module__}.{_known(value).__qualname__}"
 
 
 def _known(value: Any) -> Any:
+    """Return a class or function unchanged, and the class of any other object."""
     return value if inspect.isclass(value) or inspect.isroutine(value) else type(value)

@@ -28,7 +28,7 @@ class RollingSet(Generic[T]):
         return len(self._young) + len(self._old)
 
     def update(self, items: Iterable[T]) -> None:
-        """Remember each of these in turn as the latest."""
+        """Add the items in order, as the most recent ones. This may evict the oldest generation."""
         young, old = self._young, self._old
         for item in items:
             if item in young:

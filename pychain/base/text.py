@@ -1,4 +1,4 @@
-"""Text for people: outside text cannot control a terminal, mistyped names are recognised, rates have readable units."""
+"""Text for users: escaping untrusted text, suggesting corrections for typos, and formatting units."""
 
 from __future__ import annotations
 
@@ -8,17 +8,19 @@ from collections.abc import Callable, Iterable
 
 _RATE_UNITS = ((1e12, "TH/s"), (1e9, "GH/s"), (1e6, "MH/s"), (1e3, "kH/s"))
 _JOINING = frozenset("\u00ad\u200c\u200d")
-"""The soft hyphen, and what Persian, Hindi and many emoji are written with: invisible, and harmless."""
+"""The soft hyphen and the zero-width joiners of Persian, Hindi and emoji, which are invisible but harmless."""
 _PLAIN = re.compile(r"[A-Za-z0-9 ._/-]")
 _MAX_STEM_BYTES = 210
-"""File systems allow 255 bytes, and a number and a suffix follow."""
+"""File systems allow names of 255 bytes, and this leaves room for a number and a suffix."""
 MAX_NAME = 64
-"""Longer words are compared with known names by their beginning: that takes time that grows with the square."""
+"""Longer words are truncated before fuzzy matching, because that takes quadratic time."""
 
 
 def is_line(text: str) -> bool:
-    """Whether a text is one line that cannot control a terminal, in any language: also with the blanks of French and
-    Japanese, and with joiners, which Python does not call printable."""
+    """Return True if a text is a single line without terminal control codes.
+
+    Unlike `str.isprintable`, this allows Unicode spaces and joiners, which many languages need.
+    """
     return text.isprintable() or all(
         each.isprintable() or each in _JOINING or unicodedata.category(each) == "Zs" for each in text
     )
@@ -30,7 +32,7 @@ def printable(text: str) -> str:
 
 
 def readable(text: str) -> str:
-    """`text` as one line in any language, with everything else escaped."""
+    """Escape line breaks and control codes in `text`, but keep Unicode spaces and joiners."""
     return text if is_line(text) else _escaped(text, is_line)
 
 
@@ -40,7 +42,7 @@ def _escaped(text: str, is_kept: Callable[[str], bool]) -> str:
 
 def shell_word(text: str) -> str:
     """Quotes `text` as one word for the shell. Characters that could control a terminal are written as bytes."""
-    from shlex import quote  # only for advice
+    from shlex import quote  # imported late, because only error advice needs it
 
     if is_line(text):
         return quote(text)
@@ -54,28 +56,28 @@ def shell_path(path: str) -> str:
 
 
 def file_stem(name: str) -> str:
-    """Turns any name into the beginning of a file name that is no path, no option and not hidden.
+    """Turn any name into a safe file name stem, which cannot be a path, an option or a hidden file.
 
-    Blanks and punctuation stay, because scripts expect an account's file to have the account's name.
+    Spaces and punctuation are kept, because scripts expect an account's file to have the account's name.
     """
     stem = re.sub(r"[/\\]", "-", readable(name)).lstrip(".-")
     return stem.encode()[:_MAX_STEM_BYTES].decode(errors="ignore") or "account"
 
 
 def closest(word: str, known: Iterable[str]) -> list[str]:
-    """The known name that is most like a word, if one is."""
-    from difflib import get_close_matches  # only for mistakes
+    """Return a list with the known name most similar to `word`, or an empty list if none is close."""
+    from difflib import get_close_matches  # imported late, because only typos need it
 
     return get_close_matches(word.lower()[:MAX_NAME], known, 1)
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """The name that was probably meant, to follow a name that is unknown: " (did you mean 'getblock'?)", or nothing."""
+    """Return a suggestion to append to an error, such as " (did you mean 'getblock'?)", or "" if no name is close."""
     return "".join(f" (did you mean '{name}'?)" for name in closest(word, known))
 
 
 def format_hash_rate(hashes_per_s: float) -> str:
-    """Hashes a second with a unit: '12.34 MH/s'."""
+    """Format a hash rate with a unit, such as '12.34 MH/s'."""
     for size, unit in _RATE_UNITS:
         if hashes_per_s >= size:
             return f"{hashes_per_s / size:.2f} {unit}"

@@ -1,4 +1,4 @@
-"""Time as an argument: the core never reads a clock."""
+"""Time types and helpers. The core never reads a clock, and receives the time as an argument instead."""
 
 from __future__ import annotations
 
@@ -16,11 +16,10 @@ MAX_WALL_S = 2**32 - 1
 
 
 class Now(Struct, frozen=True, gc=False):
-    """The moment an input is handled.
+    """The time at which an input is handled.
 
-    mono_ns: monotonic nanoseconds, the base of every deadline and timeout.
-    wall_s: Unix seconds as the node's (possibly mocked) clock shows them, the base of consensus time: 0 to
-    `MAX_WALL_S`, as `wall_time` makes them.
+    mono_ns: monotonic nanoseconds, used for all deadlines and timeouts.
+    wall_s: Unix seconds by the node's (possibly mocked) clock, used for consensus. From 0 to `MAX_WALL_S`.
     """
 
     mono_ns: int
@@ -28,21 +27,20 @@ class Now(Struct, frozen=True, gc=False):
 
 
 def wall_time(machine_s: int) -> int:
-    """The time of a node's clock for that of its machine: a clock before 1970 or after 2106 stands at the end of what a
-    header can hold."""
+    """Clamp a Unix time to the range that a block header can hold (1970 to 2106)."""
     return min(max(machine_s, 0), MAX_WALL_S)
 
 
 def seconds(value: float) -> int:
-    """A duration in seconds as nanoseconds."""
+    """Convert a duration in seconds to nanoseconds."""
     return round(value * NS)
 
 
 def parse_duration(text: str) -> float:
-    """Seconds of a duration as people write it: `12s`, `500ms`, `2m` or `1h`. ConfigError if it is none."""
+    """Parse a duration such as `12s`, `500ms`, `2m` or `1h` into seconds. Raises ConfigError if it is malformed."""
     match = _DURATION.fullmatch(text.strip())
     if match is None:
-        raise ConfigError(f"'{text}' is no time; write `12s`, `500ms`, `2m` or `1h`")
+        raise ConfigError(f"'{text}' is not a duration; write `12s`, `500ms`, `2m` or `1h`")
     return float(match[1]) * _SECONDS[match[2]]
 
 

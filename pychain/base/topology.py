@@ -1,4 +1,4 @@
-"""Shapes of networks, simulated or not: for each of its nodes, the numbers of those that it dials."""
+"""Network topologies. Each function returns, for every node, the indexes of the nodes that it dials."""
 
 from __future__ import annotations
 

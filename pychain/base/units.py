@@ -1,4 +1,4 @@
-"""Amounts. A coin has 10^8 base units; programs always count in base units, only people see coins."""
+"""Formats and parses amounts. A coin is 10^8 base units. Programs count in base units, and only people see coins."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pychain.base.errors import DecodeError
 COIN = 100_000_000
 _DECIMALS = 8
 _MAX_DIGITS = 19
-"""Digits of whole coins that any amount can need, and some more: longer texts are not converted."""
+"""The most digits accepted before the decimal point, which is more than any valid amount needs."""
 _QUOTED = 40
 """Characters of a refused text that are quoted in the error."""
 
@@ -21,8 +21,10 @@ def format_coins(amount: int) -> str:
 
 
 def parse_coins(text: str) -> int:
-    """Coins as a person writes them ('1.5', '1.5 coins') in base units. DecodeError for anything but a plain decimal
-    number, with the way to write it."""
+    """Parse an amount in coins, such as '1.5' or '1.5 coins', into base units.
+
+    Raises DecodeError with advice unless it is a plain, non-negative decimal number with at most 8 decimals.
+    """
     number = text.strip().removesuffix("coins").removesuffix("coin").rstrip()
     whole, dot, part = number.partition(".")
     plain = (whole + part).isascii() and (whole + part).isdecimal() and len(whole) <= _MAX_DIGITS
@@ -32,7 +34,7 @@ def parse_coins(text: str) -> int:
 
 
 def _advice(number: str) -> str:
-    """How to write an amount, by what is wrong with it."""
+    """Return advice on how to correct an invalid amount."""
     if "," in number:
         return "write a point before the decimals, and no commas"
     if number.startswith("-"):

@@ -129,8 +129,8 @@ def test_what_packages_install(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         ([("march", f"{__name__}:Waltz")], "two of tune 'march', one in the installed package"),
         ([("waltz", f"{__name__}:Waltz"), ("waltz", f"{__name__}:OtherWaltz")], "two packages install tune 'waltz'"),
-        ([("waltz", f"{__name__}:March")], "March is no tune of that name"),
-        ([("waltz", f"{__name__}:Unfinished")], "Unfinished is no tune of that name"),
+        ([("waltz", f"{__name__}:March")], "March is not a tune with that name"),
+        ([("waltz", f"{__name__}:Unfinished")], "Unfinished is not a tune with that name"),
         ([("waltz", f"{__name__}:nothing")], "cannot be loaded: AttributeError"),
         ([("waltz", "no_such_module:x")], "cannot be loaded: ModuleNotFoundError"),
         ([("waltz", f"{__name__}:Unplayable")], "cannot be loaded: ValueError: too fast"),
