@@ -1,7 +1,12 @@
-"""Stamps: digests of files in the memos of transfers, and portable proofs that they are in a chain. Pure.
+"""Timestamping: file digests in transfer memos, and portable proofs that they are in a chain.
 
-`memo` is the form of a stamp on the chain, `tree` combines many files into one digest, `branch` leads from a
-transaction to its block, `headers` checks a chain of headers, `proof` is the document, `check` its verification.
+- `memo`: the encoding of a stamp on the chain
+- `tree`: combines many files into one digest
+- `branch`: merkle branches from a transaction to its block
+- `headers`: validates a chain of headers
+- `proof`: the proof file
+- `check`: verifies a proof
+- `fetch`: assembles proofs from a node. This is the only module with I/O.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
-"""From a transaction to its block: branches of the merkle tree that headers commit to (docs/consensus.md).
+"""Merkle branches, which prove that a transaction is in a block (docs/consensus.md).
 
-That tree hashes leaves and nodes alike, so its shape alone does not rule out three attacks:
+Bitcoin's merkle tree hashes leaves and inner nodes alike, so a verifier must rule out three attacks:
 
-- A node passed off as a transaction (CVE-2017-12842). A node's content is 64 bytes; the check decodes the transaction,
-  and a transfer has at least 155.
-- Something below a transaction passed off as one. So a branch must be no longer than the fullest block's.
-- A second place of the same transaction (the duplicates of CVE-2012-2459). An odd last node is paired with itself; it
-  is on the left, and a claim that it is on the right is refused.
+- An inner node is presented as a transaction (CVE-2017-12842). An inner node hashes 64 bytes, so the verifier decodes
+  the transfer, which has at least 155.
+- A transaction is presented as an inner node with a fake leaf below it. So a branch may be no deeper than the tree of
+  the fullest block.
+- A transaction is claimed at a second position (CVE-2012-2459). An odd last node is paired with itself, so a claim that
+  it is the right one of that pair is rejected.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from pychain.stamps.errors import StampError
 
 
 def branch_of(txids: Sequence[bytes], index: int) -> tuple[bytes, ...]:
-    """The siblings on the way from one of a block's transactions to the root, lowest first."""
+    """Return the merkle branch of the transaction at `index`: its sibling hashes from the leaf up to the root."""
     branch = []
     level = list(txids)
     while len(level) > 1:
@@ -35,19 +36,22 @@ def branch_of(txids: Sequence[bytes], index: int) -> tuple[bytes, ...]:
 
 
 def fold_branch(txid: bytes, index: int, branch: Sequence[bytes]) -> bytes:
-    """The root to which a branch leads. StampError if the index fits no block of the branch's depth."""
+    """Return the merkle root for a txid, its index in the block and its branch.
+
+    Raises StampError for an impossible index.
+    """
     if not 0 <= index < 1 << len(branch):
         raise StampError(f"the proof's index {index} is not in a tree of depth {len(branch)}")
     node = txid
     for sibling in branch:
         if index % 2 and sibling == node:
-            raise StampError("the proof's branch claims the place of a doubled last node, which no block has")
+            raise StampError("the proof's branch claims the position of a doubled last node, which no block has")
         node = native.sha256d(sibling + node if index % 2 else node + sibling)
         index //= 2
     return node
 
 
 def max_depth(spec: ChainSpec) -> int:
-    """How deep the tree of a network's fullest block can be."""
+    """Return the greatest merkle tree depth that a block of this network can have."""
     transfers = (spec.largest_block_bytes - HEADER_BYTES - 1 - MIN_TRANSACTION_BYTES) // TRANSFER_BYTES
     return transfers.bit_length()

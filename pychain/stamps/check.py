@@ -1,4 +1,4 @@
-"""Checking a proof: its own content, and its headers from genesis on."""
+"""Verifies a stamp proof: the path from the file to its block, and the headers from genesis."""
 
 from __future__ import annotations
 
@@ -32,16 +32,16 @@ class Stamped:
 
 
 def stamp_of(proof: Proof) -> Stamp:
-    """The stamp that must cover the proof's digest."""
+    """Return the stamp that the transfer's memo must hold: the proof's digest, or the root that its path leads to."""
     if proof.path is None:
         return Stamp(Kind.FILE, proof.digest)
     return Stamp(Kind.TREE, fold(proof.digest, proof.path))
 
 
 def check_content(spec: ChainSpec, proof: Proof, digest: bytes) -> Stamped:
-    """Follow a file's SHA-256 up to its block's header, on the network of that spec. StampError if a step is wrong.
+    """Verify that a proof links a file's SHA-256, `digest`, to a block header. Raises StampError if it does not.
 
-    Whether the header is in the chain remains to be checked: with a node, or by `check_offline`.
+    This does not show that the header is in the chain. Check that with a node, or use `check_offline`.
     """
     if proof.genesis_hash != spec.genesis_hash:
         raise StampError(
@@ -54,7 +54,7 @@ def check_content(spec: ChainSpec, proof: Proof, digest: bytes) -> Stamped:
     transfer = _transfer(spec, proof.transaction)
     if decode_memo(transfer.memo) != stamp_of(proof):
         raise StampError(
-            "the stamp in the transfer's memo is not that of this file; a stamp of several files needs the same files "
+            "the stamp in the transfer's memo does not match this file; a stamp of several files needs the same files "
             "in the same order"
         )
     if len(proof.branch) > max_depth(spec):
@@ -70,7 +70,15 @@ def check_content(spec: ChainSpec, proof: Proof, digest: bytes) -> Stamped:
 def check_offline(
     rulebook: Rulebook, proof: Proof, digest: bytes, wall_s: int, progress: Callable[[int], None] = lambda _: None
 ) -> tuple[Stamped, Placed]:
-    """Check all of a proof, including its headers from genesis on; see `check_content` and `place_block`."""
+    """Verify a stamp proof without a node, including its chain of headers from genesis.
+
+    digest: the SHA-256 of the file.
+    wall_s: the current Unix time, used to reject headers from the future.
+    progress: called periodically with the number of headers checked.
+
+    Returns the stamping transfer, and its block's confirmations and work. Raises StampError if the proof is invalid or
+    has no headers.
+    """
     stamped = check_content(rulebook.spec, proof, digest)
     if proof.headers is None:
         raise StampError("the proof carries no headers: check it against a node")
@@ -80,14 +88,14 @@ def check_offline(
 
 
 def _transfer(spec: ChainSpec, raw: bytes) -> Transfer:
-    """The transfer in the proof. Its signature is checked here: it proves who stamped, and headers do not cover it."""
+    """Decode the proof's transfer and verify its signature, which proves who made the stamp. Raises StampError."""
     try:
         transfer = parse_transfer(raw)
         check_bounds(transfer)
     except RuleError as error:
-        raise StampError(f"the proof's transaction is no transfer: {error}") from None
+        raise StampError(f"the proof's transaction is not a transfer: {error}") from None
     if isinstance(transfer, SharedTransfer):
-        raise StampError("a shared account has paid the transfer: stamps are of one person")
+        raise StampError("the transfer is from a shared account, but a stamp must be signed by a single key")
     if not native.verify(transfer.sender, signed_message(spec.genesis_hash, transfer), transfer.signature):
         raise StampError("the transfer's signature is not valid on this network")
     return transfer

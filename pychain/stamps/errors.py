@@ -1,4 +1,4 @@
-"""The error of this package."""
+"""The exception for invalid stamps and proofs."""
 
 from __future__ import annotations
 
@@ -6,4 +6,4 @@ from pychain.base.errors import PychainError
 
 
 class StampError(PychainError):
-    """A proof is not valid, or none can be made; one line says why."""
+    """A stamp proof is invalid or cannot be created. The message gives the reason in one line."""

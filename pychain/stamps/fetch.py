@@ -1,4 +1,4 @@
-"""Proofs of stamps, assembled from a node's answers."""
+"""Assembles stamp proofs from data that it fetches from a node."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ MAX_REPEATED_BYTES = 10**9
 _PROOF_BYTES = 2_000
 """The size of a proof without its headers, roughly."""
 _WAIT_MS = 10_000
-"""How long one call lets the node wait for a block."""
+"""The timeout of one `waitfornewblock` call."""
 _TRIES = 5
-"""A reorganisation restarts the download of headers; more than this in a row are not expected."""
+"""How often to try downloading the headers. Each reorganisation restarts the download."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Subject:
 
 @dataclass(frozen=True, slots=True)
 class Anchor:
-    """A mined transaction with everything that links it to genesis."""
+    """A mined transaction with its merkle branch, its block's header and, optionally, all headers from height 1."""
 
     transaction: bytes
     index: int
@@ -70,12 +70,12 @@ class Anchor:
 
 
 def size_with_headers(proofs: int, height: int) -> int:
-    """Estimates the bytes of so many self-contained proofs on a chain of this height. Headers are in base64."""
+    """Estimate the total size in bytes of `proofs` proofs that each embed `height` headers in base64."""
     return proofs * (height * HEADER_BYTES * 4 // 3 + _PROOF_BYTES)
 
 
 def headers_file(spec: ChainSpec, proof_file: Path) -> Path:
-    """The file with the headers of all proofs in a directory."""
+    """Return the path of the headers file that all proofs in a directory share."""
     return proof_file.with_name(f"{spec.name}.headers")
 
 
@@ -86,7 +86,7 @@ def digest_of(file: Path) -> bytes:
 
 
 def subjects_of(files: Sequence[Path]) -> tuple[Stamp, list[Subject]]:
-    """The stamp of these files, and the path from each to it."""
+    """Hash files and return their stamp, with a `Subject` for each file. Several files are combined in a hash tree."""
     digests = [digest_of(file) for file in files]
     if len(digests) == 1:
         return Stamp(Kind.FILE, digests[0]), [Subject(files[0], digests[0], None)]
@@ -96,8 +96,12 @@ def subjects_of(files: Sequence[Path]) -> tuple[Stamp, list[Subject]]:
 
 
 async def wait_until_mined(node: Client, txid: str, confirmations: int) -> Located:
-    """The transaction, once it has that many confirmations. StampError if it is unknown or gone."""
+    """Wait until a transaction has enough confirmations, and return it.
+
+    Raises StampError if the node does not know it.
+    """
     while True:
+        # The tip is read first, so that a block arriving during the lookup ends the wait below at once.
         tip: str = await node.call("getbestblockhash", result=str)
         try:
             found = await node.transaction(txid)
@@ -109,8 +113,9 @@ async def wait_until_mined(node: Client, txid: str, confirmations: int) -> Locat
 
 
 async def anchor_of(node: Client, found: Located, *, headers: bool) -> Anchor:
-    """Everything that proves a mined transaction, with the headers from height 1 to the tip if wanted, and if they are
-    not too many. StampError where the node does not say where it is.
+    """Fetch the merkle branch and block header of a mined transaction. Raises StampError if it is not in a block.
+
+    headers: also fetch all headers from height 1 to the tip. They are left out if there are more than `MAX_HEADERS`.
     """
     if found.blockhash is None or found.blockheight is None:
         raise StampError(f"the node does not say in which block transfer {found.txid} is")
@@ -123,7 +128,10 @@ async def anchor_of(node: Client, found: Located, *, headers: bool) -> Anchor:
 
 
 async def _headers(node: Client, height: int, header: bytes) -> bytes | None:
-    """The headers of the active chain from height 1 on; `header` must be among them. None if they are too many."""
+    """Download the active chain's headers from height 1, concatenated. Returns None if there are too many.
+
+    Raises StampError if `header` is still not at `height` after several attempts.
+    """
     for _ in range(_TRIES):
         raw = bytearray()
         while True:

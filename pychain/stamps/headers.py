@@ -1,4 +1,4 @@
-"""A chain of headers from genesis, checked by every header rule: links, proof of work, retarget, times."""
+"""Validates a chain of headers from genesis: links, proof of work, difficulty and timestamps."""
 
 from __future__ import annotations
 
@@ -16,19 +16,20 @@ from pychain.consensus.semantic import check_proof_of_work
 from pychain.stamps.errors import StampError
 
 MAX_HEADERS = 1_000_000
-"""Headers in one proof: 80 MB, and half a minute of checking. A longer chain needs a node to check."""
+"""The most headers in one proof (80 MB, half a minute to verify). Proofs on a longer chain need a node."""
 _RECENT = 128
-"""Headers that stay decoded: the median and most retarget rules need no more."""
+"""How many recent headers stay decoded, which is enough for the median time and most retarget rules."""
 _CHUNK = 1_000
 """Headers that are hashed in one call."""
 
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A block in a chain of valid headers.
+    """A block's position in a verified chain of headers.
 
-    work: of the whole chain, in expected hashes. work_on_top: of the block and those after it, the cost of replacing
-    it. Times in Unix seconds.
+    median_time: the median time past at the block, in Unix seconds.
+    work: the work of the whole chain, in expected hashes.
+    work_on_top: the work of the block and its descendants, which is the cost of replacing it.
     """
 
     header: Header
@@ -73,10 +74,13 @@ class _Chain:
 def place_block(
     rulebook: Rulebook, raw: bytes, height: int, wall_s: int, progress: Callable[[int], None] = lambda _: None
 ) -> Placed:
-    """The block at `height` of a chain. `raw`: its headers from height 1 to the tip, 80 bytes each, joined.
+    """Validate a chain of headers, and return the confirmations and work of the block at `height`.
 
-    StampError at the first header that breaks a rule; no header may be too far ahead of the clock `wall_s`. `progress`
-    is called from time to time with the number of headers checked.
+    raw: the concatenated 80-byte headers from height 1 to the tip.
+    wall_s: the current Unix time, used to reject headers from the future.
+    progress: called periodically with the number of headers checked.
+
+    Raises StampError if a header breaks a rule, or if the chain has less than the spec's `min_chain_work`.
     """
     count, rest = divmod(len(raw), HEADER_BYTES)
     if count > MAX_HEADERS:
@@ -97,6 +101,7 @@ def place_block(
                 block, below, median_time = header, work, median_time_past(chain)
             work += work_from_bits(header.bits)
     progress(count)
+    # Anyone can mine valid headers at a low difficulty, so validity alone does not identify the real chain.
     if work < rulebook.spec.min_chain_work:
         raise StampError(
             f"the proof's chain has less work than the network '{rulebook.spec.name}' is known to have: it is another"
@@ -105,6 +110,7 @@ def place_block(
 
 
 def _judge(rulebook: Rulebook, chain: _Chain, header: Header, wall_s: int) -> None:
+    """Raise StampError unless `header` validly extends `chain`."""
     height = chain.height + 1
     if header.prev_hash != chain.tip.hash:
         before = "the network's genesis" if height == 1 else f"header {height - 1}"

@@ -19,9 +19,9 @@ from pychain.stamps.headers import MAX_HEADERS
 from pychain.stamps.tree import MAX_STEPS, Side, Step
 
 MAX_BRANCH = 32
-"""Deeper than the tree of the largest block that a chain spec may allow."""
+"""A bound on the merkle depth, above that of the largest block that any chain spec allows."""
 MAX_PROOF_BYTES = MAX_HEADERS * HEADER_BYTES * 4 // 3 + 64 * 1024
-"""The maximum of headers in base64, and room for the rest; a larger file is refused unread."""
+"""The size of `MAX_HEADERS` headers in base64, plus room for the other fields. A larger file is not parsed."""
 
 _Hash = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 _Index = Annotated[int, msgspec.Meta(ge=0, le=2**MAX_BRANCH)]
@@ -47,11 +47,14 @@ class _Document(msgspec.Struct, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class Proof:
-    """A proof that the file with this digest is stamped in a block.
+    """A proof that the file with this SHA-256 `digest` is stamped in a block.
 
-    path: from the digest to the stamped root; None if the digest itself is stamped. transaction: the transfer's
-    bytes. index, branch: its place in the block, and the siblings up to the merkle root. header: the block's 80 bytes.
-    headers: all from height 1 on, joined; None if the proof can only be checked against a node.
+    path: the hash tree path from the digest to the stamped root, or None if the digest itself is stamped.
+    transaction: the raw transfer that carries the stamp.
+    index: the transfer's position in the block.
+    branch: the transfer's merkle branch.
+    header: the block's 80-byte header.
+    headers: all headers from height 1, concatenated, or None if the proof needs a node to verify.
     """
 
     genesis_hash: bytes
@@ -66,7 +69,7 @@ class Proof:
 
 
 def encode_proof(proof: Proof) -> bytes:
-    """The document's bytes."""
+    """Encode a proof as the JSON content of a `.proof` file."""
     document = _Document(
         "pychain-stamp",
         1,
@@ -84,7 +87,7 @@ def encode_proof(proof: Proof) -> bytes:
 
 
 def decode_proof(data: bytes) -> Proof:
-    """The proof in a document's bytes; StampError for anything else. Its content is not checked yet."""
+    """Decode the JSON content of a `.proof` file, without verifying the proof. Raises StampError if it is malformed."""
     if len(data) > MAX_PROOF_BYTES:
         raise StampError(f"a proof has at most {MAX_PROOF_BYTES} bytes")
     try:
@@ -105,7 +108,7 @@ def decode_proof(data: bytes) -> Proof:
 
 
 def _headers(text: str) -> bytes:
-    """Headers in base64, in its canonical form only."""
+    """Decode concatenated headers from canonical base64. Raises StampError for anything else."""
     try:
         raw = base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError):

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 LEAF, NODE = b"\x00", b"\x01"
 MAX_FILES = 2**20
-"""Files of one stamp: nobody would wait for more to be hashed, and paths stay within 20 steps."""
+"""The most files in one stamp, which keeps a path within `MAX_STEPS`."""
 MAX_STEPS = 20
 
 
@@ -29,24 +29,24 @@ class Side(Enum):
 
 
 class Step(NamedTuple):
-    """One step up."""
+    """One step of a path towards the root: a sibling hash, and the side that it is on."""
 
     side: Side
     sibling: bytes
 
 
 def leaf_hash(digest: bytes) -> bytes:
-    """The leaf of a file's digest."""
+    """Return the leaf hash of a file's digest."""
     return sha256(LEAF + digest).digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:
-    """The node over two others."""
+    """Return the hash of the inner node with these two children."""
     return sha256(NODE + left + right).digest()
 
 
 def root_and_paths(digests: Sequence[bytes]) -> tuple[bytes, list[tuple[Step, ...]]]:
-    """The root over 1 to `MAX_FILES` digests, and each one's path to it."""
+    """Build the hash tree over 1 to `MAX_FILES` digests. Returns its root, and each digest's path to the root."""
     assert 1 <= len(digests) <= MAX_FILES
     paths: list[list[Step]] = [[] for _ in digests]
     root = _grow([leaf_hash(digest) for digest in digests], paths, 0, len(digests))
@@ -54,7 +54,7 @@ def root_and_paths(digests: Sequence[bytes]) -> tuple[bytes, list[tuple[Step, ..
 
 
 def fold(digest: bytes, path: Sequence[Step]) -> bytes:
-    """The root to which a digest's path leads."""
+    """Return the tree root that a file's digest and its path hash to."""
     node = leaf_hash(digest)
     for step in path:
         node = node_hash(step.sibling, node) if step.side is Side.LEFT else node_hash(node, step.sibling)
@@ -62,7 +62,7 @@ def fold(digest: bytes, path: Sequence[Step]) -> bytes:
 
 
 def _grow(leaves: Sequence[bytes], paths: Sequence[list[Step]], start: int, end: int) -> bytes:
-    """The node over some of the leaves; their paths are lengthened up to it."""
+    """Return the hash of the subtree over `leaves[start:end]`, and append its steps to those leaves' `paths`."""
     if end - start == 1:
         return leaves[start]
     middle = start + (1 << (end - start - 1).bit_length() - 1)

@@ -173,8 +173,8 @@ def test_a_document_of_another_form_is_no_proof(chain: StampedChain, change: dic
 def test_another_file(chain: StampedChain) -> None:
     other = sha256(b"another contract").digest()
     assert "the proof is of another file" in refused(chain, chain.single, other)
-    assert "is not that of this file" in refused(chain, replace(chain.single, digest=other), other)
-    assert "is not that of this file" in refused(chain, replace(chain.many[0], digest=DIGESTS[1]), DIGESTS[1])
+    assert "does not match this file" in refused(chain, replace(chain.single, digest=other), other)
+    assert "does not match this file" in refused(chain, replace(chain.many[0], digest=DIGESTS[1]), DIGESTS[1])
 
 
 def test_another_network(chain: StampedChain) -> None:
@@ -223,7 +223,7 @@ def test_an_inner_node_does_not_pass_as_a_transaction(chain: StampedChain) -> No
     branch = chain.single.branch[1:]
     assert fold_branch(native.sha256d(node), 1, branch) == chain.blocks[BLOCK - 1].header.merkle_root
     forged = replace(chain.single, transaction=node, index=1, branch=branch)
-    assert "the proof's transaction is no transfer" in refused(chain, forged)
+    assert "the proof's transaction is not a transfer" in refused(chain, forged)
 
 
 def test_what_a_node_would_have_to_be_is_longer_than_a_node() -> None:
@@ -253,20 +253,20 @@ def test_a_branch_that_is_longer_or_shorter(chain: StampedChain) -> None:
 
 def test_the_coinbase_is_no_stamp(chain: StampedChain) -> None:
     coinbase = chain.proof(0, DIGEST, None)
-    assert "no transfer: bad-cb-multiple" in refused(chain, coinbase)
+    assert "not a transfer: bad-cb-multiple" in refused(chain, coinbase)
 
 
 def test_a_transfer_whose_memo_is_something_else(chain: StampedChain) -> None:
-    assert "memo is no stamp" in refused(chain, chain.proof(1, DIGEST, None))
-    assert "memo is no stamp" in refused(chain, chain.proof(3, DIGEST, None))
+    assert "memo is not a stamp" in refused(chain, chain.proof(1, DIGEST, None))
+    assert "memo is not a stamp" in refused(chain, chain.proof(3, DIGEST, None))
 
 
 def test_one_kind_of_stamp_is_not_taken_for_the_other(chain: StampedChain) -> None:
     """A root as the digest of a file, or a single file's digest as a root."""
     root, _ = root_and_paths(DIGESTS)
-    assert "not that of this file" in refused(chain, chain.proof(4, root, None), root)
+    assert "does not match this file" in refused(chain, chain.proof(4, root, None), root)
     path = (Step(Side.LEFT, DIGEST),)
-    assert "not that of this file" in refused(chain, chain.proof(2, DIGEST, path))
+    assert "does not match this file" in refused(chain, chain.proof(2, DIGEST, path))
 
 
 def test_a_path_that_was_changed(chain: StampedChain) -> None:
@@ -278,7 +278,7 @@ def test_a_path_that_was_changed(chain: StampedChain) -> None:
         tuple(reversed(proof.path)),
         tuple(Step(Side.LEFT if step.side is Side.RIGHT else Side.RIGHT, step.sibling) for step in proof.path),
     ):
-        assert "not that of this file" in refused(chain, replace(proof, path=path), DIGESTS[1])
+        assert "does not match this file" in refused(chain, replace(proof, path=path), DIGESTS[1])
 
 
 def test_who_is_proven_by_the_signature(chain: StampedChain) -> None:
@@ -296,7 +296,7 @@ def test_who_is_proven_by_the_signature(chain: StampedChain) -> None:
 
 def test_trailing_bytes_of_the_transaction(chain: StampedChain) -> None:
     longer = replace(chain.single, transaction=chain.single.transaction + b"\0")
-    assert "no transfer: bad-tx-encoding" in refused(chain, longer)
+    assert "not a transfer: bad-tx-encoding" in refused(chain, longer)
 
 
 def test_hashes_are_written_as_explorers_show_them(chain: StampedChain) -> None:

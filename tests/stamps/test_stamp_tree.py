@@ -74,7 +74,7 @@ def test_a_memo_reads_back(kind: Kind, digest: bytes) -> None:
 
 @pytest.mark.parametrize("memo", [b"", b"invoice 17", TAG[:-1], TAG.upper() + bytes(33)])
 def test_other_memos_are_no_stamps(memo: bytes) -> None:
-    with pytest.raises(StampError, match=r"memo is no stamp$"):
+    with pytest.raises(StampError, match=r"memo is not a stamp$"):
         decode_memo(memo)
 
 
