@@ -1,4 +1,4 @@
-"""libp2p without I/O: secured, multiplexed connections with any program that speaks it. Needs no blockchain."""
+"""A sans-I/O libp2p stack: encrypted, multiplexed connections to any libp2p peer. It works without a blockchain."""
 
 from __future__ import annotations
 

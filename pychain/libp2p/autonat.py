@@ -1,6 +1,6 @@
-"""AutoNAT v1: peers find out whether they can be dialled, by asking others to try.
+"""AutoNAT v1: a peer learns whether it is publicly reachable by asking other peers to dial it back.
 
-Nobody can have a third party dialled: a server dials only the host from which the question came.
+A server dials only the host that sent the request, so it cannot be used to attack a third party.
 
 https://github.com/libp2p/specs/blob/master/autonat/autonat-v1.md
 """
@@ -25,9 +25,9 @@ from pychain.libp2p.yamux import Ended, Received, Reset
 
 PROTOCOL: Final = "/libp2p/autonat/1.0.0"
 ANSWERS: Final = 3
-"""Answers in a row that must agree before a program believes them."""
+"""How many consecutive results must agree before the verdict changes."""
 WITNESSES: Final = 4
-"""Servers that must agree: "more than 3 peers" in the specification. Who knows fewer needs them all."""
+"""How many servers must agree ("more than 3 peers" in the specification). If fewer are known, all must agree."""
 MAX_VOICES: Final = 16
 """Servers whose last answers are kept."""
 
@@ -38,7 +38,7 @@ _STATUS, _TEXT, _ADDRESS = 1, 2, 3
 
 
 class NatError(DecodeError):
-    """A message is malformed, or comes at the wrong time."""
+    """An AutoNAT message is malformed or unexpected."""
 
 
 class Status(IntEnum):
@@ -50,26 +50,29 @@ class Status(IntEnum):
 
 
 def encode_dial(peer: PeerId, addresses: Iterable[Multiaddr]) -> bytes:
-    """The question: can you reach this peer at one of these addresses?"""
+    """Encode a request to dial this peer back at one of these addresses."""
     listed = b"".join([blob(_ADDRESSES, address.encode()) for address in addresses])
     return number(_TYPE, 0) + blob(_DIAL, blob(_PEER, blob(_ID, peer_id_bytes(peer)) + listed))
 
 
 def encode_answer(status: Status, address: Multiaddr | None = None) -> bytes:
-    """The answer, with the address that worked."""
+    """Encode a dial response, with the address that was reached, if any."""
     found = b"" if address is None else blob(_ADDRESS, address.encode())
     return number(_TYPE, 1) + blob(_RESPONSE, number(_STATUS, status) + found)
 
 
 class DialAsked(NamedTuple):
-    """The other side wants to know whether it can be dialled. Give the answer to `AutonatLink.answer`."""
+    """Event: the peer asks to be dialled back at these addresses. Reply with `AutonatLink.answer`."""
 
     stream: int
     addresses: tuple[Multiaddr, ...]
 
 
 class DialTried(NamedTuple):
-    """The answer to our question: whether this program was reached; None where the other side did not try."""
+    """Event: the result of our dial-back request.
+
+    `reached` is None if the server did not try or gave no valid reply.
+    """
 
     reached: bool | None
 
@@ -82,20 +85,20 @@ Answer = TypeVar("Answer")
 
 
 class QuestionStreams(ABC, Generic[Question, Answer]):
-    """The streams of one connection for questions of ours, and for what others ask or send. Both versions have them."""
+    """The stream handling that AutoNAT v1 and v2 share: our requests and the peer's streams on one connection."""
 
     accepted: str
-    """The protocol of the streams that others open."""
+    """The protocol of the inbound streams to accept."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._asked: dict[int, Question] = {}
-        """Our questions, by stream."""
+        """Our pending requests, by stream."""
         self._coming: dict[int, bytearray] = {}
-        """What came on the streams of others."""
+        """The receive buffer of each inbound stream."""
 
     def take(self, event: Event) -> list[Answer] | None:
-        """Act on an event; None if it is about something else."""
+        """Handle a connection event and return the AutoNAT events, or None if it belongs to another protocol."""
         match event:
             case StreamReady(stream, protocol, True) if protocol == self.accepted:
                 self._coming[stream] = bytearray()
@@ -116,20 +119,20 @@ class QuestionStreams(ABC, Generic[Question, Answer]):
 
     @abstractmethod
     def _on_data(self, stream: int, data: bytes) -> list[Answer]:
-        """Bytes came on one of the streams. Raises `DecodeError`."""
+        """Handle bytes received on one of the streams. Raises DecodeError."""
 
     @abstractmethod
     def _over(self, stream: int) -> list[Answer]:
-        """Nothing more comes on a stream, which is forgotten."""
+        """Forget a finished stream, and report its request if that is still unanswered."""
 
 
 class AutonatLink(QuestionStreams[bytearray, Told]):
-    """Questions and answers on one connection, which must not be a relayed one."""
+    """The AutoNAT v1 client and server on one connection, which must not be relayed."""
 
     accepted = PROTOCOL
 
     def ask(self, ours: PeerId, addresses: Iterable[Multiaddr]) -> None:
-        """Have the other side dial us; `DialTried` follows."""
+        """Ask the peer to dial us back at these addresses. `DialTried` follows, unless no stream can be opened."""
         stream = self._connection.open(PROTOCOL)
         if stream is not None:
             self._asked[stream] = bytearray()
@@ -145,7 +148,7 @@ class AutonatLink(QuestionStreams[bytearray, Told]):
         return [] if self._asked.pop(stream, None) is None else [DialTried(None)]
 
     def _on_data(self, stream: int, data: bytes) -> list[Told]:
-        """Raises `DecodeError`."""
+        """Buffer bytes until a whole request or response has arrived, and return its event. Raises DecodeError."""
         is_answer = stream in self._asked
         incoming = self._asked[stream] if is_answer else self._coming[stream]
         incoming += data
@@ -173,16 +176,21 @@ class Reachability(Enum):
 
 
 class Witnesses(Struct):
-    """The answers of others who dialled us. A liar gains little: we only look for a relay, or stop doing so."""
+    """Decides from dial-back results whether we are publicly reachable.
+
+    A lying server gains little, because the verdict only starts or stops our search for a relay.
+    """
 
     verdict: Reachability = Reachability.UNKNOWN
     voices: dict[str, bool] = field(default_factory=dict)
-    """The last answer of each server, the newest last."""
+    """The latest result from each server, newest last."""
     in_a_row: int = 0
 
     def add(self, server: str, reached: bool, servers: int = 1) -> bool:
-        """Count an answer; whether the verdict has changed. `servers`: how many can be asked, each of which has one
-        voice, whatever it is called by."""
+        """Record one server's dial-back result. Returns True if the verdict changed.
+
+        servers: how many servers are available. If fewer than `WITNESSES` are, all of them must agree.
+        """
         is_same = next(reversed(self.voices.values()), reached) is reached
         self.in_a_row = self.in_a_row + 1 if is_same else 1
         self.voices.pop(server, None)

@@ -1,7 +1,7 @@
-"""AutoNAT v2, as a client: a server dials one address of ours, and proves it by a number that we gave it.
+"""The AutoNAT v2 client. A server dials one of our addresses, and proves it by returning our nonce there.
 
-For an address on another host than the one it sees, the server has us send it some data first, so that nobody can have
-a third party dialled for little.
+Before it dials a host other than the one it sees, the server makes us send some data. That prevents amplification
+attacks on third parties.
 
 https://github.com/libp2p/specs/blob/master/autonat/autonat-v2.md
 """
@@ -35,30 +35,32 @@ class _Question(Struct):
     nonce: bytes
     incoming: bytearray
     has_paid: bool = False
-    """The server wanted data, which it may do once."""
+    """Whether we have sent dial data. The server may ask for it only once."""
 
 
 class DialBacks:
-    """The numbers of our open questions. Dial-backs may come from any peer, so all connections share it."""
+    """The nonces of our pending requests. All connections share them, because a dial-back may come from any peer."""
 
     def __init__(self) -> None:
         self._awaited: dict[bytes, bool] = {}
-        """By number: whether it has come back."""
+        """For each nonce, whether a dial-back has delivered it."""
 
     def asked(self, nonce: bytes) -> None:
+        """Start waiting for a dial-back with this nonce."""
         self._awaited[nonce] = False
 
     def came(self, nonce: bytes) -> None:
+        """Record that a dial-back delivered this nonce. Unknown nonces are ignored."""
         if nonce in self._awaited:
             self._awaited[nonce] = True
 
     def done(self, nonce: bytes) -> bool:
-        """The question is over; whether its number came back."""
+        """Stop waiting for a nonce. Returns True if a dial-back delivered it."""
         return self._awaited.pop(nonce, False)
 
 
 class AutonatV2Link(QuestionStreams[_Question, DialTried]):
-    """Our questions on one connection, and dial-backs that come on it."""
+    """The AutoNAT v2 client on one connection: it sends dial requests and accepts dial-backs."""
 
     accepted = BACK
 
@@ -67,7 +69,7 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
         self._backs = backs
 
     def ask(self, addresses: Iterable[Multiaddr], nonce: bytes) -> None:
-        """Have the other side dial the first of these addresses that it can; `DialTried` follows."""
+        """Ask the peer to dial the first usable address and deliver `nonce` there. `DialTried` follows."""
         stream = self._connection.open(REQUEST)
         if stream is None:
             return
@@ -78,7 +80,7 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
         self._connection.send(stream, prefixed(blob(_REQUEST, request)))
 
     def closed(self) -> None:
-        """The connection is gone."""
+        """Drop all pending requests, because the connection has closed."""
         for stream in list(self._asked):
             self._over(stream)
 
@@ -88,10 +90,11 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
         if question is None:
             return []
         came = self._backs.done(question.nonce)
+        # A server's claim of success counts only if its dial-back really delivered the nonce.
         return [DialTried(reached if came or not reached else None)]
 
     def _on_data(self, stream: int, data: bytes) -> list[DialTried]:
-        """Raises `DecodeError`."""
+        """Handle bytes of a dial-back, a request for dial data, or a dial response. Raises DecodeError."""
         incoming = self._coming[stream] if stream in self._coming else self._asked[stream].incoming
         incoming += data
         encoded = take_prefixed(incoming, MAX_RELAY_MESSAGE)
@@ -113,7 +116,10 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
         return self._over(stream, {_OK: True, _DIAL_ERROR: False}.get(found or 0))
 
     def _pay(self, stream: int, count: int) -> None:
-        """Send as much data as a server wants before it dials another host. Raises `NatError`."""
+        """Send the `count` bytes of dial data that a server requests.
+
+        Raises NatError if it asks twice or for too much.
+        """
         question = self._asked[stream]
         if question.has_paid or count > MAX_DIAL_DATA:
             raise NatError(f"a server wants {count} bytes before it dials")

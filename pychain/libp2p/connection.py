@@ -1,7 +1,7 @@
-"""A libp2p connection: streams of named protocols with a peer whose identity is proved.
+"""A libp2p connection: multiplexed protocol streams to an authenticated peer.
 
-Bytes go in and events come out; no I/O, no clock. It answers identify, identify/push and ping itself, and all other
-protocols are the application's:
+Bytes go in and events come out, without I/O or a clock. The connection answers identify, identify/push and ping itself,
+and passes all other protocols to the application:
 
     connection = Connection(identity, dialled, entropy, About(agent="chat/1", protocols=("/chat/1",)))
     socket.send(connection.output())
@@ -33,17 +33,17 @@ PING: Final = "/ipfs/ping/1.0.0"
 SERVICES: Final = (IDENTIFY, PUSH, PING)
 """The protocols that every connection answers."""
 _IDENTIFY_COST: Final = 10
-"""A message of identify costs as much as so many small frames, whoever sends it."""
+"""The overhead charged for an identify message in either direction, in units of one small frame."""
 
 
 class Connected(NamedTuple):
-    """The connection is secured: streams can be opened."""
+    """Event: the handshake is complete and the peer is authenticated, so streams can be opened."""
 
     peer: PeerId
 
 
 class StreamReady(NamedTuple):
-    """Both sides agree on the protocol of a stream. inbound: the other side opened it."""
+    """Event: a stream's protocol has been negotiated. `inbound` is True if the peer opened the stream."""
 
     stream: int
     protocol: str
@@ -51,13 +51,13 @@ class StreamReady(NamedTuple):
 
 
 class Identified(NamedTuple):
-    """The peer said something new about itself."""
+    """Event: the peer sent an identify message. `about` is the updated information."""
 
     about: About
 
 
 class PingAnswered(NamedTuple):
-    """The answer to `Connection.ping`."""
+    """Event: the peer answered a `Connection.ping`."""
 
 
 class _Stream(Struct):
@@ -65,10 +65,10 @@ class _Stream(Struct):
     """None once both sides agree on the protocol."""
     is_inbound: bool
     is_applied: bool
-    """The application knows it."""
+    """Whether the stream's events go to the application. Otherwise the connection handles them itself."""
     protocol: str = ""
     came: bytearray = field(default_factory=bytearray)
-    """Of an identify message, or of the next ping."""
+    """The buffered bytes of an incomplete identify message or ping."""
     closed: bool = False
     ended: bool = False
 
@@ -77,11 +77,12 @@ Event: TypeAlias = Connected | StreamReady | Received | Ended | Reset | Identifi
 
 
 class Connection:
-    """One side of a connection. `remote`: who is there, `about`: what it says about itself.
+    """One end of a libp2p connection. Pass received bytes to `receive`, and send what `output` returns.
 
-    `overhead` counts what the other side made us do beside carrying data; the owner charges it to
-    `limits.OVERHEAD_RATE` and clears it. `unsent` are the bytes that wait for the other side's windows: the owner sends
-    nothing more while there are many.
+    `about` holds the peer's latest identify information.
+
+    The owner has two duties. It should charge `take_overhead()` to a token bucket with `OVERHEAD_RATE`, to limit the
+    work that the peer causes. It should also stop sending while `unsent` is large.
     """
 
     def __init__(
@@ -94,9 +95,14 @@ class Connection:
         window: int = limits.INITIAL_WINDOW,
         max_streams: int = limits.MAX_STREAMS,
     ) -> None:
-        """ours: what to say about this program; `ours.protocols` are those that the application answers. envelope: its
-        signed peer record. window: bytes of each stream that may be on the way or unread. max_streams: how many each
-        side may have open."""
+        """Start the handshake.
+
+        dialled: True if this side opened the connection.
+        ours: our identify information. `ours.protocols` are the protocols that the application accepts.
+        envelope: our signed peer record, if any.
+        window: how many bytes of each stream may be in flight or unread.
+        max_streams: how many streams each side may have open.
+        """
         self._identity = identity
         self._entropy = entropy
         self._ours = structs.replace(ours, protocols=(*SERVICES, *ours.protocols))
@@ -105,16 +111,17 @@ class Connection:
         self._streams: dict[int, _Stream] = {}
         self._pinging: int | None = None
         self._pings: list[bytes] = []
-        """Pings not yet answered: what is expected back."""
+        """For each unanswered ping, the bytes that are still expected back."""
         self._heard = True
         self._asked = False
         self._next_look_ns: int | None = None
         self.about = About()
         self.observed: Multiaddr | None = None
-        """The remote end as this side sees it, which identify tells it."""
+        """The peer's address as we see it, which we report to the peer in identify."""
 
     @property
     def remote(self) -> PeerId | None:
+        """The peer's authenticated id, or None until the handshake has proved it."""
         return self._upgrade.remote
 
     @property
@@ -124,17 +131,18 @@ class Connection:
 
     @property
     def unsent(self) -> int:
+        """The number of bytes that are queued until the peer's flow-control windows open."""
         muxer = self._upgrade.muxer
         return 0 if muxer is None else muxer.unsent
 
     @property
     def farewell(self) -> int | None:
-        """Why the other side ends the connection (`yamux.GoAway`, or a newer code); None while it has not said so."""
+        """The code of the peer's yamux go-away frame (see `yamux.GoAway`), or None if it has not sent one."""
         muxer = self._upgrade.muxer
         return None if muxer is None else muxer.farewell
 
     def take_overhead(self) -> int:
-        """The overhead since the last call."""
+        """Return and reset the count of control work that the peer has caused, such as new streams and pings."""
         muxer = self._upgrade.muxer
         if muxer is None:
             return 0
@@ -142,19 +150,21 @@ class Connection:
         return overhead
 
     def charge(self, cost: int) -> None:
-        """Add to the overhead: the other side caused work that the connection itself does not see."""
+        """Add to the overhead count, for work that the peer caused in a higher protocol."""
         if self._upgrade.muxer is not None:
             self._upgrade.muxer.overhead += cost
 
     # --- what the application does
 
     def output(self) -> bytes:
-        """Take the bytes to send now. Call it after everything else."""
+        """Return and clear the bytes to write to the socket. Call this after all other calls."""
         return self._upgrade.output()
 
     def open(self, *protocols: str) -> int | None:
-        """Open a stream for the first of these protocols that the other side speaks; `StreamReady` or `Reset` follows.
-        Data may be sent at once if there is a single one. None if there are too many streams."""
+        """Open a stream, proposing these protocols in order. Returns its id, or None if too many streams are open.
+
+        `StreamReady` or `Reset` follows. With a single protocol, data may be sent without waiting for it.
+        """
         return self._open(protocols, is_applied=True)
 
     def send(self, stream: int, data: bytes) -> None:
@@ -163,12 +173,12 @@ class Connection:
             self._upgrade.muxer.send(stream, data)
 
     def consume(self, stream: int, count: int) -> None:
-        """The application has dealt with bytes that `Received` brought, so the other side may send more."""
+        """Mark `count` bytes from `Received` events as processed, so that the peer may send more."""
         if self._upgrade.muxer is not None:
             self._upgrade.muxer.consume(stream, count)
 
     def close(self, stream: int) -> None:
-        """Send nothing more on a stream; the other side may still."""
+        """Close our sending half of a stream. The peer may continue to send."""
         known = self._streams.get(stream)
         if known is not None and self._upgrade.muxer is not None:
             self._upgrade.muxer.close(stream)
@@ -177,20 +187,20 @@ class Connection:
                 self._forget(stream)
 
     def reset(self, stream: int) -> None:
-        """Drop a stream at once."""
+        """Abort a stream in both directions."""
         self._forget(stream)
         if self._upgrade.muxer is not None:
             self._upgrade.muxer.reset(stream)
 
     def leave(self, code: GoAway = GoAway.NORMAL) -> None:
-        """Tell the other side that the connection ends, and why. What was sent it can still read: that ends first."""
+        """Close all streams and send a yamux go-away with this code. The peer can still read what was sent before."""
         for stream in list(self._streams):
             self.close(stream)
         if self._upgrade.muxer is not None:
             self._upgrade.muxer.leave(code)
 
     def ping(self) -> None:
-        """Ask for a sign of life on the ping protocol; `PingAnswered` follows."""
+        """Send a ping on the libp2p ping protocol. `PingAnswered` follows."""
         if self._pinging is None:
             self._pinging = self._open((PING,))
         if self._pinging is not None:
@@ -198,12 +208,12 @@ class Connection:
             self.send(self._pinging, self._pings[-1])
 
     def push(self, ours: About, envelope: bytes = b"") -> None:
-        """Tell the other side what has changed about this program (identify/push)."""
+        """Replace our identify information and signed record, and send them to the peer with identify/push."""
         self._ours, self._envelope = structs.replace(ours, protocols=(*SERVICES, *ours.protocols)), envelope
         self._push()
 
     def announce(self, addresses: tuple[Multiaddr, ...], envelope: bytes) -> None:
-        """Tell the other side other addresses of this program, and nothing else that is new."""
+        """Replace only our addresses and signed record, and send the update to the peer with identify/push."""
         self._ours, self._envelope = structs.replace(self._ours, addresses=addresses), envelope
         self._push()
 
@@ -218,7 +228,10 @@ class Connection:
         return self._next_look_ns
 
     def poll(self, now_ns: int) -> bool:
-        """Keep the connection alive; False if the other side is dead. For owners without signs of life of their own."""
+        """Run the keep-alive timer, which pings an idle peer. Returns False if the peer has timed out.
+
+        Owners that have their own keep-alive need not call this.
+        """
         if self._next_look_ns is not None and now_ns < self._next_look_ns:
             return True
         if not self._heard and (self._asked or not self.is_ready):
@@ -234,7 +247,10 @@ class Connection:
     # --- what comes
 
     def receive(self, data: bytes) -> list[Event]:
-        """Take bytes of the connection, cut anywhere. Raises `DecodeError`: the connection must then end."""
+        """Process bytes from the socket, split at any point, and return the resulting events.
+
+        Raises DecodeError if the peer violates the protocol. The connection must then be closed.
+        """
         self._heard = True
         was_ready = self.is_ready
         events: list[Event] = []
@@ -242,6 +258,7 @@ class Connection:
         if not was_ready and self.is_ready:
             assert self.remote is not None
             events.append(Connected(self.remote))
+            # An identify request has no content. Opening the stream is the request, so our half can close at once.
             asking = self._open((IDENTIFY,))
             if asking is not None:
                 self.close(asking)
@@ -265,6 +282,7 @@ class Connection:
                 self._drop(number, stream, events)
 
     def _on_data(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
+        """Pass a stream's bytes to the negotiation, to identify or ping, or to the application."""
         came = len(data)
         try:
             if stream.negotiation is not None:
@@ -272,9 +290,10 @@ class Connection:
             if data and not stream.is_applied:
                 self._serve(number, stream, data, events)
                 data = b""
-        except DecodeError:  # it is about this stream alone
+        except DecodeError:  # only this stream is affected, so the connection stays open
             self._drop(number, stream, events)
             return
+        # Bytes that were handled here are consumed now. The application consumes its own, which gives backpressure.
         self.consume(number, came - len(data))
         if data:
             events.append(Received(number, data))
@@ -282,7 +301,7 @@ class Connection:
     def _negotiate(
         self, number: int, stream: _Stream, side: Proposer | Responder, data: bytes, events: list[Event]
     ) -> bytes:
-        """Go on with the negotiation; returns what follows it. Raises `DecodeError`."""
+        """Continue a stream's protocol negotiation, and return the payload bytes after it. Raises DecodeError."""
         self.charge(1)
         rest = side.receive(data)
         self.send(number, side.output())
@@ -299,10 +318,12 @@ class Connection:
         return rest
 
     def _serves_too_many(self) -> bool:
+        """Return True if the peer has more identify and ping streams open than allowed."""
         served = [stream for stream in self._streams.values() if stream.is_inbound and stream.protocol in SERVICES]
         return len(served) > limits.MAX_SERVICE_STREAMS
 
     def _on_end(self, number: int, stream: _Stream, events: list[Event]) -> None:
+        """Handle the peer closing its sending half of a stream."""
         stream.ended = True
         if stream.negotiation is not None:  # the other side gave up
             self._drop(number, stream, events)
@@ -315,12 +336,13 @@ class Connection:
             self._forget(number)
 
     def _drop(self, number: int, stream: _Stream, events: list[Event]) -> None:
-        """A stream is gone, or must go."""
+        """Reset a stream, and report that to the application if it knows the stream."""
         if stream.is_applied:
             events.append(Reset(number))
         self.reset(number)
 
     def _open(self, protocols: Sequence[str], *, is_applied: bool = False) -> int | None:
+        """Open a stream and start negotiating one of `protocols`. Returns its id, or None if too many are open."""
         muxer = self._upgrade.muxer
         assert muxer is not None, "the connection is not ready"
         number = muxer.open()
@@ -339,12 +361,13 @@ class Connection:
     # --- identify and ping
 
     def _tell(self, number: int) -> None:
+        """Send our identify message on a stream, and close the stream."""
         ours = structs.replace(self._ours, observed=self.observed)
         self.send(number, prefixed(encode_about(ours, self._identity.public_key, self._envelope)))
         self.close(number)
 
     def _serve(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
-        """Bytes of identify or ping. Raises `DecodeError`."""
+        """Handle bytes on an identify or ping stream. Raises DecodeError."""
         if number == self._pinging:
             self._on_pong(data, events)
         elif stream.protocol == PING:
@@ -353,11 +376,12 @@ class Connection:
             self.charge(whole // limits.PING_BYTES)
             self.send(number, bytes(stream.came[:whole]))
             del stream.came[:whole]
+        # Identify data is expected on a push stream that the peer opened, or on an identify stream that we opened.
         elif stream.is_inbound == (stream.protocol == PUSH):
             self._on_message(number, stream, data, events)
 
     def _on_message(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
-        """A long text comes in several messages, which add to each other."""
+        """Decode the identify messages on a stream. Long information is split into several, which are merged."""
         stream.came += data
         while (message := take_prefixed(stream.came, limits.MAX_IDENTIFY)) is not None:
             self.charge(_IDENTIFY_COST)
@@ -367,6 +391,7 @@ class Connection:
             events.append(Identified(self.about))
 
     def _on_pong(self, data: bytes, events: list[Event]) -> None:
+        """Match echoed bytes against our pending pings. Raises DecodeError if they differ."""
         while data and self._pings:
             size = min(len(data), len(self._pings[0]))
             if data[:size] != self._pings[0][:size]:

@@ -1,7 +1,7 @@
-"""Hole punching: two peers with a relayed connection agree on a moment at which each dials the other.
+"""Hole punching (DCUtR): two peers on a relayed connection agree on a moment to dial each other simultaneously.
 
-Each one's first packet opens its own router for the other's. Who was dialled through the relay begins, and is the
-listener of the direct connection, though both dial.
+Each peer's first packet opens its own NAT for the other's. The peer that was dialled through the relay starts the
+exchange, and takes the listener's role in the direct connection.
 
 https://github.com/libp2p/specs/blob/master/relay/DCUtR.md
 """
@@ -27,7 +27,7 @@ _TYPE, _ADDRESSES = 1, 2
 
 
 class PunchError(DecodeError):
-    """A message is malformed, or comes at the wrong time."""
+    """A DCUtR message is malformed or unexpected."""
 
 
 class Kind(IntEnum):
@@ -36,7 +36,7 @@ class Kind(IntEnum):
 
 
 class PunchMessage(Struct, frozen=True):
-    """addresses: where the sender can perhaps be dialled."""
+    """A DCUtR message. `addresses` are the sender's candidate addresses for a direct connection."""
 
     kind: Kind
     addresses: tuple[Multiaddr, ...] = ()
@@ -46,23 +46,23 @@ class PunchMessage(Struct, frozen=True):
 
     @classmethod
     def decode(cls, message: bytes) -> PunchMessage:
-        """Raises `DecodeError`."""
+        """Decode a DCUtR message. Raises DecodeError if it is malformed."""
         fields = Fields(message)
         kind = fields.number(_TYPE)
         if kind not in (Kind.CONNECT, Kind.SYNC):
-            raise PunchError(f"{kind} is no kind of message")
+            raise PunchError(f"{kind} is not a known message type")
         return cls(Kind(kind), readable(fields.blobs(_ADDRESSES)[:MAX_ADDRESSES]))
 
 
 class Punch(NamedTuple):
-    """Dial these addresses of the other side at this time, monotonic ns."""
+    """An instruction to dial the peer at these addresses at monotonic time `at_ns`."""
 
     addresses: tuple[Multiaddr, ...]
     at_ns: int
 
 
 class HolePuncher:
-    """One end of the agreement, on a relayed connection."""
+    """One end of the DCUtR hole punching exchange on a relayed connection."""
 
     def __init__(self, connection: Connection, addresses: Iterable[Multiaddr]) -> None:
         """`addresses`: where the other side should dial us."""
@@ -70,12 +70,12 @@ class HolePuncher:
         self._ours = PunchMessage(Kind.CONNECT, tuple(addresses))
         self._stream: int | None = None
         self._begun_ns: int | None = None
-        """When we sent our addresses, where we began."""
+        """When we sent CONNECT, or None if we did not start the exchange."""
         self._theirs: tuple[Multiaddr, ...] | None = None
         self._incoming = bytearray()
 
     def begin(self, now_ns: int) -> None:
-        """Propose a direct connection. For the side that was dialled; it may be done again where that failed."""
+        """Start or retry the exchange. Call this on the side that was dialled through the relay."""
         self._reset()
         self._stream = self._connection.open(PROTOCOL)
         if self._stream is not None:
@@ -83,7 +83,10 @@ class HolePuncher:
             self._send(self._ours)
 
     def take(self, event: Event, now_ns: int) -> Punch | None:
-        """Act on an event of the relayed connection."""
+        """Handle an event of the relayed connection.
+
+        Returns a `Punch` once the time to dial is agreed, otherwise None.
+        """
         match event:
             case StreamReady(stream, protocol, True) if protocol == PROTOCOL:
                 self._reset()
@@ -114,14 +117,14 @@ class HolePuncher:
         self._connection.send(self._stream, prefixed(message.encode()))
 
     def _on_data(self, now_ns: int) -> Punch | None:
-        """Raises `DecodeError`."""
+        """Process the buffered messages, and return a `Punch` if the exchange is complete. Raises DecodeError."""
         punch = None
         while (encoded := take_prefixed(self._incoming, MAX_RELAY_MESSAGE)) is not None:
             message = PunchMessage.decode(encoded)
             if self._begun_ns is not None and message.kind is Kind.CONNECT and self._theirs is None:
                 self._theirs = message.addresses
                 self._send(PunchMessage(Kind.SYNC))
-                # It gets there after half a round trip, and then the other side dials at once.
+                # The peer dials as soon as SYNC arrives, so wait half a round trip to dial at the same moment.
                 punch = Punch(message.addresses, now_ns + (now_ns - self._begun_ns) // 2)
             elif self._begun_ns is None and message.kind is Kind.CONNECT:
                 self._theirs = message.addresses

@@ -1,4 +1,4 @@
-"""The messages of the Kademlia DHT: questions about the peers closest to a key, and about who provides something.
+"""The messages of the Kademlia DHT: queries for the peers closest to a key, and for a key's providers.
 
 https://github.com/libp2p/specs/blob/master/kad-dht/README.md
 """
@@ -28,7 +28,7 @@ class DhtError(DecodeError):
 
 
 class Kind(IntEnum):
-    """The types. Values are neither stored nor served here."""
+    """The message types. This implementation neither stores nor serves values."""
 
     PUT_VALUE = 0
     GET_VALUE = 1
@@ -39,15 +39,18 @@ class Kind(IntEnum):
 
 
 class Contact(NamedTuple):
-    """A peer, and where it is said to listen."""
+    """A peer id with the addresses that it reportedly listens on."""
 
     peer: PeerId
     addresses: tuple[Multiaddr, ...] = ()
 
 
 class DhtMessage(Struct, frozen=True):
-    """A question or its answer. key: a peer id as bytes, or the multihash of what is provided. closer: peers that are
-    closer to the key."""
+    """A DHT request or response.
+
+    key: a peer id as bytes, or the multihash of the provided content.
+    closer: peers that are closer to the key.
+    """
 
     kind: Kind
     key: bytes = b""
@@ -55,7 +58,10 @@ class DhtMessage(Struct, frozen=True):
     providers: tuple[Contact, ...] = ()
 
     def encode(self) -> bytes:
-        """The bytes, without the last contacts where they would be over `MAX_DHT_MESSAGE`, which some do not take."""
+        """Encode the message.
+
+        Contacts that would exceed `MAX_DHT_MESSAGE` are dropped, because some peers reject more.
+        """
         encoded = number(_KIND, self.kind) + blob(_KEY, self.key)
         for field, contacts in ((_CLOSER, self.closer), (_PROVIDERS, self.providers)):
             for contact in contacts:
@@ -67,8 +73,10 @@ class DhtMessage(Struct, frozen=True):
 
     @classmethod
     def decode(cls, data: bytes, *, is_whole: bool = True) -> DhtMessage:
-        """Read a message, or its beginning. Contacts beyond the bounds, and those without a valid peer id, are left
-        out. Raises `DecodeError`."""
+        """Decode a message, or only its beginning if `is_whole` is False. Raises DecodeError.
+
+        Contacts beyond the limit or without a valid peer id are skipped.
+        """
         fields = Fields(data, is_whole=is_whole)
         kind, key = fields.number(_KIND) or 0, fields.blob(_KEY) or b""
         if kind not in list(Kind) or len(key) > MAX_DHT_KEY:
@@ -82,6 +90,7 @@ def _encoded(contact: Contact) -> bytes:
 
 
 def _contacts(encoded: list[bytes]) -> tuple[Contact, ...]:
+    """Decode up to `MAX_CONTACTS` contacts, skipping those with an invalid peer id."""
     found = []
     for each in encoded[:MAX_CONTACTS]:
         fields = Fields(each)

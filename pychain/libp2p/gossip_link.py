@@ -1,4 +1,4 @@
-"""One connection's part in gossipsub: a stream on which we write RPCs, and one on which the peer does."""
+"""The gossipsub streams of one connection: one on which we write RPCs, and one on which the peer writes."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from pychain.libp2p.protobuf import take_prefixed
 from pychain.libp2p.yamux import Ended, Received, Reset
 
 MAX_REOPENED: Final = 4
-"""How often our stream is opened again on one connection: a peer that resets more of them wants none."""
+"""How often our stream is reopened on one connection. A peer that resets it more often does not want gossip."""
 
 _GARBAGE_COST: Final = 10
-"""An RPC that cannot be read costs as much as so many small frames."""
+"""The overhead charged for a malformed RPC, in units of one small frame."""
 
 
 class GossipLink:
-    """Joins a connection to the router. The connection's events go through `take` first.
+    """Attaches one connection to a gossipsub router. Pass the connection's events to `take` first.
 
-    A peer may have several connections. It gets our messages on the newest, since an older one may be dead without
-    anybody knowing; if that one ends, on the next. What it sends counts on any of them.
+    A peer may have several connections. We send on the newest, because an older one may be dead without anyone having
+    noticed, and fall back to the next if it closes. We accept messages on all of them.
     """
 
     def __init__(self, connection: Connection, router: Gossipsub, host: str, *, outbound: bool) -> None:
@@ -33,32 +33,32 @@ class GossipLink:
         self._outbound = outbound
         self._writing: int | None = None
         self._protocol = ""
-        """The version on which both sides agreed."""
+        """The negotiated gossipsub version."""
         self._reopened = 0
         self._reading: int | None = None
         self._incoming = bytearray()
         self.is_joined = False
-        """The peer takes part on this connection: the router knows it."""
+        """Whether gossipsub is negotiated on this connection and the router knows the peer."""
 
     @property
     def _links(self) -> list[GossipLink]:
-        """Those of the same peer on which it takes part; the last one carries what we send."""
+        """All joined links to the same peer, oldest first. We send on the last one."""
         assert self._connection.remote is not None
         return self._router.links.setdefault(self._connection.remote, [])
 
     def take(self, event: Event, now_ns: int) -> list[GossipEvent] | None:
-        """Act on an event; None if it is not about gossipsub."""
+        """Handle a connection event and return the resulting gossip events, or None if the caller should handle it."""
         match event:
             case Identified(about):
                 if self._writing is None and any(name in about.protocols for name in PROTOCOLS):
                     self._writing = self._connection.open(*PROTOCOLS)
                 if self.is_joined and self._connection.remote is not None:
                     self._router.recorded(self._connection.remote, self._record())
-                return None  # others want to know it too
+                return None  # other protocols need this event too
             case StreamReady(stream, protocol, inbound) if protocol in PROTOCOLS:
                 return self._on_stream(stream, protocol, inbound, now_ns)
             case Received(stream, data) if stream == self._reading:
-                if self.is_joined:  # else it waits, and the peer sends no more than there is room for
+                if self.is_joined:  # until then, flow control bounds what is buffered
                     self._connection.consume(stream, len(data))
                 return self._on_data(stream, data, now_ns)
             case Ended(stream) | Reset(stream) if stream == self._reading:
@@ -67,7 +67,7 @@ class GossipLink:
                 self._connection.close(stream)
             case Ended(stream) if stream == self._writing:
                 if self.is_joined and len(self._links) > 1 and self._links[-1] is self:
-                    self._reopen()  # it took the stream of another connection for the newest
+                    self._reopen()  # the peer mistook another connection's stream for the newest
             case Reset(stream) if stream == self._writing:
                 self._writing = None
                 if self.is_joined and self._links[-1] is self:
@@ -77,19 +77,19 @@ class GossipLink:
         return []
 
     def send(self, data: bytes) -> None:
-        """Write what the router has for this peer, on whichever connection that goes."""
+        """Send the router's output for this peer on the peer's newest connection."""
         link = self._links[-1] if self.is_joined else self
         if link._writing is not None:
             link._connection.send(link._writing, data)
         link.relieve()
 
     def relieve(self) -> None:
-        """Tell the router whether the peer keeps up. Call it after bytes were received, too."""
+        """Report to the router whether the peer is congested. Also call this after receiving bytes."""
         if self.is_joined and self._connection.remote is not None and self._links[-1] is self:
             self._router.congested(self._connection.remote, self._connection.unsent > MAX_UNSENT_TO_PEER)
 
     def closed(self, now_ns: int) -> None:
-        """The connection is gone."""
+        """Detach the closed connection. Sending moves to the peer's next connection, if it has one."""
         self._writing = None
         if self.is_joined:
             self.is_joined = False
@@ -101,7 +101,7 @@ class GossipLink:
                 self._links[-1]._reopen()
 
     def _go_on(self, now_ns: int) -> None:
-        """The stream for our messages is gone: open another one on the newest connection that there is."""
+        """Reopen our lost stream on the newest connection that allows it, or remove the peer from the router."""
         while self._links and not self._links[-1]._reopen():
             self._links.pop().is_joined = False
         if not self._links and self._connection.remote is not None:
@@ -109,6 +109,7 @@ class GossipLink:
             self._router.disconnected(self._connection.remote, now_ns)
 
     def _reopen(self) -> bool:
+        """Replace our outbound stream with a new one. Returns False if a limit prevents that."""
         if self._reopened >= MAX_REOPENED or (stream := self._connection.open(self._protocol)) is None:
             return False
         if self._writing is not None:
@@ -125,11 +126,12 @@ class GossipLink:
         )
 
     def _record(self) -> bytes:
-        """The newest that the peer has shown, on whichever connection."""
+        """Return the newest signed peer record that the peer has sent on any connection."""
         every = [link._connection.about for link in self._links]
         return max(every, key=lambda about: -1 if about.record is None else about.record.sequence).envelope
 
     def _on_stream(self, stream: int, protocol: str, inbound: bool, now_ns: int) -> list[GossipEvent]:
+        """Adopt a newly negotiated gossipsub stream. Our first outbound stream joins the peer to the router."""
         if inbound:
             if self._reading is not None:  # a new stream replaces the old one
                 self._connection.reset(self._reading)
@@ -139,12 +141,13 @@ class GossipLink:
             self.is_joined, self._protocol = True, protocol
             self._links.append(self)
             self._tell_router()
-            if self._reading is not None:  # the peer was faster
+            if self._reading is not None:  # the peer's stream was ready first, and RPCs may be buffered
                 self._connection.consume(self._reading, len(self._incoming))
                 return self._on_data(self._reading, b"", now_ns)
         return []
 
     def _on_data(self, stream: int, data: bytes, now_ns: int) -> list[GossipEvent]:
+        """Buffer received bytes, pass each complete RPC to the router, and return the router's events."""
         assert self._connection.remote is not None
         incoming = self._incoming
         incoming += data
@@ -155,7 +158,7 @@ class GossipLink:
                     events += self._router.receive(self._connection.remote, rpc, now_ns)
                 except DecodeError:  # the next one may be good
                     self._connection.charge(_GARBAGE_COST)
-        except DecodeError:  # it is too long: nobody knows where the next one begins
+        except DecodeError:  # the length prefix is invalid or too large, so the framing is lost
             self._connection.reset(stream)
             self._reading = None
             incoming.clear()

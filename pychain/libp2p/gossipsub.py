@@ -1,8 +1,10 @@
-"""gossipsub v1.1 with IDONTWANT of v1.2: messages spread through a mesh of peers for each topic, and are announced to
-others, who ask for what they lack.
+"""A sans-I/O router for gossipsub v1.1, with IDONTWANT from v1.2.
 
-A router for one program: peers, RPCs and time go in; RPCs and messages to judge come out. The application decides about
-each message (`judge`) before it is passed on. No I/O.
+Full messages are pushed along a mesh of peers for each topic. Other peers get only the ids (IHAVE), and request what
+they lack (IWANT).
+
+Peers, RPCs and time go in, and RPCs and new messages come out. A message is forwarded only after the application has
+accepted it with `judge`.
 
 https://github.com/libp2p/specs/blob/master/pubsub/gossipsub/gossipsub-v1.1.md
 """
@@ -45,25 +47,30 @@ PROTOCOLS: Final = ("/meshsub/1.2.0", "/meshsub/1.1.0", "/meshsub/1.0.0")
 """The versions, the preferred one first."""
 HEARTBEAT_NS: Final = seconds(1)
 DONT_WANT_BYTES: Final = 1024
-"""From this size on, the mesh is told at once that a message is here: below, that costs more than a duplicate."""
+"""The smallest message for which IDONTWANT is sent. For smaller ones it costs more than a duplicate."""
 DONT_WANT_BEATS: Final = 3
-"""Heartbeats for which a peer's word is remembered that it has a message (go-libp2p's number)."""
+"""For how many heartbeats a peer's IDONTWANT is remembered (as in go-libp2p)."""
 PROMISE_NS: Final = seconds(3)
-"""Time in which a peer must send what it has announced and we have asked for."""
+"""How long a peer has to deliver a message that it announced and we requested."""
 BROKEN_PROMISE: Final = 1
 
 
 class Verdict(Enum):
+    """The application's validation result for a gossip message."""
+
     ACCEPT = "accept"
-    """Valid: it is passed on."""
+    """The message is valid and is forwarded."""
     REJECT = "reject"
-    """Invalid, which every peer could have seen: whoever brought it loses score."""
+    """The message is provably invalid. Every peer that sent it loses score."""
     IGNORE = "ignore"
-    """Neither."""
+    """The message is dropped without a penalty."""
 
 
 class Arrived(NamedTuple):
-    """A new message, correctly signed. `Gossipsub.judge` must follow. sender: the peer that brought it first."""
+    """Event: a new message has passed the signature check. The application must call `Gossipsub.judge` for it.
+
+    sender: the peer that delivered it first, which need not be its author.
+    """
 
     identifier: bytes
     topic: str
@@ -72,7 +79,7 @@ class Arrived(NamedTuple):
 
 
 class PeersOffered(NamedTuple):
-    """A trusted peer has left our mesh, and names others, each with its signed addresses."""
+    """Event: a well-scored peer pruned us and offered the signed records of other peers (peer exchange)."""
 
     records: tuple[PeerRecord, ...]
 
@@ -81,26 +88,26 @@ Event: TypeAlias = Arrived | PeersOffered
 
 
 def by_author(message: Message) -> bytes:
-    """The message id unless the application has another one: author and number."""
+    """Return the default message id, which is the author followed by the sequence number."""
     return message.author + message.sequence
 
 
 class _Peer(Struct):
     version: int
-    """Place of its protocol in `PROTOCOLS`."""
+    """The index of the peer's protocol in `PROTOCOLS`."""
     record: bytes
     topics: dict[str, None] = field(default_factory=dict)
     newly: dict[str, None] = field(default_factory=dict)
-    """Those since the last heartbeat: it may have missed what was published while it came."""
+    """The topics that the peer joined since the last heartbeat, whose latest messages it may have missed."""
     control: Rpc | None = None
-    """What to tell it with the next output."""
+    """The control messages to send with the next output."""
     frames: list[bytes] = field(default_factory=list)
     is_full: bool = False
     dont_want: dict[bytes, int] = field(default_factory=dict)
-    """Messages that it has, and for how many heartbeats that is remembered."""
+    """The ids from the peer's IDONTWANT, each with the heartbeats left until it expires."""
     announcements: int = 0
     asked: int = 0
-    """Announcements of this heartbeat, and ids that we asked for."""
+    """The number of ids requested from the peer in this heartbeat. `announcements` counts its RPCs with IHAVE."""
 
 
 class _Pending(NamedTuple):
@@ -109,7 +116,7 @@ class _Pending(NamedTuple):
 
 
 class Gossipsub:
-    """The router. `identity`: signs our messages, and all others must be signed; None for the opposite policy."""
+    """A gossipsub router. Attach each connection with a `GossipLink`, call `poll` on time, and send its `output`."""
 
     def __init__(
         self,
@@ -122,8 +129,12 @@ class Gossipsub:
         floods: bool = True,
         max_topic: int = limits.MAX_TOPIC,
     ) -> None:
-        """`floods`: our own messages go to all peers of a topic, so that no part of a mesh can hold them back.
-        `max_topic`: characters of topics of others that are remembered, beside those that we joined."""
+        """Create a router.
+
+        identity: signs our messages, and requires signatures from others (StrictSign). None selects StrictNoSign.
+        floods: publish our own messages to all subscribers, so that a hostile mesh cannot suppress them.
+        max_topic: the longest topic name remembered from a peer's subscriptions, unless we have joined that topic.
+        """
         self._identity = identity
         self._ours = b"" if identity is None else peer_id_bytes(identity.peer_id)
         self._random = random
@@ -134,7 +145,7 @@ class Gossipsub:
         self.meshes = Meshes(self.scores, random, degrees or Degrees())
         self._peers: dict[PeerId, _Peer] = {}
         self.links: dict[PeerId, list[GossipLink]] = {}
-        """The connections on which each peer takes part, the newest last (kept by the links)."""
+        """The joined links of each peer, newest last. The links maintain this."""
         self._waiting: dict[PeerId, None] = {}
         """Peers for which there is output."""
         self._seen = Seen()
@@ -142,17 +153,17 @@ class Gossipsub:
         self._pending: dict[bytes, _Pending] = {}
         self._pending_bytes = 0
         self._promises: dict[bytes, tuple[PeerId, int]] = {}
-        """Messages that we asked for: who must send them, and until when."""
+        """For requested message ids, the peer that must deliver the message and its deadline."""
         self._sequence = 0
         self._next_ns: int | None = None
 
     # --- peers
 
     def connected(self, peer: PeerId, host: str, protocol: str, *, outbound: bool, record: bytes = b"") -> None:
-        """A peer speaks gossipsub. record: its signed peer record, to pass on.
+        """Add a peer that has negotiated gossipsub. `record` is its signed peer record, for peer exchange.
 
-        If it was here already, it has come again, perhaps as a new process: what it listens to is still known, and what
-        we told it is told once more.
+        A known peer may have restarted, so our subscriptions, grafts and recent messages are sent again. Its own
+        subscriptions are kept.
         """
         before = self._peers.get(peer)
         self._peers[peer] = _Peer(PROTOCOLS.index(protocol), record, {} if before is None else before.topics)
@@ -169,23 +180,24 @@ class Gossipsub:
                 self._send(identifier, kept.raw, (peer,), {})
 
     def recorded(self, peer: PeerId, record: bytes) -> None:
-        """A peer has another signed record now."""
+        """Replace a peer's signed peer record."""
         if peer in self._peers:
             self._peers[peer].record = record
 
     def disconnected(self, peer: PeerId, now_ns: int) -> None:
+        """Remove a peer from the router and from all meshes."""
         if self._peers.pop(peer, None) is not None:
             self._waiting.pop(peer, None)
             self.meshes.disconnected(peer)
             self.scores.disconnected(peer, now_ns)
 
     def congested(self, peer: PeerId, is_full: bool) -> None:
-        """Whether so much waits for a peer that messages are not sent to it for now."""
+        """Set whether a peer's send queue is full. While it is, no messages are sent to that peer."""
         if peer in self._peers:
             self._peers[peer].is_full = is_full
 
     def output(self) -> list[tuple[PeerId, bytes]]:
-        """Take the bytes to send now on our streams."""
+        """Return and clear the (peer, bytes) pairs to send."""
         taken = []
         for name in self._waiting:
             peer = self._peers[name]
@@ -200,7 +212,7 @@ class Gossipsub:
     # --- the application
 
     def subscribe(self, topic: str, now_ns: int) -> None:
-        """Take part in a topic."""
+        """Join a topic's mesh, and announce the subscription to all peers."""
         if self.meshes.join(topic, now_ns):
             for peer in self._peers:
                 self._control(peer).subscriptions.append((topic, True))
@@ -214,7 +226,7 @@ class Gossipsub:
             self._control(peer).subscriptions.append((topic, False))
 
     def publish(self, topic: str, data: bytes, now_ns: int) -> int:
-        """Publish a message unless it was seen; returns to how many peers it goes."""
+        """Publish a message, and return the number of peers it is sent to. A duplicate is not sent and returns 0."""
         self._sequence = max(self._sequence + 1, now_ns)
         message = new_message(topic, data, self._identity, self._sequence)
         identifier = self._message_id(message)
@@ -235,7 +247,7 @@ class Gossipsub:
         return identifier in self._seen
 
     def judge(self, identifier: bytes, verdict: Verdict) -> None:
-        """Decide about a message that arrived: it is passed on, or held against its senders, or neither."""
+        """Apply the application's verdict to an `Arrived` message: forward it, penalise its senders, or drop it."""
         pending = self._pending.pop(identifier, None)
         if pending is None:
             return
@@ -252,6 +264,10 @@ class Gossipsub:
             self._send(identifier, message.raw, self.meshes.mesh(message.topic), senders)
 
     def _send(self, identifier: bytes, raw: bytes, receivers: Iterable[PeerId], without: dict[PeerId, None]) -> int:
+        """Queue a message for `receivers`, and return how many get it.
+
+        Skips the peers in `without`, congested peers, and peers that sent IDONTWANT for the message.
+        """
         frame = b""
         count = 0
         for name in receivers:
@@ -266,7 +282,10 @@ class Gossipsub:
     # --- what comes
 
     def receive(self, sender: PeerId, data: bytes, now_ns: int) -> list[Event]:
-        """Take an RPC of a peer. Raises `DecodeError` where nothing of it can be read."""
+        """Process an RPC from a peer, and return the resulting events. Raises DecodeError if it is malformed.
+
+        RPCs from unknown or graylisted peers are ignored.
+        """
         if sender not in self._peers or self.scores.score(sender) < self.scores.weights.graylist:
             return []
         rpc = decode_rpc(data)
@@ -293,6 +312,10 @@ class Gossipsub:
         return events
 
     def _on_subscription(self, sender: PeerId, topic: str, joins: bool, now_ns: int) -> None:
+        """Record that a peer joined or left a topic.
+
+        Topics that we have not joined are limited in number and length.
+        """
         topics = self._peers[sender].topics
         has_room = len(topics) < limits.MAX_TOPICS_OF_PEER and len(topic) <= self._max_topic
         if not joins:
@@ -305,6 +328,7 @@ class Gossipsub:
             self.meshes.subscribed(sender, topic, now_ns)
 
     def _on_message(self, sender: PeerId, raw: bytes, now_ns: int) -> Arrived | None:
+        """Check a received message and queue it for validation. Returns None if it is a duplicate or is dropped."""
         try:
             message = decode_message(raw)
         except DecodeError:
@@ -314,22 +338,25 @@ class Gossipsub:
         identifier = self._message_id(message)
         self._promises.pop(identifier, None)
         if identifier in self._seen:
+            # Later senders of a pending message share its verdict, and it is not forwarded back to them.
             if identifier in self._pending:
                 self._pending[identifier].senders[sender] = None
             return None
         is_ours = bool(self._ours) and message.author == self._ours
+        # A message dropped for lack of room is not marked as seen, so it can be accepted when it arrives again.
         if is_ours or self._is_crowded(len(raw)):
             return None
         try:
             check_signature(message, signed=self._identity is not None)
         except DisputedError:
-            return None  # not seen: another one with the same id may be right
+            return None  # not marked as seen, because another message with this id may be valid
         except DecodeError:
             self.scores.rejected(sender, message.topic)
             return None
         self._seen.add(identifier, now_ns)
         self._pending[identifier] = _Pending(message, {sender: None})
         self._pending_bytes += len(raw)
+        # Send IDONTWANT before validation, to stop duplicates early. Only v1.2 peers (index 0) understand it.
         if len(raw) >= DONT_WANT_BYTES:
             for name in self.meshes.mesh(message.topic):
                 if name != sender and self._peers[name].version == 0:
@@ -337,10 +364,11 @@ class Gossipsub:
         return Arrived(identifier, message.topic, message.data, sender)
 
     def _is_crowded(self, size: int) -> bool:
+        """Return True if the validation queue has no room for another message of `size` bytes."""
         return len(self._pending) >= limits.MAX_PENDING or self._pending_bytes + size > limits.MAX_PENDING_BYTES
 
     def _on_have(self, sender: PeerId, have: list[tuple[str, list[bytes]]], now_ns: int) -> None:
-        """Ask for what is new. All that one RPC announces counts as one announcement."""
+        """Handle IHAVE by requesting unseen messages, within the peer's limits for this heartbeat."""
         peer = self._peers[sender]
         peer.announcements += bool(have)
         if peer.announcements > limits.MAX_IHAVE_MESSAGES:
@@ -351,9 +379,11 @@ class Gossipsub:
         if wanted:
             peer.asked += len(wanted)
             self._control(sender).want += wanted
+            # Only one random id of the request is tracked. That bounds memory, and the peer cannot tell which it is.
             self._promises[wanted[0]] = (sender, now_ns + PROMISE_NS)
 
     def _on_want(self, sender: PeerId, want: list[bytes]) -> None:
+        """Handle IWANT by sending the cached messages, each at most `MAX_IWANT_REPEATS` times per peer."""
         peer = self._peers[sender]
         for identifier in want[: limits.MAX_IHAVE_IDS]:
             kept = self._cache.get(identifier)
@@ -370,7 +400,9 @@ class Gossipsub:
         return self._next_ns or 0
 
     def poll(self, now_ns: int) -> None:
-        """Do the heartbeat if it is due: keep the meshes, announce messages, forget old ones."""
+        """Run the heartbeat if it is due: penalise broken promises, maintain the meshes, send IHAVE and expire old
+        state.
+        """
         if self._next_ns is not None and now_ns < self._next_ns:
             return
         self._next_ns = now_ns + HEARTBEAT_NS
@@ -395,7 +427,7 @@ class Gossipsub:
             peer.dont_want = {each: left - 1 for each, left in peer.dont_want.items() if left > 1}
 
     def _tell_mesh(self, now_ns: int) -> None:
-        """Tell peers that they are in our meshes, or are not any more."""
+        """Queue GRAFT and PRUNE messages for the pending mesh changes."""
         for name, topic, backoff_ns, offers in self.meshes.take_changes():
             if name not in self._peers:
                 continue
@@ -407,6 +439,7 @@ class Gossipsub:
                 self._control(name).prune.append(Prune(topic, backoff_ns // NS, peers))
 
     def _control(self, name: PeerId) -> Rpc:
+        """Return the pending control RPC for a peer, creating it if necessary, and mark the peer as having output."""
         peer = self._peers[name]
         self._waiting[name] = None
         if peer.control is None:
@@ -415,7 +448,7 @@ class Gossipsub:
 
 
 def _checked_records(prune: Prune) -> tuple[PeerRecord, ...]:
-    """The signed records among the peers that a prune names."""
+    """Return the peer records in a PRUNE that are validly signed by the peers they name."""
     records = []
     for peer, envelope in prune.peers[: limits.MAX_EXCHANGED_PEERS]:
         try:

@@ -1,4 +1,4 @@
-"""identify: what a peer says about itself, and how the other side appears to it.
+"""identify: peers exchange their agent, protocols and addresses, and the address each observes for the other.
 
 https://github.com/libp2p/specs/blob/master/identify/README.md
 """
@@ -22,12 +22,19 @@ _KEY, _ADDRESSES, _PROTOCOLS, _OBSERVED, _VERSION, _AGENT, _RECORD = 1, 2, 3, 4,
 
 
 class IdentifyError(DecodeError):
-    """A message is malformed, or about somebody else."""
+    """An identify message is malformed, or describes a different peer."""
 
 
 class About(Struct, frozen=True):
-    """A peer's words about itself. version: its family of protocols. observed: how we appear to it. record: its
-    addresses, signed."""
+    """A peer's identify information.
+
+    agent: the name and version of its software.
+    version: its protocol family.
+    protocols: the protocols that it accepts.
+    addresses: the addresses that it listens on.
+    observed: the receiver's address as the sender sees it.
+    record: its verified, signed addresses.
+    """
 
     agent: str = ""
     version: str = ""
@@ -36,11 +43,11 @@ class About(Struct, frozen=True):
     observed: Multiaddr | None = None
     record: PeerRecord | None = None
     envelope: bytes = b""
-    """The record as it was signed, to pass on."""
+    """The signed encoding of `record`, for forwarding to other peers."""
 
 
 def encode_about(about: About, key: PublicKey, envelope: bytes = b"") -> bytes:
-    """The message. `envelope`: our signed peer record, empty for none."""
+    """Encode an identify message. `envelope` is our signed peer record, or empty."""
     parts = [blob(_KEY, key.encode())]
     parts += [blob(_ADDRESSES, address.encode()) for address in about.addresses]
     parts += [blob(_PROTOCOLS, protocol.encode()) for protocol in about.protocols]
@@ -53,7 +60,12 @@ def encode_about(about: About, key: PublicKey, envelope: bytes = b"") -> bytes:
 
 
 def decode_about(message: bytes, sender: PeerId, before: About | None = None) -> About:
-    """Read a message of a peer whose identity is proved. `before`: what a push updates. Raises `IdentifyError`."""
+    """Decode an identify message from the authenticated peer `sender`.
+
+    before: earlier information, which fills in the fields that the message omits.
+
+    Raises IdentifyError if the message is malformed, or has another peer's key or record.
+    """
     about = before or About()
     try:
         fields = Fields(message)
@@ -62,14 +74,14 @@ def decode_about(message: bytes, sender: PeerId, before: About | None = None) ->
             raise IdentifyError("a peer says that it is another one")
         envelope = fields.blob(_RECORD)
         record = about.record if envelope is None else open_record(envelope)
-    except NoRecordError:  # of a newer kind: the rest is good all the same
+    except NoRecordError:  # an unknown kind of envelope does not invalidate the other fields
         envelope, record = None, about.record
     except DecodeError as error:
         raise IdentifyError(str(error)) from None
     if record is not None and record.peer_id != sender:
         raise IdentifyError("a peer shows the record of another one")
     if record is not None and about.record is not None and record.sequence < about.record.sequence:
-        envelope, record = None, about.record  # the newest one counts, in whichever order they come
+        envelope, record = None, about.record  # keep the newest record, whatever the order of arrival
     agent, version, protocols = fields.texts(_AGENT), fields.texts(_VERSION), fields.texts(_PROTOCOLS)
     addresses, observed = fields.blobs(_ADDRESSES), fields.blobs(_OBSERVED)
     return structs.replace(

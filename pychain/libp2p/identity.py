@@ -1,6 +1,6 @@
-"""This program's identity: an Ed25519 key, its peer id, and the proof of it in a Noise handshake.
+"""Our libp2p identity: an Ed25519 key, its peer id, and its proof in a Noise handshake.
 
-The key signs the static key of the handshake. So the identity outlives any connection, and nobody else can show it.
+The identity key signs the Noise static key, which binds the encrypted session to the long-lived peer id.
 
 https://github.com/libp2p/specs/blob/master/noise/README.md
 """
@@ -25,11 +25,15 @@ _STREAM_MUXERS: Final = 2
 
 
 class IdentityError(DecodeError):
-    """The other side did not prove an identity."""
+    """The peer failed to prove its identity."""
 
 
 class Identity:
-    """`static` is the Noise key for the life of this process: 32 fresh random bytes, the private half."""
+    """A libp2p identity, with its `peer_id` and `public_key`.
+
+    key: the long-lived Ed25519 signing key.
+    static: the private Noise static key. Pass 32 fresh random bytes for each process.
+    """
 
     def __init__(self, key: SigningKey, static: bytes) -> None:
         self._key = key
@@ -38,27 +42,28 @@ class Identity:
         self.peer_id = self.public_key.peer_id
         signature = self.sign(_SIGNED_PREFIX + crypto_scalarmult_base(static))
         self.proof = blob(_KEY, self.public_key.encode()) + blob(_SIGNATURE, signature)
-        """The payload that proves the identity to whom the handshake's keys are shared with."""
+        """The Noise handshake payload: our public key, and its signature over our static key."""
 
     def sign(self, message: bytes) -> bytes:
+        """Return the 64-byte Ed25519 signature of a message."""
         return self._key.sign(message).signature
 
 
 class Proved(NamedTuple):
-    """The content of a handshake's payload: the identity, proved, and the muxers that its sender prefers, in order."""
+    """A verified handshake payload: the sender's peer id, and its stream multiplexers in order of preference."""
 
     peer_id: PeerId
     muxers: tuple[str, ...]
 
 
 def with_muxers(proof: bytes, muxers: Sequence[str]) -> bytes:
-    """The payload of a handshake that also names muxers, which saves a round trip after it."""
+    """Append our stream multiplexers to a handshake payload, which saves a round trip of negotiation."""
     named = b"".join([blob(_STREAM_MUXERS, muxer.encode()) for muxer in muxers])
     return proof + blob(_EXTENSIONS, named) if muxers else proof
 
 
 def proved_identity(proof: bytes, static: bytes) -> Proved:
-    """Read a payload and check that it proves an identity for the static key of its sender. Raises `IdentityError`."""
+    """Verify that a handshake payload signs the sender's Noise static key, and decode it. Raises IdentityError."""
     try:
         fields = Fields(proof)
         key = PublicKey.decode(fields.blob(_KEY) or b"")

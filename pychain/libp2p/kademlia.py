@@ -1,8 +1,8 @@
-"""A member of a Kademlia DHT: it answers others, and finds peers and providers itself.
+"""A sans-I/O Kademlia DHT node, which answers queries and looks up peers and providers.
 
-Like the gossipsub router it does no I/O. Questions go out with `output`, each to a peer that the owner may have to dial
-first, and come back by `answered` or `failed`; a `KademliaLink` does that for a connection. Values are not stored: this
-DHT knows where peers are and who provides what, and nothing else.
+`output` returns the requests to send, and the owner may have to dial their receivers first. Results come back through
+`answered` or `failed`, which a `KademliaLink` calls for its connection. Only peer routing and provider records are
+supported. Values are not stored.
 
 https://github.com/libp2p/specs/blob/master/kad-dht/README.md
 """
@@ -26,17 +26,17 @@ from pychain.libp2p.providers import Providers
 from pychain.libp2p.routing_table import BUCKET, RoutingTable, place
 
 ANSWER_NS: Final = seconds(10)
-"""Time for an answer, the dial included."""
+"""The timeout of a request, including the dial."""
 REFRESH_NS: Final = seconds(600)
-"""The table is refreshed so often, by searches for ourselves and for a random place."""
+"""The interval of routing table refreshes, which look up our own id and a random key."""
 PROVIDE_NS: Final = seconds(22 * 3600)
-"""What we provide is announced again after this time; others forget it after 48 hours."""
+"""The interval at which we republish our provider records. Other peers expire them after 48 hours."""
 _SHA256: Final = bytes((0x12, sha256().digest_size))
 """The multihash prefix."""
 
 
 class Question(NamedTuple):
-    """Something to ask a peer. number: for `answered` and `failed`."""
+    """A request to send to a peer. Pass `number` to `Kademlia.answered` or `Kademlia.failed`."""
 
     number: int
     receiver: Contact
@@ -44,8 +44,7 @@ class Question(NamedTuple):
 
 
 class Found(NamedTuple):
-    """The end of a search: the peer with its addresses, the providers, or the peers closest to a key; empty for
-    nothing."""
+    """The result of a search: the peer's addresses, the providers, or the closest peers. Empty if nothing was found."""
 
     search: int
     contacts: tuple[Contact, ...]
@@ -55,9 +54,9 @@ class _Search(Struct):
     question: DhtMessage
     lookup: Lookup
     sought: PeerId | None = None
-    """The peer that is searched for, if it is a certain one."""
+    """The peer to find, if this is a search for one specific peer."""
     announces: bool = False
-    """We provide the key: the closest peers are told in the end."""
+    """Whether to send ADD_PROVIDER to the closest peers when the search ends."""
     found: dict[PeerId, Contact] = field(default_factory=dict)
 
 
@@ -68,12 +67,12 @@ class _Asked(NamedTuple):
 
 
 def key_of(data: bytes) -> bytes:
-    """The key under which something is provided that has these bytes, or this name: their multihash."""
+    """Return the DHT key for some content or name, which is its SHA-256 multihash."""
     return _SHA256 + sha256(data).digest()
 
 
 class Kademlia:
-    """One member. `ours`: its peer id. `addresses`: where it is reached, told to others with what it provides."""
+    """A Kademlia DHT node. Attach each connection with a `KademliaLink`, call `poll` on time, and send its `output`."""
 
     def __init__(
         self,
@@ -82,7 +81,12 @@ class Kademlia:
         addresses: Iterable[Multiaddr] = (),
         accepts: Callable[[bytes], bool] = lambda key: True,
     ) -> None:
-        """`accepts`: whether providers of a key are remembered for others."""
+        """Create a node with an empty routing table.
+
+        ours: our peer id.
+        addresses: the addresses to publish in our provider records.
+        accepts: returns whether to store other peers' provider records for a key.
+        """
         self.ours = ours
         self._random = random
         self._accepts = accepts
@@ -90,7 +94,7 @@ class Kademlia:
         self.table = RoutingTable(ours)
         self._providers = Providers()
         self._connected: dict[PeerId, dict[object, Contact]] = {}
-        """What each connected peer said about itself, by connection."""
+        """The addresses that each connected peer reported, by connection."""
         self._provided: dict[bytes, int] = {}
         """Our own keys, and when each is announced next."""
         self._searches: dict[int, _Search] = {}
@@ -101,7 +105,7 @@ class Kademlia:
         self._refresh_ns: int | None = None
 
     def moved(self, addresses: tuple[Multiaddr, ...]) -> None:
-        """It is reached elsewhere now: what it provides is announced again."""
+        """Replace our addresses. If they changed, our provider records are republished."""
         if addresses != self.addresses:
             self.addresses = addresses
             self._provided = dict.fromkeys(self._provided, 0)
@@ -109,14 +113,18 @@ class Kademlia:
     # --- peers
 
     def connected(self, contact: Contact, network: str = "", *, serves: bool, by: object = None) -> None:
-        """A peer is connected, and answers questions itself if it `serves`. network: as in `RoutingTable.add`. by: the
-        connection, where a peer may have several."""
+        """Register a connected peer.
+
+        network: the peer's network group, as in `RoutingTable.add`.
+        serves: whether the peer answers DHT requests. Only such peers enter the routing table.
+        by: identifies the connection, if the peer may have several.
+        """
         self._connected.setdefault(contact.peer, {})[by] = contact
         if serves and self.table.add(contact, network) and self._refresh_ns is None:
             self._refresh_ns = 0
 
     def disconnected(self, peer: PeerId, by: object = None) -> None:
-        """The connection is gone. The peer stays in the table: it can be dialled."""
+        """Unregister a closed connection. The peer stays in the routing table, because it can be dialled again."""
         connections = self._connected.get(peer, {})
         connections.pop(by, None)
         if not connections:
@@ -125,13 +133,13 @@ class Kademlia:
     # --- questions of others
 
     def answer(self, sender: PeerId, network: str, message: DhtMessage, now_ns: int) -> DhtMessage | None:
-        """Answer a question; None where none is expected. Raises `DhtError` for what is not served."""
+        """Return the response to a peer's request, or None for ADD_PROVIDER. Raises DhtError if it is unsupported."""
         match message.kind:
             case Kind.PING:
                 return message
             case Kind.ADD_PROVIDER:
                 for contact in message.providers:
-                    if contact.peer == sender:  # nobody speaks for others
+                    if contact.peer == sender:  # a peer may announce only itself as a provider
                         self.remember(message.key, contact, network, now_ns)
                 return None
             case Kind.PUT_VALUE:
@@ -146,17 +154,20 @@ class Kademlia:
         return DhtMessage(message.kind, message.key, tuple(closer), providers)
 
     def remember(self, key: bytes, contact: Contact, network: str, now_ns: int) -> None:
-        """A peer provides a key, if that is accepted here."""
+        """Store another peer's provider record, if the `accepts` filter allows the key."""
         if self._accepts(key):
             self._providers.add(key, contact, network, now_ns)
 
     def providers(self, key: bytes, now_ns: int) -> tuple[Contact, ...]:
-        """The providers of a key that are known here, this member included."""
+        """Return the locally known providers of a key, including ourselves."""
         ours = (Contact(self.ours, self.addresses),) if key in self._provided else ()
         return ours + self._providers.get(key, now_ns)
 
     def _known(self, key: bytes) -> list[Contact]:
-        """The peer with this id, if it is us or a connected one, of which some answer no questions themselves."""
+        """Return the contact for this binary peer id if it is ours or a connected peer's, otherwise an empty list.
+
+        This also finds DHT clients, which are not in the routing table.
+        """
         peer = PeerId(to_base58(key))
         if peer == self.ours:
             return [Contact(self.ours, self.addresses)]
@@ -165,20 +176,26 @@ class Kademlia:
     # --- our searches
 
     def find_peer(self, peer: PeerId) -> int | None:
-        """Search for a peer's addresses; `Found` follows with this number. None if there are too many searches."""
+        """Start a search for a peer's addresses.
+
+        Returns its id for `Found`, or None if too many searches are running.
+        """
         key = peer_id_bytes(peer)
         return self._search(DhtMessage(Kind.FIND_NODE, key), self._known(key), sought=peer)
 
     def find_providers(self, key: bytes, now_ns: int) -> int | None:
-        """Search for those who provide a key."""
+        """Start a search for a key's providers.
+
+        Returns its id for `Found`, or None if too many searches are running.
+        """
         return self._search(DhtMessage(Kind.GET_PROVIDERS, key), self.providers(key, now_ns))
 
     def provide(self, key: bytes) -> None:
-        """Announce that we provide what a key stands for, now and until `withdraw`."""
+        """Announce ourselves as a provider of a key, and republish that until `withdraw` is called."""
         self._provided[key] = 0
 
     def withdraw(self, key: bytes) -> None:
-        """Announce it no more; others forget it with time."""
+        """Stop republishing our provider record for a key. Copies at other peers expire by themselves."""
         self._provided.pop(key, None)
 
     def _search(
@@ -189,6 +206,10 @@ class Kademlia:
         sought: PeerId | None = None,
         announces: bool = False,
     ) -> int | None:
+        """Start an iterative lookup, with `known` as initial results.
+
+        Returns its id, or None if too many are running.
+        """
         if len(self._searches) >= MAX_SEARCHES:
             return None
         self._count += 1
@@ -201,7 +222,7 @@ class Kademlia:
     # --- answers
 
     def answered(self, number: int, answer: DhtMessage) -> None:
-        """A question was answered."""
+        """Process the response to the request with this number. Late responses are ignored."""
         asked = self._asked.pop(number, None)
         search = None if asked is None else self._searches.get(asked.search)
         if asked is None or search is None:
@@ -209,7 +230,7 @@ class Kademlia:
         search.lookup.answered(asked.receiver, answer.closer)
         if search.sought is not None:
             self._hear(search, [each for each in answer.closer if each.peer == search.sought])
-            if asked.receiver == search.sought:  # it is there, so nobody need be asked any more
+            if asked.receiver == search.sought:  # the peer itself answered, so the search is complete
                 self._end(asked.search)
         elif search.question.kind is Kind.GET_PROVIDERS:
             self._hear(search, answer.providers)
@@ -217,7 +238,7 @@ class Kademlia:
                 self._end(asked.search)
 
     def failed(self, number: int) -> None:
-        """A peer could not be reached, or did not answer."""
+        """Record that the request with this number failed, and remove its receiver from the routing table."""
         asked = self._asked.pop(number, None)
         if asked is None:
             return
@@ -227,13 +248,14 @@ class Kademlia:
             search.lookup.failed(asked.receiver)
 
     def _hear(self, search: _Search, contacts: Iterable[Contact]) -> None:
-        """Join what several peers say about the same one."""
+        """Add contacts to a search's results, merging the addresses reported for the same peer."""
         for contact in contacts:
             known = search.found.get(contact.peer, Contact(contact.peer))
             addresses = tuple(dict.fromkeys(known.addresses + contact.addresses))[:MAX_ADDRESSES_OF_CONTACT]
             search.found[contact.peer] = Contact(contact.peer, addresses)
 
     def _end(self, number: int) -> None:
+        """Finish a search and queue its result. If it announces a key, send ADD_PROVIDER to the closest peers."""
         search = self._searches.pop(number)
         if search.announces:
             ours = DhtMessage(Kind.ADD_PROVIDER, search.question.key, providers=(Contact(self.ours, self.addresses),))
@@ -247,7 +269,7 @@ class Kademlia:
     # --- time
 
     def output(self, now_ns: int) -> list[Question]:
-        """Take the questions to ask now. Call it after everything else."""
+        """Advance all searches, and return the requests to send now. Call this after all other calls."""
         for number, search in list(self._searches.items()):
             while (contact := search.lookup.next()) is not None:
                 self._count += 1
@@ -259,7 +281,7 @@ class Kademlia:
         return output
 
     def results(self) -> list[Found]:
-        """Take the searches that have ended."""
+        """Return and clear the results of finished searches."""
         found, self._found = self._found, []
         return found
 
@@ -270,7 +292,7 @@ class Kademlia:
         return earliest(waiting, providing, self._refresh_ns)
 
     def poll(self, now_ns: int) -> None:
-        """Give up on peers that do not answer, refresh the table, and announce what we provide."""
+        """Time out requests, refresh the routing table, and republish provider records that are due."""
         for number in [number for number, asked in self._asked.items() if asked.until_ns <= now_ns]:
             self.failed(number)
         if not len(self.table):

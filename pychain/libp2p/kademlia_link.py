@@ -1,4 +1,4 @@
-"""One connection's part in a DHT: it answers the peer's questions, and asks ours, each on a stream of its own."""
+"""The DHT streams of one connection. It answers the peer's requests, and sends each of ours on its own stream."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from pychain.libp2p.protobuf import prefixed, read_varint, take_prefixed
 from pychain.libp2p.yamux import Ended, Received, Reset
 
 NO_NUMBER: Final = 0
-"""Of questions that others ask."""
+"""The request number recorded for inbound streams."""
 
 
 class KademliaLink:
-    """Joins a connection to the DHT. The connection's events go through `take`."""
+    """Attaches one connection to a Kademlia node. Pass the connection's events to `take`."""
 
     def __init__(
         self,
@@ -36,9 +36,14 @@ class KademliaLink:
         *,
         max_answer: int = DHT_ANSWER_READ,
     ) -> None:
-        """`network`: where the peer is, as in `RoutingTable.add`. `concerns`: whether an address means the same to the
-        peer as to us; others are neither believed nor told. `seen`: further addresses of ours, for this peer alone.
-        `max_answer`: how many bytes of an answer are read; the rest is left."""
+        """Create the link.
+
+        protocol: the DHT's protocol id.
+        network: the peer's network group, as in `RoutingTable.add`.
+        concerns: returns whether an address means the same to the peer as to us. Others are neither accepted nor sent.
+        seen: returns extra addresses of ours to send to this peer only.
+        max_answer: how many bytes of a response to read. The rest is discarded.
+        """
         self._connection = connection
         self._dht = dht
         self._protocol = protocol
@@ -48,10 +53,10 @@ class KademliaLink:
         self._max_answer = max_answer
         self._rate = TokenBucket(DHT_RATE, now_ns)
         self._streams: dict[int, tuple[int, bytearray]] = {}
-        """By stream: the question that we ask on it, and what has come."""
+        """For each stream, the number of our request and the receive buffer."""
 
     def take(self, event: Event, now_ns: int) -> bool:
-        """Act on an event; whether it is about the DHT alone."""
+        """Handle a connection event. Returns True if it was consumed, and False if other protocols should see it."""
         match event:
             case Identified(about):
                 assert self._connection.remote is not None
@@ -79,7 +84,7 @@ class KademliaLink:
         return True
 
     def ask(self, question: Question) -> None:
-        """Ask the peer; the DHT hears of the answer, or that there is none."""
+        """Send a request to the peer. The response or failure is reported to the DHT."""
         stream = self._connection.open(self._protocol) if self._connection.is_ready else None
         if stream is None:
             self._dht.failed(question.number)
@@ -89,7 +94,7 @@ class KademliaLink:
         self._connection.close(stream)
 
     def closed(self) -> None:
-        """The connection is gone."""
+        """Fail the pending requests and unregister from the DHT, because the connection has closed."""
         for stream in list(self._streams):
             self._over(stream)
         if self._connection.remote is not None:
@@ -98,10 +103,10 @@ class KademliaLink:
     def _over(self, stream: int) -> None:
         number, _ = self._streams.pop(stream)
         if number != NO_NUMBER:
-            self._dht.failed(number)  # unless it was answered
+            self._dht.failed(number)  # does nothing if the request was answered
 
     def _on_data(self, stream: int, data: bytes, now_ns: int) -> None:
-        """Raises `DecodeError`: the stream must then be reset."""
+        """Handle bytes of a response, or answer the peer's requests. Raises DecodeError if the stream must be reset."""
         assert self._connection.remote is not None
         number, incoming = self._streams[stream]
         incoming += data
@@ -117,7 +122,7 @@ class KademliaLink:
                 self._connection.send(stream, prefixed(self._told(answer).encode()))
 
     def _on_answer(self, stream: int, number: int, incoming: bytearray) -> None:
-        """Use an answer as soon as so much of it is here as is read. Raises `DecodeError`."""
+        """Pass a response to the DHT once it is complete or `max_answer` bytes have arrived. Raises DecodeError."""
         size, start = read_varint(incoming) or (0, len(incoming) + 1)
         end = start + min(size, self._max_answer)
         if len(incoming) < end:
@@ -130,7 +135,9 @@ class KademliaLink:
             self._over(stream)
 
     def _told(self, message: DhtMessage) -> DhtMessage:
-        """A message for the peer. Contacts of which it can reach no address are left out."""
+        """Return a message with only the addresses that are meaningful to both sides, dropping contacts left without
+        any.
+        """
         return structs.replace(
             message, closer=self._reachable(message.closer), providers=self._reachable(message.providers)
         )
@@ -138,6 +145,7 @@ class KademliaLink:
     _heard = _told
 
     def _reachable(self, contacts: Iterable[Contact]) -> tuple[Contact, ...]:
+        """Filter each contact's addresses for this peer, add our extra ones, and drop contacts without addresses."""
         shared = [
             Contact(each.peer, self._shared(each.addresses) + (self._seen() if each.peer == self._dht.ours else ()))
             for each in contacts

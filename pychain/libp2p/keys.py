@@ -1,6 +1,6 @@
-"""Public keys and peer ids: who is at the other end.
+"""libp2p public keys and peer ids.
 
-A peer id is the multihash of a public key in protobuf: the key itself where it is short, as with Ed25519
+A peer id is the multihash of a public key in protobuf: the key itself if it is short, as with Ed25519
 (`12D3KooW...`) and secp256k1 (`16Uiu2HA...`), else its SHA-256 (`Qm...`).
 
 https://github.com/libp2p/specs/blob/master/peer-ids/peer-ids.md
@@ -24,18 +24,18 @@ PeerId = NewType("PeerId", str)
 
 ED25519_BYTES: Final = 32
 SIGNATURE_BYTES: Final = 64
-"""Those of an Ed25519 signature."""
+"""The size of an Ed25519 signature."""
 MAX_KEY_BYTES: Final = 1200
 """An RSA key of 8,192 bits takes 1,062 in DER."""
 MAX_INLINE: Final = 42
-"""Longest public key that is its own hash."""
+"""The longest encoded key that is embedded in its peer id instead of being hashed."""
 _IDENTITY_HASH: Final = 0x00
 _SHA256_HASH: Final = bytes((0x12, 0x20))
 """The multihash prefix: SHA-256, 32 bytes."""
 _CID_PREFIX: Final = bytes((0x01, 0x72))
 """CID version 1 of a libp2p key: the other way to write a peer id, in base32."""
 _ED25519_ID: Final = bytes((_IDENTITY_HASH, 36, 0x08, 1, 0x12, ED25519_BYTES))
-"""The beginning of an Ed25519 peer id: a hash of no kind, 36 bytes, the type of the key, its length."""
+"""The prefix of an Ed25519 peer id: the identity multihash of 36 bytes, then the key's type and length."""
 _MAX_ID_TEXT: Final = 128
 
 _BASE58: Final = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
@@ -47,7 +47,7 @@ _TYPE, _DATA = 1, 2
 
 
 class KeyFormatError(DecodeError):
-    """Bytes or text that are no public key or peer id."""
+    """A public key or peer id is malformed."""
 
 
 class KeyType(IntEnum):
@@ -65,7 +65,7 @@ class PublicKey(Struct, frozen=True):
 
     @classmethod
     def decode(cls, message: bytes) -> PublicKey:
-        """Read a protobuf. Raises `DecodeError`. Whether it is a point on its curve shows when it is used."""
+        """Decode a protobuf public key. Raises DecodeError. The key material is not validated until it is used."""
         fields = Fields(message)
         kind, data = fields.number(_TYPE), fields.blob(_DATA)
         if kind is None or data is None or kind not in list(KeyType) or len(data) > MAX_KEY_BYTES:
@@ -75,7 +75,7 @@ class PublicKey(Struct, frozen=True):
         return cls(KeyType(kind), data)
 
     def encode(self) -> bytes:
-        """The protobuf, in the one form that is hashed."""
+        """Return the canonical protobuf encoding, from which the peer id is derived."""
         return number(_TYPE, self.kind) + blob(_DATA, self.data)
 
     @property
@@ -91,12 +91,15 @@ class PublicKey(Struct, frozen=True):
         return PeerId(to_base58(self.multihash))
 
     def verifies(self, message: bytes, signature: bytes, *, strict: bool = True) -> bool:
-        """Whether the key's owner signed the message. strict: Ed25519 by libsodium's rules, which refuse keys of small
-        order: anybody could sign for these. Other stacks accept them (OpenSSL's and Go's rules)."""
+        """Return True if `signature` is this key's valid signature of `message`.
+
+        strict: for Ed25519, use only libsodium's rules, which reject small-order keys because anyone can sign for them.
+            If False, also accept what OpenSSL and Go accept.
+        """
         if self.kind is KeyType.ED25519:
             if len(signature) != SIGNATURE_BYTES:
                 return False
-            from nacl.exceptions import BadSignatureError  # commands read peer ids, and verify nothing
+            from nacl.exceptions import BadSignatureError  # late, because most commands only parse peer ids
             from nacl.signing import VerifyKey
 
             try:
@@ -111,10 +114,12 @@ class PublicKey(Struct, frozen=True):
 
 
 def author_key(multihash: bytes, encoded: bytes) -> PublicKey:
-    """The key of a peer id, which has it inside or comes with it (`encoded`). Raises `DecodeError` unless they belong
-    together."""
+    """Return the public key for a binary peer id, from `encoded` or, if that is empty, from the id itself.
+
+    Raises DecodeError if the key is malformed or does not match the id.
+    """
     if not encoded and len(multihash) == len(_ED25519_ID) + ED25519_BYTES and multihash.startswith(_ED25519_ID):
-        return PublicKey(KeyType.ED25519, multihash[len(_ED25519_ID) :])  # nearly all: a fast way for messages
+        return PublicKey(KeyType.ED25519, multihash[len(_ED25519_ID) :])  # the fast path for nearly all messages
     key = PublicKey.decode(encoded or multihash[2:])
     if key.multihash != multihash:
         raise KeyFormatError("the public key belongs to another peer")
@@ -132,12 +137,12 @@ def peer_id_bytes(peer: PeerId) -> bytes:
 
 
 def peer_id_from_bytes(multihash: bytes) -> PeerId:
-    """Read a multihash. Raises `DecodeError` where no public key can have it."""
+    """Convert a multihash to a peer id. Raises DecodeError if it is not a valid one."""
     is_inline = multihash[:1] == bytes((_IDENTITY_HASH,)) and 2 < len(multihash) <= 2 + MAX_INLINE
     if is_inline and multihash[1] == len(multihash) - 2:
         PublicKey.decode(multihash[2:])
     elif multihash[:2] != _SHA256_HASH or len(multihash) != 2 + sha256().digest_size:
-        raise KeyFormatError("the bytes are no peer id")
+        raise KeyFormatError("the bytes are not a peer id")
     return PeerId(to_base58(multihash))
 
 
@@ -167,7 +172,7 @@ def to_base58(data: bytes) -> str:
 
 
 def from_base58(text: str) -> bytes:
-    """Raises `DecodeError`. Takes time that grows with the square of the length, which the caller bounds."""
+    """Decode base58 text. Raises DecodeError. The time is quadratic, so the caller must bound the length."""
     digits = text.encode(errors="replace").translate(_DIGITS)
     if _NO_DIGIT in digits:
         raise KeyFormatError(f"{text[:80]!r} is not in base58")

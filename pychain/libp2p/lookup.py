@@ -1,4 +1,4 @@
-"""A search in the DHT: peers are asked for closer ones, several at a time, until nobody knows any."""
+"""The iterative Kademlia lookup: query several peers at a time for closer ones, until none are found."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from pychain.libp2p.keys import PeerId
 from pychain.libp2p.routing_table import BUCKET, place_of
 
 CONCURRENCY: Final = 10
-"""Questions on the way: alpha of the specification."""
+"""Requests in flight (the specification's alpha)."""
 MAX_HEARD: Final = 400
-"""Peers that a search remembers: 20 answers without a common peer. Those farther away are forgotten."""
+"""Candidates remembered per lookup, enough for 20 disjoint responses. The farthest are dropped first."""
 MAX_ASKED: Final = 100
-"""Peers that one search asks at most, however many closer ones are invented for it."""
+"""The most peers that one lookup queries, so that invented closer peers cannot keep it running."""
 
 
 class _State(Enum):
@@ -34,7 +34,7 @@ class _Heard(Struct):
 
 
 class Lookup:
-    """The search for the peers closest to a place. Each peer that `next` returns must be answered for."""
+    """A lookup of the peers closest to `target`. Call `answered` or `failed` for each peer that `next` returns."""
 
     def __init__(self, ours: PeerId, target: int, start: Iterable[Contact]) -> None:
         self._target = target
@@ -44,7 +44,7 @@ class Lookup:
         self.hear(start)
 
     def hear(self, contacts: Iterable[Contact]) -> None:
-        """Somebody named these peers."""
+        """Add peers as candidates. If there are too many, the farthest unqueried ones are dropped."""
         for contact in contacts:
             if contact.peer != self._ours and contact.peer not in self._heard:
                 self._heard[contact.peer] = _Heard(contact, place_of(contact.peer) ^ self._target)
@@ -55,7 +55,7 @@ class Lookup:
                 del self._heard[heard.contact.peer]
 
     def next(self) -> Contact | None:
-        """A peer to ask now; None while enough are asked, or at the end."""
+        """Return the closest unqueried peer and mark it as queried, or None if no request should be sent now."""
         waiting = sum([heard.state is _State.ASKED for heard in self._heard.values()])
         if waiting >= CONCURRENCY or self._asked >= MAX_ASKED:
             return None
@@ -67,12 +67,12 @@ class Lookup:
         return None
 
     def answered(self, peer: PeerId, closer: Iterable[Contact]) -> None:
-        """A peer that was asked has answered."""
+        """Record a queried peer's response, and add the closer peers in it as candidates."""
         self._heard[peer].state = _State.ANSWERED
         self.hear(closer)
 
     def failed(self, peer: PeerId) -> None:
-        """A peer that was asked cannot be reached, or says nothing."""
+        """Record that a queried peer was unreachable or timed out."""
         self._heard[peer].state = _State.FAILED
 
     @property

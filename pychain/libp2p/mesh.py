@@ -1,7 +1,7 @@
-"""The meshes of gossipsub: which peers get the messages of a topic at once, and how that is kept up.
+"""Gossipsub mesh maintenance: which peers receive a topic's full messages.
 
-Each topic that we joined has a mesh of about six peers, of which some were dialled by us, so that those who dial us can
-never have all places. A peer that was dropped is not taken back for a while, and must not ask.
+Each joined topic has a mesh of about six peers. Some of them must be outbound, so that an attacker cannot fill the mesh
+by connecting to us. After a prune, neither side may graft the other until a backoff has passed.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from pychain.libp2p.scores import Scores
 BACKOFF_NS: Final = seconds(60)
 """After a prune, neither side grafts the other for this long."""
 LEAVING_BACKOFF_NS: Final = seconds(10)
-"""The same where a side has left the topic."""
+"""The shorter backoff after a side has left the topic."""
 MAX_BACKOFF_NS: Final = seconds(3600)
 SLACK_NS: Final = seconds(2)
-"""We wait a little longer, since a graft that comes too early is held against us (two heartbeats, as go-libp2p)."""
+"""Extra time that we wait after a backoff, because peers penalise an early graft (two heartbeats, as in go-libp2p)."""
 FANOUT_NS: Final = seconds(60)
-"""How long the receivers of a topic that we only publish to stay the same."""
+"""How long after our last message we keep the fanout peers of a topic that we have not joined."""
 OPPORTUNITY: Final = 60
-"""Heartbeats between two looks for better peers."""
+"""Heartbeats between two rounds of opportunistic grafting."""
 
 
 class Degrees(Struct, frozen=True):
-    """Sizes of a mesh, by the names that the specification gives them: D, D_lo, D_hi, D_score, D_out, D_lazy."""
+    """The mesh size parameters. In order, the specification calls them D, D_lo, D_hi, D_score, D_out and D_lazy."""
 
     target: int = 6
     low: int = 4
@@ -39,12 +39,11 @@ class Degrees(Struct, frozen=True):
     outbound: int = 2
     lazy: int = 6
     lazy_share: float = 0.25
-    """Announcements go to this share of the other peers, and at least to `lazy`."""
+    """IHAVE goes to this fraction of the non-mesh peers, and to at least `lazy` of them."""
 
 
 class Change(NamedTuple):
-    """A peer has joined a mesh (`backoff_ns` is None), or must stay out of it for so long. offers: others are named to
-    which it can turn."""
+    """A GRAFT (if `backoff_ns` is None) or PRUNE to send. `offers` is whether a PRUNE includes peer exchange."""
 
     peer: PeerId
     topic: str
@@ -53,7 +52,7 @@ class Change(NamedTuple):
 
 
 class Meshes:
-    """The meshes of all topics, and who listens to what."""
+    """The meshes of all topics, and the subscriptions of all peers."""
 
     def __init__(self, scores: Scores, random: Random, degrees: Degrees) -> None:
         self._scores = scores
@@ -61,14 +60,14 @@ class Meshes:
         self._degrees = degrees
         self._meshes: dict[str, dict[PeerId, None]] = {}
         self._fanout: dict[str, tuple[dict[PeerId, None], int]] = {}
-        """Receivers of topics that we publish to without having joined them, and when we last did."""
+        """For each topic that we publish to without having joined it, the fanout peers and our last publish time."""
         self._subscribers: dict[str, dict[PeerId, None]] = {}
         self._outbound: dict[PeerId, bool] = {}
         self._backoffs: dict[tuple[str, PeerId], int] = {}
         self._changes: list[Change] = []
         self._beats = 0
 
-    # --- who is there
+    # --- peers and subscriptions
 
     def connected(self, peer: PeerId, *, outbound: bool) -> None:
         self._outbound[peer] = outbound
@@ -79,14 +78,17 @@ class Meshes:
             self.unsubscribed(peer, topic)
 
     def subscribed(self, peer: PeerId, topic: str, now_ns: int) -> None:
-        """A peer listens to a topic. It joins a small mesh at once, not with the next heartbeat: until then, what it
-        publishes may reach nobody."""
+        """Record a peer's subscription, and graft the peer at once if the mesh is too small.
+
+        Waiting for the next heartbeat could leave the messages that it publishes meanwhile without a receiver.
+        """
         self._subscribers.setdefault(topic, {})[peer] = None
         mesh = self._meshes.get(topic)
         if mesh is not None and len(mesh) < self._degrees.low and self._may_graft(topic, peer, now_ns):
             self._graft(topic, peer, now_ns)
 
     def unsubscribed(self, peer: PeerId, topic: str) -> None:
+        """Remove a peer from a topic's subscribers, mesh and fanout."""
         peers = self._subscribers.get(topic)
         if peers is not None:
             peers.pop(peer, None)
@@ -104,6 +106,7 @@ class Meshes:
         return list(self._meshes)
 
     def published_topics(self) -> list[str]:
+        """Return the topics that we have joined or have recently published to."""
         return [*self._meshes, *self._fanout]
 
     def is_joined(self, topic: str) -> bool:
@@ -113,7 +116,7 @@ class Meshes:
         return list(self._meshes.get(topic, ()))
 
     def publishing(self, topic: str, now_ns: int) -> list[PeerId]:
-        """The receivers of our own messages: the mesh, or some subscribers of a topic that we have not joined."""
+        """Return the peers to send our own message to: the topic's mesh, or its fanout if we have not joined it."""
         if topic in self._meshes:
             return self.mesh(topic)
         known, _ = self._fanout.get(topic, ({}, 0))
@@ -122,7 +125,7 @@ class Meshes:
         return list(known)
 
     def listeners(self, topic: str) -> list[PeerId]:
-        """Peers outside the mesh to which messages are announced."""
+        """Pick random subscribers outside the mesh, with a sufficient score, to send IHAVE to."""
         near = self._meshes.get(topic) or self._fanout.get(topic, ({}, 0))[0]
         least = self._scores.weights.gossip
         others = [peer for peer in self.subscribers(topic) if peer not in near and self._scores.score(peer) >= least]
@@ -130,19 +133,19 @@ class Meshes:
         return self._random.shuffled(others)[:count]
 
     def others(self, topic: str, peer: PeerId) -> list[PeerId]:
-        """Peers that one which leaves the mesh can turn to."""
+        """Pick random subscribers with a non-negative score to offer to a pruned `peer`."""
         good = [each for each in self.subscribers(topic) if each != peer and self._scores.score(each) >= 0]
         return self._random.shuffled(good)[:MAX_EXCHANGED_PEERS]
 
     def take_changes(self) -> list[Change]:
-        """Take what peers are to be told."""
+        """Return and clear the pending grafts and prunes."""
         changes, self._changes = self._changes, []
         return changes
 
     # --- our topics
 
     def join(self, topic: str, now_ns: int) -> bool:
-        """Take part in a topic; False if we do already."""
+        """Join a topic and build its mesh, starting with its fanout peers. Returns False if it was already joined."""
         if topic in self._meshes:
             return False
         self._meshes[topic] = {}
@@ -154,6 +157,7 @@ class Meshes:
         return True
 
     def leave(self, topic: str, now_ns: int) -> None:
+        """Leave a topic, and prune all peers in its mesh."""
         for peer in self.mesh(topic):
             self._prune(topic, peer, now_ns, LEAVING_BACKOFF_NS)
         self._meshes.pop(topic, None)
@@ -161,13 +165,16 @@ class Meshes:
     # --- what peers do
 
     def grafted_by(self, peer: PeerId, topic: str, now_ns: int) -> None:
-        """A peer took us into its mesh; it joins ours, or is told to stay out."""
+        """Handle a peer's GRAFT: add it to our mesh, or prune it if it is in backoff, has a negative score or finds no
+        room.
+        """
         mesh = self._meshes.get(topic)
-        if mesh is None or peer in mesh:  # a topic that we do not know is no reason to answer
+        if mesh is None or peer in mesh:  # a GRAFT for an unknown topic gets no reply, so it cannot amplify spam
             return
         if now_ns < self._backoffs.get((topic, peer), 0):
             self._scores.penalise(peer)
             self._prune(topic, peer, now_ns, BACKOFF_NS, offers=False)
+        # A full mesh still accepts outbound peers, because an attacker cannot choose to be one.
         elif self._scores.score(peer) < 0 or (len(mesh) >= self._degrees.high and not self._outbound[peer]):
             self._prune(topic, peer, now_ns, BACKOFF_NS)
         else:
@@ -176,7 +183,7 @@ class Meshes:
             self._scores.grafted(peer, topic, now_ns)
 
     def pruned_by(self, peer: PeerId, topic: str, backoff_s: int, now_ns: int) -> None:
-        """A peer dropped us from its mesh."""
+        """Handle a peer's PRUNE: remove it from our mesh, and start the backoff that it requests, up to a limit."""
         if topic not in self._meshes:
             return
         self._drop(topic, peer)
@@ -185,7 +192,9 @@ class Meshes:
     # --- the heartbeat
 
     def upkeep(self, now_ns: int) -> None:
-        """Keep every mesh at its size, without peers of negative score."""
+        """Run the heartbeat's mesh maintenance: prune negative scores, restore size and outbound quota, and expire
+        fanouts.
+        """
         self._beats += 1
         self._backoffs = {each: until for each, until in self._backoffs.items() if until + SLACK_NS > now_ns}
         for topic, mesh in self._meshes.items():
@@ -207,7 +216,7 @@ class Meshes:
                 self._fill_fanout(topic, known)
 
     def _fill(self, topic: str, size: int, now_ns: int, *, only_outbound: bool = False, above: float = 0.0) -> None:
-        """Graft peers up to a size."""
+        """Graft random eligible subscribers with a score of at least `above`, until the mesh has `size` peers."""
         mesh = self._meshes[topic]
         for peer in self._random.shuffled(self.subscribers(topic)):
             if len(mesh) >= size:
@@ -216,11 +225,12 @@ class Meshes:
                 self._graft(topic, peer, now_ns)
 
     def _may_graft(self, topic: str, peer: PeerId, now_ns: int, above: float = 0.0) -> bool:
+        """Return True if a peer is outside the mesh, is not in backoff, and has a score of at least `above`."""
         is_waiting = now_ns < self._backoffs.get((topic, peer), -SLACK_NS) + SLACK_NS
         return peer not in self._meshes[topic] and not is_waiting and self._scores.score(peer) >= above
 
     def _thin(self, topic: str, mesh: dict[PeerId, None], now_ns: int) -> None:
-        """Keep the best peers, some others at random, and enough that we dialled."""
+        """Prune a mesh to its target size, keeping the best-scored peers, the outbound quota, and random others."""
         ranked = sorted(self._random.shuffled(list(mesh)), key=self._scores.score, reverse=True)
         best, rest = ranked[: self._degrees.best], self._random.shuffled(ranked[self._degrees.best :])
         lacking = self._degrees.outbound - sum([self._outbound[peer] for peer in best])
@@ -232,13 +242,14 @@ class Meshes:
                 self._prune(topic, peer, now_ns, BACKOFF_NS)
 
     def _improve(self, topic: str, mesh: dict[PeerId, None], now_ns: int) -> None:
-        """Where the mesh brings little, try two peers that are better than its median."""
+        """Opportunistic grafting: if the mesh's median score is low, graft up to two peers that score above it."""
         scores = sorted([self._scores.score(peer) for peer in mesh])
         median = scores[len(scores) // 2]
         if median < self._scores.weights.opportunistic:
             self._fill(topic, len(mesh) + 2, now_ns, above=median + 1e-9)
 
     def _fill_fanout(self, topic: str, known: dict[PeerId, None]) -> None:
+        """Add random subscribers with a sufficient score to a topic's fanout, `known`, up to the target size."""
         least = self._scores.weights.publish
         for peer in self._random.shuffled(self.subscribers(topic)):
             if len(known) >= self._degrees.target:
@@ -258,11 +269,11 @@ class Meshes:
             self._scores.pruned(peer, topic)
 
     def _prune(self, topic: str, peer: PeerId, now_ns: int, backoff_ns: int, *, offers: bool = True) -> None:
-        """`offers`: whether the peer is told of others."""
+        """Remove a peer from a mesh, start its backoff and queue a PRUNE, with peer exchange if `offers` is set."""
         self._drop(topic, peer)
         self._back_off(topic, peer, now_ns + backoff_ns)
         self._changes.append(Change(peer, topic, backoff_ns, offers))
 
     def _back_off(self, topic: str, peer: PeerId, until_ns: int) -> None:
-        """Neither side grafts the other before that; a shorter wait does not end a longer one."""
+        """Forbid grafting between us and a peer until `until_ns`. An existing longer backoff is kept."""
         self._backoffs[topic, peer] = max(until_ns, self._backoffs.get((topic, peer), 0))

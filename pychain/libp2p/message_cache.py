@@ -1,4 +1,4 @@
-"""The memory of gossipsub: which ids it has seen, and the latest messages for peers that ask for them."""
+"""Gossipsub's caches: the ids of seen messages, and recent messages for answering IWANT."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from pychain.base.time import seconds
 from pychain.libp2p.limits import MAX_CACHED_BYTES, MAX_SEEN
 
 SEEN_NS: Final = seconds(120)
-"""How long an id is remembered at least, unless there are very many."""
+"""The minimum time for which an id is remembered, unless the cache overflows."""
 HISTORY: Final = 5
 """Heartbeats for which messages are kept."""
 GOSSIPED: Final = 3
-"""Heartbeats in which they are announced."""
+"""Heartbeats for which messages are announced with IHAVE."""
 
 
 class Seen:
@@ -34,16 +34,16 @@ class Seen:
 
 
 class Kept(NamedTuple):
-    """A message as it is sent on."""
+    """A cached message in its wire encoding."""
 
     topic: str
     raw: bytes
     asked: dict[str, int]
-    """How often each peer has got it on request."""
+    """How often each peer has requested it."""
 
 
 class MessageCache:
-    """The messages of the last heartbeats, a window each."""
+    """The messages of the last few heartbeats, in one window per heartbeat."""
 
     def __init__(self) -> None:
         self._messages: dict[bytes, Kept] = {}
@@ -51,6 +51,7 @@ class MessageCache:
         self._size = 0
 
     def put(self, identifier: bytes, topic: str, raw: bytes) -> None:
+        """Cache a message, unless it is already cached or the cache is full."""
         if identifier not in self._messages and self._size + len(raw) <= MAX_CACHED_BYTES:
             self._messages[identifier] = Kept(topic, raw, {})
             self._windows[0].append(identifier)
@@ -60,12 +61,12 @@ class MessageCache:
         return self._messages.get(identifier)
 
     def recent(self, topic: str) -> list[bytes]:
-        """The ids to announce in a topic."""
+        """Return the ids of a topic's messages from the last `GOSSIPED` heartbeats."""
         windows = list(self._windows)[:GOSSIPED]
         return [each for window in windows for each in window if self._messages[each].topic == topic]
 
     def shift(self) -> None:
-        """A heartbeat has passed."""
+        """Start a new heartbeat window, and drop the messages of the window that expires."""
         self._windows.appendleft([])
         if len(self._windows) > HISTORY:
             for identifier in self._windows.pop():

@@ -1,4 +1,4 @@
-"""Multiaddrs: addresses that say how to reach a peer, layer by layer, as text and as bytes.
+"""Multiaddrs: libp2p's layered network addresses, in text and binary form.
 
 `/ip4/192.0.2.1/tcp/30700/p2p/12D3KooW...`, `/dns4/node.example/tcp/443/wss`. Protocols that this package does not dial
 are read too, so that a peer's other addresses can be shown and passed on.
@@ -24,14 +24,14 @@ MAX_BYTES: Final = 1024
 """Bytes of one address: several relays, certificates and long names."""
 MAX_PARTS: Final = 32
 _VARIABLE: Final = -1
-"""The size of values that have their length before them."""
+"""The `size` of a length-prefixed value."""
 _PORT_BYTES: Final = 2
 _ONION_BYTES: Final = 35
 """A version 3 onion service; its port follows."""
 
 
 class MultiaddrError(DecodeError):
-    """Bytes or text that are no multiaddr, or that have a protocol unknown here."""
+    """A multiaddr is malformed or has an unknown protocol."""
 
 
 class _Protocol(NamedTuple):
@@ -76,6 +76,7 @@ def _show_onion(value: bytes) -> str:
 
 
 def _hash(text: str) -> bytes:
+    """Parse a certificate hash in multibase base64url. Raises ValueError."""
     if not text.startswith("u"):  # multibase's letter for base64url
         raise ValueError(text)
     return urlsafe_b64decode(text[1:] + "=" * (-(len(text) - 1) % 4))
@@ -120,13 +121,13 @@ _BY_NAME: Final = {protocol.name: protocol for protocol in _PROTOCOLS} | {"ipfs"
 
 
 class Multiaddr(Struct, frozen=True):
-    """An address as its parts: names of protocols, each with its value as text, empty where it has none."""
+    """A multiaddr as (protocol name, value as text) pairs. The value is empty for protocols without one."""
 
     parts: tuple[tuple[str, str], ...]
 
     @classmethod
     def parse(cls, text: str) -> Multiaddr:
-        """Read `/ip4/192.0.2.1/tcp/30700`. Raises `MultiaddrError`."""
+        """Parse the text form, such as `/ip4/192.0.2.1/tcp/30700`. Raises MultiaddrError."""
         words = text.removesuffix("/").split("/")
         if len(text) > 2 * MAX_BYTES or words[0] or len(words) < 2:
             raise MultiaddrError(f"{text[:80]!r} is not a multiaddr")
@@ -135,15 +136,14 @@ class Multiaddr(Struct, frozen=True):
         for word in left:
             protocol = _BY_NAME.get(word)
             if protocol is None:
-                raise MultiaddrError(f"{text[:80]!r} is not a multiaddr: {word[:40]!r} is no protocol of one")
+                raise MultiaddrError(f"{text[:80]!r} is not a multiaddr: {word[:40]!r} is not a known protocol")
             value = _read(protocol, next(left, "")) if protocol.size else b""
             parts.append((protocol.name, protocol.show(value) if protocol.size else ""))
         return cls(tuple(parts))
 
     @classmethod
     def decode(cls, data: bytes) -> Multiaddr:
-        """Read the binary form. Raises `MultiaddrError`, also where a protocol is unknown: nobody can tell where it
-        ends."""
+        """Decode the binary form. Raises MultiaddrError, also for an unknown protocol, whose length cannot be known."""
         if not 0 < len(data) <= MAX_BYTES:
             raise MultiaddrError("an address is empty or too long")
         return cls(tuple(_parts(data)))
@@ -164,7 +164,7 @@ class Multiaddr(Struct, frozen=True):
         return PeerId(value) if name == "p2p" else None
 
     def with_peer(self, peer: PeerId) -> Multiaddr:
-        """The address with the peer that is there."""
+        """Return the address with `/p2p/PEER` appended."""
         return Multiaddr((*self.parts, ("p2p", peer)))
 
     def __str__(self) -> str:
@@ -172,16 +172,18 @@ class Multiaddr(Struct, frozen=True):
 
 
 def _read(protocol: _Protocol, text: str) -> bytes:
+    """Convert one protocol's value from text to bytes. Raises MultiaddrError if it is invalid."""
     try:
         value = protocol.read(text)
     except (ValueError, OverflowError, DecodeError):
-        raise MultiaddrError(f"{text[:80]!r} does not fit /{protocol.name}") from None
+        raise MultiaddrError(f"{text[:80]!r} is not a valid value for /{protocol.name}") from None
     if protocol.size not in (_VARIABLE, len(value)):
-        raise MultiaddrError(f"{text[:80]!r} does not fit /{protocol.name}")
+        raise MultiaddrError(f"{text[:80]!r} is not a valid value for /{protocol.name}")
     return value
 
 
 def _parts(data: bytes) -> Iterator[tuple[str, str]]:
+    """Yield the (protocol name, value as text) pairs of a binary multiaddr. Raises MultiaddrError."""
     position = 0
     for _ in range(MAX_PARTS):
         if position == len(data):
@@ -205,6 +207,7 @@ def _parts(data: bytes) -> Iterator[tuple[str, str]]:
 
 
 def _number(data: bytes, position: int) -> tuple[int, int]:
+    """Return the varint at `position` and its end offset. Raises MultiaddrError if it is malformed or truncated."""
     try:
         found = read_varint(data, position)
     except ProtobufError as error:

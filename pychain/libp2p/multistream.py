@@ -1,7 +1,7 @@
-"""multistream-select 1.0: two sides agree on the protocol of a stream.
+"""multistream-select 1.0, which negotiates the protocol of a stream.
 
-The side that opened the stream proposes protocols one at a time, and the other repeats the first that it speaks, or
-answers `na`. Lazily: header and first proposal go out together, and data may follow at once if it is the only one.
+The opener proposes protocols one at a time. The other side echoes a protocol that it supports, or answers `na`. To save
+round trips, the header and first proposal are sent together, and data may follow at once if there is only one proposal.
 
 https://github.com/libp2p/specs/blob/master/connections/README.md
 """
@@ -18,28 +18,31 @@ from pychain.libp2p.protobuf import read_varint, varint
 HEADER: Final = "/multistream/1.0.0"
 _REFUSED: Final = "na"
 _LENGTH_BYTES: Final = 2
-"""Of a length: names have under 2^14 characters."""
+"""The most bytes in a length prefix, which is enough for names under 2^14 characters."""
 
 
 class NegotiationError(DecodeError):
-    """The other side does not negotiate by the rules, or shares no protocol with us."""
+    """The peer violated multistream-select, or has no protocol in common with us."""
 
 
 def encoded(name: str) -> bytes:
-    """One message: its length, the name, a line's end."""
+    """Encode one multistream-select message: a varint length, the name and a newline."""
     line = name.encode() + b"\n"
     return varint(len(line)) + line
 
 
 class _Lines:
-    """The messages of a stream that is cut anywhere."""
+    """Reassembles multistream-select messages from a byte stream."""
 
     def __init__(self) -> None:
         self._incoming = b""
         self._received = 0
 
     def feed(self, data: bytes) -> Iterator[str]:
-        """The complete messages. Stop when the negotiation is over: `rest` is what follows."""
+        """Buffer bytes and yield each complete message.
+
+        If the caller stops early, `rest` returns the remaining bytes.
+        """
         self._incoming += data
         while (message := self._next()) is not None:
             yield message
@@ -49,6 +52,7 @@ class _Lines:
         return rest
 
     def _next(self) -> str | None:
+        """Pop the next complete message, or return None. Raises NegotiationError if it is malformed or over a limit."""
         found = read_varint(self._incoming, 0, _LENGTH_BYTES)
         if found is None:
             return None
@@ -77,13 +81,15 @@ class Proposer:
         self.chosen: str | None = None
 
     def output(self) -> bytes:
-        """Take the bytes to send now."""
+        """Return and clear the bytes to send."""
         output, self._output = self._output, b""
         return output
 
     def receive(self, data: bytes) -> bytes:
-        """Take bytes of the stream; returns those that follow the negotiation, once it is over. Raises
-        `NegotiationError`."""
+        """Process the responder's bytes. Returns the payload after the negotiation, or b"" while it is not complete.
+
+        Raises NegotiationError if the peer violates the protocol or rejects every proposal.
+        """
         for line in self._lines.feed(data):
             if not self._greeted:
                 if line != HEADER:
@@ -103,7 +109,7 @@ class Proposer:
 
 
 class Responder:
-    """The side at which the stream arrived. `chosen` is the protocol, once there is one."""
+    """The side that accepts a stream. `chosen` is the protocol, once one is agreed."""
 
     def __init__(self, protocols: Container[str]) -> None:
         self._protocols = protocols
@@ -114,12 +120,15 @@ class Responder:
         self.chosen: str | None = None
 
     def output(self) -> bytes:
-        """Take the bytes to send now."""
+        """Return and clear the bytes to send."""
         output, self._output = self._output, b""
         return output
 
     def receive(self, data: bytes) -> bytes:
-        """As `Proposer.receive`."""
+        """Answer the proposer's bytes. Returns the payload after the negotiation, or b"" while it is not complete.
+
+        Raises NegotiationError if the peer violates the protocol or makes too many proposals.
+        """
         for line in self._lines.feed(data):
             if not self._greeted:
                 if line != HEADER:

@@ -1,4 +1,4 @@
-"""Noise_XX_25519_ChaChaPoly_SHA256: two nodes that know nothing of each other agree on keys that only they have.
+"""Noise_XX_25519_ChaChaPoly_SHA256: a handshake that gives two peers session keys without prior knowledge.
 
 The Noise Protocol Framework, revision 34 (https://noiseprotocol.org/noise.html), for this one pattern:
 
@@ -22,7 +22,7 @@ from nacl.exceptions import CryptoError
 from pychain.base.errors import DecodeError
 
 PROTOCOL: Final = b"Noise_XX_25519_ChaChaPoly_SHA256"
-"""Of 32 bytes, so it is the first transcript hash as it is (section 5.2)."""
+"""The name has exactly 32 bytes, so it is the initial handshake hash without being hashed (section 5.2)."""
 PATTERN: Final = (("e",), ("e", "ee", "s", "es"), ("s", "se"))
 """The tokens of each message; the dialler writes the first and the last."""
 KEY_BYTES: Final = 32
@@ -31,7 +31,7 @@ MAX_MESSAGE: Final = 65_535
 """Bytes of the longest message, tag included."""
 NONCE_BYTES: Final = 12
 _NONCE_SHIFT: Final = 32
-"""The number of a message follows four bytes of zero, little-endian (section 12.3)."""
+"""A nonce is four zero bytes followed by the little-endian message counter (section 12.3)."""
 
 
 class NoiseError(DecodeError):
@@ -39,12 +39,12 @@ class NoiseError(DecodeError):
 
 
 class Cipher:
-    """One direction: a key, and the number of the next message. Messages must be opened in the order of sealing."""
+    """The key and message counter of one direction. Messages must be decrypted in the order of their encryption."""
 
     __slots__ = ("_aead", "_forged", "_number")
 
     def __init__(self, key: bytes) -> None:
-        # OpenSSL's cipher is twice as fast as libsodium's, but takes 7 MiB: they are loaded for the first connection
+        # OpenSSL's cipher is twice as fast as libsodium's but takes 7 MiB, so it is imported on first use.
         from cryptography.exceptions import InvalidTag
         from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
@@ -53,13 +53,13 @@ class Cipher:
         self._number = 0
 
     def seal(self, plaintext: bytes | memoryview, associated: bytes | None = None) -> bytes:
-        """The ciphertext, `TAG_BYTES` longer."""
+        """Encrypt the next message. The ciphertext is `TAG_BYTES` longer than the plaintext."""
         number = self._number
         self._number = number + 1
         return self._aead.encrypt((number << _NONCE_SHIFT).to_bytes(NONCE_BYTES, "little"), plaintext, associated)
 
     def open(self, ciphertext: bytes | memoryview, associated: bytes | None = None) -> bytes:
-        """The plaintext. Raises `NoiseError` where it was not sealed with this key, at this place."""
+        """Decrypt the next message. Raises NoiseError if it is forged or out of order."""
         number = self._number
         self._number = number + 1
         try:
@@ -69,11 +69,17 @@ class Cipher:
 
 
 class Handshake:
-    """One side of a handshake: `write` and `read` in turn, the dialler first, until `is_done`; then `ciphers`."""
+    """One side of a Noise XX handshake.
+
+    Alternate `write` and `read`, dialler first, until `is_done`. Then call `ciphers`.
+    """
 
     def __init__(self, *, dialled: bool, static: bytes, ephemeral: bytes, prologue: bytes) -> None:
-        """`static`, `ephemeral`: private keys, of which the second must be fresh. `prologue`: data that both sides must
-        agree on."""
+        """Start a handshake.
+
+        static, ephemeral: private keys. The ephemeral key must be fresh.
+        prologue: data that must be identical on both sides.
+        """
         self._dialled = dialled
         self._own = {"e": ephemeral, "s": static}
         self._remote: dict[str, bytes] = {}
@@ -93,11 +99,11 @@ class Handshake:
 
     @property
     def remote_static(self) -> bytes | None:
-        """The other side's static key, once it came."""
+        """The peer's static public key, or None until it has been received."""
         return self._remote.get("s")
 
     def write(self, payload: bytes = b"") -> bytes:
-        """Our next message."""
+        """Return our next handshake message, carrying `payload`."""
         assert self.writes_next
         message = b""
         for token in self._next_tokens():
@@ -111,7 +117,7 @@ class Handshake:
         return message + self._seal(payload)
 
     def read(self, message: bytes) -> bytes:
-        """Take the other side's next message; returns its payload. Raises `NoiseError`."""
+        """Process the peer's next handshake message and return its payload. Raises NoiseError."""
         assert not self.writes_next
         assert not self.is_done
         for token in self._next_tokens():
@@ -129,7 +135,7 @@ class Handshake:
         return self._open(message)
 
     def ciphers(self) -> tuple[Cipher, Cipher]:
-        """For what we send, and for what we receive, after the handshake."""
+        """Return the (sending, receiving) ciphers of a finished handshake."""
         assert self.is_done
         first, second = (Cipher(key) for key in self._derive(b""))
         return (first, second) if self._dialled else (second, first)
@@ -145,7 +151,10 @@ class Handshake:
         self._hash = sha256(self._hash + data).digest()
 
     def _mix_secret(self, token: str) -> None:
-        """Mix in the shared secret of two keys; the first letter of the token is the dialler's."""
+        """Mix the Diffie-Hellman result for a token such as "es" into the keys.
+
+        The first letter is the dialler's key.
+        """
         dialler, other = token[0], token[1]
         ours, theirs = (dialler, other) if self._dialled else (other, dialler)
         try:
@@ -156,17 +165,19 @@ class Handshake:
         self._cipher = Cipher(key)
 
     def _derive(self, secret: bytes) -> tuple[bytes, bytes]:
-        """Two keys from the chaining key and a secret (section 4.3)."""
+        """Derive two keys from the chaining key and a secret with HKDF (section 4.3)."""
         temporary = hmac.digest(self._chaining_key, secret, "sha256")
         first = hmac.digest(temporary, b"\1", "sha256")
         return first, hmac.digest(temporary, first + b"\2", "sha256")
 
     def _seal(self, plaintext: bytes) -> bytes:
+        """Noise's EncryptAndHash: encrypt if a key exists yet, and add the result to the handshake hash."""
         sealed = plaintext if self._cipher is None else self._cipher.seal(plaintext, self._hash)
         self._mix_hash(sealed)
         return sealed
 
     def _open(self, sealed: bytes) -> bytes:
+        """Noise's DecryptAndHash: decrypt if a key exists yet, and add the ciphertext to the handshake hash."""
         plaintext = sealed if self._cipher is None else self._cipher.open(sealed, self._hash)
         self._mix_hash(sealed)
         return plaintext

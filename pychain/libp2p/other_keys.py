@@ -1,4 +1,4 @@
-"""Signatures as OpenSSL checks them: secp256k1, ECDSA, RSA, and Ed25519 by the rules of other stacks."""
+"""Signature verification through OpenSSL: secp256k1, ECDSA, RSA, and Ed25519 as other libp2p stacks accept it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RSA_BITS: Final = range(2048, 8192 + 1)
 """Smaller keys are weak, larger ones slow to check (the bounds of go-libp2p)."""
 
 Check = Callable[[bytes, bytes, bytes], None]
-"""Verifies a signature: the key's data, the message, the signature. Raises if it is not the key's."""
+"""A function of (public key, message, signature) that raises an exception if the signature is invalid."""
 
 
 def _secp256k1(data: bytes, message: bytes, signature: bytes) -> None:
@@ -44,11 +44,11 @@ def _ed25519(data: bytes, message: bytes, signature: bytes) -> None:
 _CHECKS: Final[Mapping[str, Check]] = MappingProxyType(
     {"SECP256K1": _secp256k1, "ECDSA": _ecdsa, "RSA": _rsa, "ED25519": _ed25519}
 )
-"""By the name of the key's type."""
+"""The verification function for each key type's name."""
 
 
 def verifies(kind: str, data: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether the owner of this key signed the message."""
+    """Return True if `signature` is valid for `message` under the public key `data`, whose type is named by `kind`."""
     try:
         _CHECKS[kind](data, message, signature)
     except (InvalidSignature, UnsupportedAlgorithm, ValueError, TypeError):

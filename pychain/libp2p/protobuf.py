@@ -1,6 +1,6 @@
-"""Protocol Buffers, as far as libp2p's messages need them: varints and bytes, read within bounds.
+"""The subset of Protocol Buffers that libp2p needs: varint and bytes fields, decoded within size limits.
 
-A message is read as its fields in order, so each user picks those that it knows and ignores later additions
+There are no schemas. Each caller picks the fields that it knows and ignores the rest
 (https://protobuf.dev/programming-guides/encoding/).
 """
 
@@ -14,12 +14,12 @@ from pychain.base.errors import DecodeError
 MAX_VARINT: Final = 10
 """Bytes of the longest varint: 64 bits, seven a byte."""
 MAX_FIELDS: Final = 1024
-"""Fields of one message: more than any honest one has, so that a message of two-byte fields costs little."""
+"""The most fields in one message. This bounds the cost of a message made of tiny fields."""
 
 _SMALL: Final = 0x80
-"""Numbers below it take one byte, as nearly all do."""
+"""Values below this fit in a one-byte varint."""
 _SMALL_FIELD: Final = _SMALL >> 3
-"""The same for the number of a field, which stands beside its type."""
+"""Field numbers below this fit in a one-byte tag."""
 
 _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
 _FIXED: Final = {_FIXED64: 8, _FIXED32: 4}
@@ -30,7 +30,7 @@ class ProtobufError(DecodeError):
 
 
 def varint(value: int) -> bytes:
-    """An unsigned number below 2^64, seven bits a byte, the lowest first."""
+    """Encode an unsigned integer below 2^64 as a varint (seven bits per byte, lowest first)."""
     if value < 0x80:
         return bytes((value,))
     encoded = bytearray()
@@ -42,8 +42,10 @@ def varint(value: int) -> bytes:
 
 
 def read_varint(data: bytes | bytearray, position: int = 0, most: int = MAX_VARINT) -> tuple[int, int] | None:
-    """The number at `position` and where it ends; None if the data end before it does. Raises `ProtobufError` where it
-    has over `most` bytes or 64 bits."""
+    """Decode the varint at `position`. Returns (value, end offset), or None if the data is incomplete.
+
+    Raises ProtobufError if it is longer than `most` bytes or 64 bits.
+    """
     value = 0
     for index in range(most):
         if position + index >= len(data):
@@ -58,25 +60,27 @@ def read_varint(data: bytes | bytearray, position: int = 0, most: int = MAX_VARI
 
 
 def number(field: int, value: int) -> bytes:
-    """A field with an unsigned number."""
+    """Encode a protobuf field with an unsigned varint value."""
     return varint(field << 3 | _VARINT) + varint(value)
 
 
 def blob(field: int, value: bytes) -> bytes:
-    """A field with bytes, a text or a message."""
+    """Encode a length-delimited protobuf field: bytes, a string or a nested message."""
     if field < _SMALL_FIELD and len(value) < _SMALL:
         return bytes((field << 3 | _BYTES, len(value))) + value
     return varint(field << 3 | _BYTES) + varint(len(value)) + value
 
 
 def prefixed(message: bytes) -> bytes:
-    """A message behind its length, as it stands in a stream."""
+    """Prefix a message with its varint length, for sending on a stream."""
     return varint(len(message)) + message
 
 
 def take_prefixed(incoming: bytearray, most: int) -> bytes | None:
-    """Take the next message out of what a stream has brought; None until it is whole. Raises `ProtobufError` where it
-    has over `most` bytes."""
+    """Remove and return the next length-prefixed message from a receive buffer, or None if it is incomplete.
+
+    Raises ProtobufError if the message is longer than `most` bytes.
+    """
     found = read_varint(incoming)
     if found is None:
         return None
@@ -91,8 +95,10 @@ def take_prefixed(incoming: bytearray, most: int) -> bytes | None:
 
 
 def fields(message: bytes, most: int = MAX_FIELDS) -> Iterator[tuple[int, int | bytes]]:
-    """The fields of a message in order: number and value, which is bytes also where the width is fixed. Raises
-    `ProtobufError`."""
+    """Yield (field number, value) for each field of a message. Varints are ints, and all other values are bytes.
+
+    Raises ProtobufError if the message is malformed or has more than `most` fields.
+    """
     position, end = 0, len(message)
     for _ in range(most):
         if position == end:
@@ -127,7 +133,10 @@ class Fields:
     __slots__ = ("_values",)
 
     def __init__(self, message: bytes, most: int = MAX_FIELDS, *, is_whole: bool = True) -> None:
-        """Raises `ProtobufError`. Where the end of the message is missing, what comes before that counts."""
+        """Decode a message.
+
+        Raises ProtobufError, unless `is_whole` is False: then the fields before the error are kept.
+        """
         self._values: dict[int, list[int | bytes]] = {}
         try:
             for field, value in fields(message, most):
@@ -141,21 +150,22 @@ class Fields:
         return [value for value in self._values.get(field, ()) if isinstance(value, bytes)]
 
     def blob(self, field: int) -> bytes | None:
-        """The value of a field with bytes: the last one, as the format asks."""
+        """Return the value of a bytes field, or None. If it is repeated, the last value wins, as protobuf specifies."""
         values = self.blobs(field)
         return values[-1] if values else None
 
     def number(self, field: int) -> int | None:
-        """The value of a field with a number."""
+        """Return the last value of a varint field, or None if it is absent."""
         values = [value for value in self._values.get(field, ()) if isinstance(value, int)]
         return values[-1] if values else None
 
     def texts(self, field: int) -> list[str]:
-        """The values of a field with texts. Bytes that are no UTF-8 are replaced."""
+        """Return all values of a string field. Invalid UTF-8 is replaced."""
         return [value.decode(errors="replace") for value in self.blobs(field)]
 
 
 def _varint_at(message: bytes, position: int) -> tuple[int, int]:
+    """Return the varint at `position` and its end offset. Raises ProtobufError if it is malformed or truncated."""
     if position < len(message) and message[position] < _SMALL:
         return message[position], position + 1
     found = read_varint(message, position)

@@ -1,4 +1,4 @@
-"""The providers of each key, as a member of the DHT remembers them for others."""
+"""The provider records that a DHT node stores for other peers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pychain.libp2p.keys import PeerId
 from pychain.libp2p.limits import MAX_PROVIDED_KEYS, MAX_PROVIDERS
 
 VALID_NS: Final = seconds(48 * 3600)
-"""How long a provider is remembered that does not come again."""
+"""How long a provider record is kept unless it is republished."""
 
 
 class _Provider(NamedTuple):
@@ -21,13 +21,13 @@ class _Provider(NamedTuple):
 
 
 class Providers:
-    """The providers of each key. Where there are too many, a crowd from one network displaces itself."""
+    """The providers of each key. If a key has too many, the network group with the most loses its oldest record."""
 
     def __init__(self) -> None:
         self._keys: dict[bytes, dict[PeerId, _Provider]] = {}
 
     def add(self, key: bytes, contact: Contact, network: str, now_ns: int) -> None:
-        """A peer provides what the key stands for."""
+        """Store or renew the record that a peer provides a key, evicting old records if a limit is exceeded."""
         providers = self._keys.setdefault(key, {})
         providers.pop(contact.peer, None)
         providers[contact.peer] = _Provider(contact, network, now_ns + VALID_NS)
@@ -38,7 +38,7 @@ class Providers:
             del self._keys[next(iter(self._keys))]
 
     def get(self, key: bytes, now_ns: int) -> tuple[Contact, ...]:
-        """The providers of a key, the latest first."""
+        """Drop the expired records of a key, and return its providers, newest first."""
         providers = self._keys.get(key, {})
         for peer in [peer for peer, each in providers.items() if each.until_ns <= now_ns]:
             del providers[peer]

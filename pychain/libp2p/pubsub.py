@@ -28,9 +28,9 @@ _FROM, _DATA, _SEQUENCE, _TOPIC, _SIGNATURE, _KEY = 1, 2, 3, 4, 5, 6
 _SIGNED: Final = (_FROM, _DATA, _SEQUENCE, _TOPIC)
 _MESSAGE: Final = (*_SIGNED, _SIGNATURE, _KEY)
 _PART_OVERHEAD: Final = 16
-"""Bytes around a part, at most."""
+"""An upper bound on the protobuf framing around one part of an RPC."""
 _IDS_OF_PART: Final = 400
-"""Message ids that go together: with the longest ones still under 64 KiB."""
+"""Message ids per control part, which keeps a part under 64 KiB even with the longest ids."""
 MAX_SMALL_FIELDS: Final = 16
 """Fields of a message, a subscription, or a peer in a prune: several times the known ones."""
 _IHAVE, _IWANT, _GRAFT, _PRUNE, _IDONTWANT = 1, 2, 3, 4, 5
@@ -42,13 +42,18 @@ class PubsubError(DecodeError):
 
 
 class DisputedError(PubsubError):
-    """Some stacks accept such a message and others refuse it: whoever passes it on is not to blame, and whoever does so
-    further would be blamed by some."""
+    """libp2p implementations disagree on whether this message is valid.
+
+    We neither penalise its sender, who may be honest, nor forward it, because some peers would penalise us.
+    """
 
 
 class Message(NamedTuple):
-    """A published message. raw: its bytes as they came, which are forwarded unchanged. author: a multihash, empty where
-    messages are not signed."""
+    """A published message.
+
+    raw: the bytes as received, which are forwarded unchanged.
+    author: the author's binary peer id, or empty for unsigned messages.
+    """
 
     topic: str
     data: bytes
@@ -60,12 +65,15 @@ class Message(NamedTuple):
     unsigned: bytes = b""
     """What the signature covers: all fields but signature and key."""
     is_common: bool = True
-    """Whether all stacks read it alike: it has the known fields and no others."""
+    """Whether it has only known fields, so that all implementations interpret it the same way."""
 
 
 class Prune(NamedTuple):
-    """The sender drops us from its mesh. backoff_s: how long not to graft it; peers: others to try, with their signed
-    records."""
+    """A PRUNE: the sender has removed the receiver from its mesh.
+
+    backoff_s: how long the receiver must not graft the sender.
+    peers: (binary peer id, signed record) of other peers to try.
+    """
 
     topic: str
     backoff_s: int = 0
@@ -73,12 +81,12 @@ class Prune(NamedTuple):
 
 
 class Rpc(Struct):
-    """All that one side sends at once."""
+    """One gossipsub RPC: subscription changes, published messages and control messages."""
 
     subscriptions: list[tuple[str, bool]] = field(default_factory=list)
     """Topics, and whether the sender joins or leaves."""
     messages: list[bytes] = field(default_factory=list)
-    """Not yet decoded."""
+    """The published messages, still encoded."""
     have: list[tuple[str, list[bytes]]] = field(default_factory=list)
     want: list[bytes] = field(default_factory=list)
     dont_want: list[bytes] = field(default_factory=list)
@@ -89,7 +97,7 @@ class Rpc(Struct):
         return _joined(self._parts())
 
     def encode_split(self, most: int) -> list[bytes]:
-        """The same as several RPCs, none over `most` bytes unless a single part is."""
+        """Encode this RPC as one or more RPCs of at most `most` bytes each. A single larger part is not split."""
         rpcs: list[list[tuple[int, bytes]]] = [[]]
         left = most
         for part in self._parts():
@@ -102,7 +110,7 @@ class Rpc(Struct):
         return [_joined(parts) for parts in rpcs]
 
     def _parts(self) -> Iterator[tuple[int, bytes]]:
-        """Its parts, each with the field that it belongs to: any of them can stand in an RPC of its own."""
+        """Yield (RPC field number, encoded value) for each part that can be sent in an RPC of its own."""
         for topic, joins in self.subscriptions:
             yield _SUBSCRIPTION, number(1, int(joins)) + blob(2, topic.encode())
         for message in self.messages:
@@ -120,7 +128,7 @@ class Rpc(Struct):
 
 
 def _joined(parts: Iterable[tuple[int, bytes]]) -> bytes:
-    """One RPC. All control parts are one field."""
+    """Encode parts as one RPC, merging all control parts into one field."""
     parts = list(parts)
     control = b"".join([part for name, part in parts if name == _CONTROL])
     others = [blob(name, part) for name, part in parts if name != _CONTROL]
@@ -128,18 +136,21 @@ def _joined(parts: Iterable[tuple[int, bytes]]) -> bytes:
 
 
 def _shares(ids: list[bytes]) -> Iterator[list[bytes]]:
+    """Split message ids into chunks of at most `_IDS_OF_PART`."""
     for start in range(0, len(ids), _IDS_OF_PART):
         yield ids[start : start + _IDS_OF_PART]
 
 
 def encode_published(message: bytes) -> bytes:
-    """The RPC with one message and nothing else."""
+    """Encode an RPC that contains only this message."""
     return blob(_PUBLISH, message)
 
 
 def decode_rpc(data: bytes) -> Rpc:
-    """Read an RPC; its messages are left for `decode_message`. A malformed part is left out, and the others count.
-    Raises `DecodeError` where nothing can be read."""
+    """Decode an RPC, leaving its messages for `decode_message`.
+
+    Malformed subscriptions and control parts are skipped. Raises DecodeError if the outer framing is malformed.
+    """
     rpc = Rpc()
     for name, value in fields(data, MAX_CONTROL_FIELDS):
         if not isinstance(value, bytes):
@@ -159,6 +170,10 @@ def decode_rpc(data: bytes) -> Rpc:
 
 
 def _read_control(rpc: Rpc, kind: int, data: bytes) -> None:
+    """Decode one control part (1 IHAVE, 2 IWANT, 3 GRAFT, 4 PRUNE, 5 IDONTWANT) into `rpc`.
+
+    Malformed ones are skipped.
+    """
     with suppress(DecodeError):
         part = Fields(data, MAX_CONTROL_FIELDS)
         match kind:
@@ -177,7 +192,7 @@ def _read_control(rpc: Rpc, kind: int, data: bytes) -> None:
 
 
 def decode_message(raw: bytes) -> Message:
-    """Read a message. Raises `DecodeError`."""
+    """Decode a published message without verifying its signature. Raises DecodeError."""
     found: dict[int, bytes] = {}
     is_common = True
     for name, value in fields(raw, MAX_SMALL_FIELDS):
@@ -200,7 +215,7 @@ def decode_message(raw: bytes) -> Message:
 
 
 def new_message(topic: str, data: bytes, identity: Identity | None = None, sequence: int = 0) -> Message:
-    """A message of ours, signed where there is an identity."""
+    """Create a message to publish. It is signed if `identity` is given."""
     if identity is None:
         return Message(topic, data, blob(_DATA, data) + blob(_TOPIC, topic.encode()))
     author, number_ = identity.public_key.multihash, sequence.to_bytes(_SEQUENCE_BYTES, "big")
@@ -210,8 +225,10 @@ def new_message(topic: str, data: bytes, identity: Identity | None = None, seque
 
 
 def check_signature(message: Message, *, signed: bool) -> None:
-    """Raise `PubsubError` unless a message keeps the policy: StrictSign (`signed`), or StrictNoSign. It is a
-    `DisputedError` where go-libp2p or js-libp2p accepts the message."""
+    """Check a message against the signature policy: StrictSign if `signed`, otherwise StrictNoSign.
+
+    Raises PubsubError if it is invalid, or the subclass DisputedError if go-libp2p or js-libp2p would accept it.
+    """
     if signed and not message.signature:
         raise PubsubError("a message is not signed")
     if not message.is_common:
@@ -242,7 +259,7 @@ def _ids(name: int, ids: Iterable[bytes]) -> bytes:
 
 
 def _ids_of(ids: list[bytes]) -> list[bytes]:
-    """Longer ones are nobody's: they would only fill memory."""
+    """Return the message ids that are within `MAX_MESSAGE_ID`. Longer ones would only waste memory."""
     return [each for each in ids if len(each) <= MAX_MESSAGE_ID]
 
 

@@ -22,7 +22,7 @@ DOMAIN: Final = b"libp2p-peer-record"
 PAYLOAD_TYPE: Final = b"\x03\x01"
 """The multicodec of a peer record."""
 _DOMAINS: Final = {PAYLOAD_TYPE: DOMAIN, b"/libp2p/routing-state-record": b"libp2p-routing-state"}
-"""By the type of a payload, what is signed before it. rust-libp2p has names of its own for the same record."""
+"""The signature domain for each payload type. rust-libp2p uses its own names for the same record."""
 _KEY, _TYPE, _PAYLOAD, _SIGNATURE = 1, 2, 3, 5
 """Fields of an envelope."""
 _PEER, _SEQUENCE, _ADDRESSES = 1, 2, 3
@@ -36,11 +36,11 @@ class RecordError(DecodeError):
 
 
 class NoRecordError(RecordError):
-    """An envelope holds something else."""
+    """A signed envelope holds something other than a peer record."""
 
 
 class PeerRecord(Struct, frozen=True):
-    """Where a peer can be reached. sequence: a later record of the same peer has a higher one."""
+    """A peer's addresses. A newer record of the same peer has a higher `sequence`."""
 
     peer_id: PeerId
     sequence: int
@@ -48,21 +48,24 @@ class PeerRecord(Struct, frozen=True):
 
 
 def sealed(identity: Identity, domain: bytes, payload_type: bytes, payload: bytes) -> bytes:
-    """An envelope with any payload, signed by this program."""
+    """Wrap a payload in a libp2p signed envelope, signed by `identity`."""
     signature = identity.sign(_signed(domain, payload_type, payload))
     key = identity.public_key.encode()
     return blob(_KEY, key) + blob(_TYPE, payload_type) + blob(_PAYLOAD, payload) + blob(_SIGNATURE, signature)
 
 
 def sealed_record(identity: Identity, sequence: int, addresses: Iterable[Multiaddr]) -> bytes:
-    """The signed envelope with this program's own record."""
+    """Return our peer record with these addresses, as a signed envelope."""
     payload = blob(_PEER, peer_id_bytes(identity.peer_id)) + number(_SEQUENCE, sequence)
     payload += b"".join([blob(_ADDRESSES, blob(_ADDRESS, address.encode())) for address in addresses])
     return sealed(identity, DOMAIN, PAYLOAD_TYPE, payload)
 
 
 def open_record(envelope: bytes) -> PeerRecord:
-    """Read and check an envelope. Addresses of unknown kinds are left out. Raises `RecordError`."""
+    """Decode a signed peer record and verify that its own peer signed it. Raises RecordError.
+
+    Addresses with unknown protocols are skipped.
+    """
     if len(envelope) > MAX_RECORD:
         raise RecordError(f"a peer record has over {MAX_RECORD} bytes")
     try:
@@ -85,7 +88,7 @@ def open_record(envelope: bytes) -> PeerRecord:
 
 
 def readable(addresses: Iterable[bytes]) -> tuple[Multiaddr, ...]:
-    """The binary addresses that can be read; others may be of newer kinds."""
+    """Decode binary multiaddrs, skipping those that are malformed or use unknown protocols."""
     found = []
     for address in addresses:
         try:
@@ -96,4 +99,5 @@ def readable(addresses: Iterable[bytes]) -> tuple[Multiaddr, ...]:
 
 
 def _signed(domain: bytes, payload_type: bytes, payload: bytes) -> bytes:
+    """Return the bytes that an envelope's signature covers: the three parts, each prefixed with its length."""
     return b"".join([varint(len(part)) + part for part in (domain, payload_type, payload)])

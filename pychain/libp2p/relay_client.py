@@ -1,7 +1,7 @@
-"""One connection to a relay: who reserves there can be reached through it, and others can be reached likewise.
+"""The client side of circuit relay v2, which accepts and dials connections through a relay.
 
-A relayed connection is an ordinary `Connection`, with its own handshake, whose bytes go over a stream to the relay. So
-the relay reads nothing, and cannot pretend to be somebody else.
+A relayed connection is an ordinary `Connection` with its own Noise handshake, tunnelled through a stream to the relay.
+So the relay can neither read it nor impersonate a peer.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ _NO_ANSWER: Final = "the relay did not answer"
 
 
 class Circuit(Struct, eq=False):
-    """One end of a relayed connection. peer: who must be at the other end. inbound: it dialled us."""
+    """One end of a relayed connection.
+
+    `peer` is the identity expected at the other end, and `inbound` if it dialled.
+    """
 
     stream: int
     peer: PeerId
@@ -42,27 +45,27 @@ class Circuit(Struct, eq=False):
 
 
 class Reserved(NamedTuple):
-    """The relay accepts connections for us, for some time."""
+    """Event: the relay has granted a reservation, and accepts connections for us until it expires."""
 
     reservation: Reservation
 
 
 class Refused(NamedTuple):
-    """The relay does not. target: who was to be reached, None where it is about a reservation."""
+    """Event: a request to the relay failed. `target` is the peer we tried to reach, or None for a reservation."""
 
     target: PeerId | None
     reason: str
 
 
 class Relayed(NamedTuple):
-    """Something happened on a relayed connection; the first event of each is `Connected`."""
+    """Event: a relayed connection produced these events. Its first event is always `Connected`."""
 
     circuit: Circuit
     events: list[Event]
 
 
 class Parted(NamedTuple):
-    """A relayed connection has ended."""
+    """Event: a relayed connection has ended."""
 
     circuit: Circuit
 
@@ -71,7 +74,7 @@ Told: TypeAlias = Reserved | Refused | Relayed | Parted
 
 
 class RelayClient:
-    """The connection's events go through `take`. Call `flush` after using a relayed connection."""
+    """The relay client on one connection. Pass its events to `take`, and call `flush` after using a circuit."""
 
     def __init__(
         self,
@@ -79,17 +82,20 @@ class RelayClient:
         make: Callable[[bool], Connection],
         has_room: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`make`: our end of a relayed connection, given whether we dialled. `has_room`: whether another one from the
-        other side is accepted."""
+        """Create a client on the connection to a relay.
+
+        make: creates our end of a relayed connection. Its argument is True if we dial.
+        has_room: returns whether to accept another inbound relayed connection.
+        """
         self._connection = connection
         self._make = make
         self._has_room = has_room
         self._requests: dict[int, tuple[PeerId | None, bytearray]] = {}
-        """By stream: whom we want to reach, None for a reservation, and what came of the answer."""
+        """For each of our requests, by stream, the target (None for a reservation) and the receive buffer."""
         self._callers: dict[int, bytearray] = {}
-        """The same for the relay's own requests."""
+        """The receive buffer of each `stop` stream that the relay has opened."""
         self.circuits: dict[int, Circuit] = {}
-        """By stream."""
+        """The open relayed connections, by stream."""
         self.has_reserved = False
 
     def reserve(self) -> None:
@@ -101,20 +107,22 @@ class RelayClient:
         self._ask(target, HopMessage(HopKind.CONNECT, peer=target))
 
     def part(self, circuit: Circuit) -> None:
-        """End a relayed connection."""
+        """Close a relayed connection gracefully."""
         if self.circuits.pop(circuit.stream, None) is not None:
             circuit.connection.leave()
             self._connection.send(circuit.stream, circuit.connection.output())
             self._connection.close(circuit.stream)
 
     def flush(self) -> None:
-        """Pass on what relayed connections have to send."""
+        """Move the pending output of all relayed connections onto their streams to the relay."""
         for circuit in self.circuits.values():
             self._connection.charge(circuit.connection.take_overhead())
             self._connection.send(circuit.stream, circuit.connection.output())
 
     def take(self, event: Event) -> list[Told] | None:
-        """Act on an event; None if it is about something else."""
+        """Handle a connection event and return the resulting relay events, or None if it belongs to another
+        protocol.
+        """
         match event:
             case StreamReady(stream, protocol, True) if protocol == STOP:
                 self._callers[stream] = bytearray()
@@ -138,12 +146,12 @@ class RelayClient:
 
     def _ask(self, target: PeerId | None, message: HopMessage) -> None:
         stream = self._connection.open(HOP)
-        if stream is not None:  # else there are many requests on their way
+        if stream is not None:  # with too many open streams, the request is dropped
             self._requests[stream] = target, bytearray()
             self._connection.send(stream, prefixed(message.encode()))
 
     def _over(self, stream: int, reason: str) -> list[Told]:
-        """A stream is gone."""
+        """Forget a finished stream, and report its circuit as ended or its request as refused."""
         self._callers.pop(stream, None)
         circuit = self.circuits.pop(stream, None)
         if circuit is not None:
@@ -151,7 +159,10 @@ class RelayClient:
         return [Refused(self._requests.pop(stream)[0], reason)] if stream in self._requests else []
 
     def _on_data(self, stream: int, data: bytes) -> list[Told]:
-        """Raises `DecodeError`: the stream must then be reset."""
+        """Handle bytes of a circuit, a relay's request or a relay's response.
+
+        Raises DecodeError to reset the stream.
+        """
         if stream in self.circuits:
             return self._carry(self.circuits[stream], data)
         incoming = self._callers[stream] if stream in self._callers else self._requests[stream][1]
@@ -164,6 +175,10 @@ class RelayClient:
         return self._on_answer(stream, HopMessage.decode(encoded), bytes(incoming))
 
     def _on_answer(self, stream: int, answer: HopMessage, rest: bytes) -> list[Told]:
+        """Handle the relay's response to our RESERVE or CONNECT. Raises RelayError if the relay refused.
+
+        rest: bytes after the response, which already belong to the relayed connection.
+        """
         if answer.kind is not HopKind.STATUS or answer.status is not Status.OK:
             status = answer.status or Status.UNEXPECTED_MESSAGE
             raise RelayError(f"the relay refused: {status.name.lower().replace('_', ' ')}")
@@ -177,7 +192,7 @@ class RelayClient:
         return [Reserved(answer.reservation)]
 
     def _on_caller(self, stream: int, message: StopMessage, rest: bytes) -> list[Told]:
-        """Somebody wants to reach us."""
+        """Accept or refuse an inbound connection that the relay offers. Accepting needs a reservation and room."""
         if message.kind is not StopKind.CONNECT or message.peer is None:
             raise RelayError("a relay did not say who wants to connect")
         del self._callers[stream]
@@ -190,12 +205,13 @@ class RelayClient:
         return self._begin(Circuit(stream, message.peer, self._make(False), inbound=True), rest)
 
     def _begin(self, circuit: Circuit, rest: bytes) -> list[Told]:
+        """Register a new circuit, send its first bytes, and process the bytes that have already arrived for it."""
         self.circuits[circuit.stream] = circuit
         self.flush()
         return self._carry(circuit, rest) if rest else []
 
     def _carry(self, circuit: Circuit, data: bytes) -> list[Told]:
-        """Bytes of a relayed connection. Raises `DecodeError`: it must then end."""
+        """Feed bytes to a relayed connection. Raises DecodeError if they are invalid or the wrong peer answers."""
         events = circuit.connection.receive(data)
         remote = circuit.connection.remote
         if remote is not None and remote != circuit.peer:

@@ -1,4 +1,4 @@
-"""The messages of circuit relay v2, of its two protocols: `hop` is spoken to a relay, `stop` by it.
+"""The messages of circuit relay v2. A client sends `hop` requests to a relay, and a relay `stop` requests to a client.
 
 https://github.com/libp2p/specs/blob/master/relay/circuit-v2.md
 """
@@ -39,7 +39,7 @@ class RelayError(DecodeError):
 
 
 class Status(IntEnum):
-    """How a relay, or the peer behind it, answers."""
+    """The result code of a relay request."""
 
     OK = 100
     RESERVATION_REFUSED = 200
@@ -52,7 +52,7 @@ class Status(IntEnum):
 
 
 class Limit(Struct, frozen=True):
-    """The bounds of a relayed connection: seconds that it lasts, and bytes of each side; 0 for any number."""
+    """The limits of a relayed connection: its duration in seconds, and bytes per direction. 0 means unlimited."""
 
     duration_s: int = 0
     data: int = 0
@@ -62,7 +62,7 @@ class Limit(Struct, frozen=True):
 
 
 class Reservation(Struct, frozen=True):
-    """expires_s: Unix time. addresses: where the relay is reached."""
+    """A reservation at a relay: its expiry in Unix seconds, the relay's addresses, and the relay's signed voucher."""
 
     expires_s: int
     addresses: tuple[Multiaddr, ...] = ()
@@ -80,7 +80,7 @@ class HopKind(IntEnum):
 
 
 class HopMessage(Struct, frozen=True):
-    """To a relay, or its answer. peer: whom to connect with."""
+    """A request to a relay, or its response. `peer` is the target of a CONNECT."""
 
     kind: HopKind
     status: Status | None = None
@@ -102,7 +102,7 @@ class HopMessage(Struct, frozen=True):
 
     @classmethod
     def decode(cls, message: bytes) -> HopMessage:
-        """Raises `DecodeError`."""
+        """Decode a `hop` message. Raises DecodeError if it is malformed."""
         fields = Fields(message)
         encoded = fields.blob(3)
         reservation = None
@@ -120,7 +120,7 @@ class StopKind(IntEnum):
 
 
 class StopMessage(Struct, frozen=True):
-    """From a relay, or the answer to it. peer: who wants to connect."""
+    """A relay's request to accept a connection from `peer`, or the response to it."""
 
     kind: StopKind
     status: Status | None = None
@@ -139,14 +139,14 @@ class StopMessage(Struct, frozen=True):
 
     @classmethod
     def decode(cls, message: bytes) -> StopMessage:
-        """Raises `DecodeError`."""
+        """Decode a `stop` message. Raises DecodeError if it is malformed."""
         fields = Fields(message)
         kind, status = _known(StopKind, fields.number(1)), _status(fields.number(4))
         return cls(kind, status, _peer(fields.blob(2)), _limit(fields.blob(3)))
 
 
 def voucher(identity: Identity, peer: PeerId, expires_s: int) -> bytes:
-    """A relay's signed promise to serve a peer."""
+    """Return the relay's signed voucher for a peer's reservation until `expires_s`."""
     payload = blob(1, peer_id_bytes(identity.peer_id)) + blob(2, peer_id_bytes(peer)) + number(3, expires_s)
     return sealed(identity, _VOUCHER_DOMAIN, _VOUCHER_TYPE, payload)
 
@@ -167,14 +167,15 @@ def _limit(message: bytes | None) -> Limit | None:
 
 
 def _known(kinds: type[K], value: int | None) -> K:
+    """Convert a message's type field to a member of `kinds`. Raises RelayError if it is unknown."""
     try:
         return kinds(value or 0)
     except ValueError:
-        raise RelayError(f"{value} is no kind of message") from None
+        raise RelayError(f"{value} is not a known message type") from None
 
 
 def _status(value: int | None) -> Status | None:
-    """A status; unknown ones are failures."""
+    """Convert a status field to a `Status`. Unknown codes count as CONNECTION_FAILED."""
     if value is None:
         return None
     return Status(value) if value in Status.__members__.values() else Status.CONNECTION_FAILED

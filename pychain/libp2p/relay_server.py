@@ -1,6 +1,7 @@
-"""A relay for peers that nobody can dial: they reserve a place, and others reach them through this program.
+"""The server side of circuit relay v2. Peers behind NAT reserve a slot, and others connect to them through us.
 
-It carries little for each, as the protocol intends: enough for two peers to agree on a direct connection.
+Circuits are limited in time and bytes, as the protocol intends. They last long enough for two peers to arrange a direct
+connection.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class _End(Struct, eq=False):
     stream: int
     incoming: bytearray
     carried: int = 0
-    """Bytes that came from it."""
+    """Bytes relayed from this end so far."""
     ended: bool = False
 
 
@@ -68,41 +69,41 @@ class _Client(Struct, eq=False):
     """A peer that uses the relay. It may have several connections, and a reservation lasts as long as any of them."""
 
     connections: list[Connection]
-    """The newest last: there it is told of callers."""
+    """Its connections, newest last. Incoming circuits are offered on the newest."""
     network: str
     rate: TokenBucket
     requests: dict[tuple[Connection, int], _End]
-    """Streams on which a request is coming."""
+    """Its streams whose request is not complete yet."""
     ends: dict[tuple[Connection, int], tuple[_Circuit, _End]]
     """Its ends of circuits, by stream."""
     expires_s: int = 0
-    """Until when it has a reservation."""
+    """The Unix time at which its reservation expires, or 0 if it never had one."""
 
 
 class RelayServer:
-    """Serves the connections whose events go through `take`."""
+    """A circuit relay v2 server. Pass the events of every connection to `take`, and call `poll` on time."""
 
     def __init__(self, identity: Identity, addresses: Iterable[Multiaddr]) -> None:
-        """`addresses`: where this program can be dialled."""
+        """Create a relay. `addresses` are its public addresses, which it includes in reservations."""
         self._identity = identity
         self.moved(addresses)
         self._clients: dict[PeerId, _Client] = {}
         self._circuits: dict[int, _Circuit] = {}
-        """By number, in the order in which they must end."""
+        """The circuits by number, in order of expiry."""
         self._count = 0
         self._touched: dict[PeerId, None] = {}
 
     def moved(self, addresses: Iterable[Multiaddr]) -> None:
-        """It can be dialled elsewhere now: later reservations say so."""
+        """Replace the relay's addresses for future reservations."""
         self._addresses = tuple([address.with_peer(self._identity.peer_id) for address in addresses])
 
     @property
     def circuits(self) -> int:
-        """How many there are now."""
+        """The number of circuits, including those that are still being set up."""
         return len(self._circuits)
 
     def reservations(self, now: Now) -> int:
-        """How many are valid."""
+        """Return the number of unexpired reservations."""
         return sum(client.expires_s > now.wall_s for client in self._clients.values())
 
     def has_reserved(self, peer: PeerId, now: Now) -> bool:
@@ -110,15 +111,17 @@ class RelayServer:
         return client is not None and client.expires_s > now.wall_s
 
     def take_touched(self) -> list[PeerId]:
-        """The peers whose connections have something to send since the last call."""
+        """Return and clear the list of peers whose connections have new output to send."""
         touched, self._touched = list(self._touched), {}
         return touched
 
     # --- connections
 
     def take(self, connection: Connection, network: str, event: Event, now: Now) -> bool:
-        """Act on an event of a connection; whether it is about relaying. `network`: where the peer is, "" for nearby:
-        each other one gets only some of the reservations."""
+        """Handle a connection's event. Returns True if it belonged to the relay protocol.
+
+        network: the peer's network group, whose reservations are limited. "" (for local peers) is exempt.
+        """
         peer = connection.remote
         assert peer is not None
         client = self._clients.get(peer)
@@ -148,13 +151,15 @@ class RelayServer:
                 if (connection, stream) in client.ends:
                     self._cut(client.ends[connection, stream][0])
                     return True
-                if client.requests.pop((connection, stream), None) is not None:  # it gave up
+                if (
+                    client.requests.pop((connection, stream), None) is not None
+                ):  # closed before the request was complete
                     connection.close(stream)
                     return True
         return False
 
     def closed(self, connection: Connection) -> None:
-        """A connection is gone, and with the peer's last one its reservation."""
+        """End the circuits of a closed connection. The peer's reservation ends with its last connection."""
         client = None if connection.remote is None else self._clients.get(connection.remote)
         if client is None or connection not in client.connections or connection.remote is None:
             return
@@ -179,6 +184,7 @@ class RelayServer:
     # --- requests
 
     def _on_request(self, client: _Client, asking: _End, data: bytes, now: Now) -> None:
+        """Buffer bytes of a `hop` request. Once it is complete, charge the rate limit and serve it."""
         asking.incoming += data
         try:
             encoded = take_prefixed(asking.incoming, limits.MAX_RELAY_MESSAGE)
@@ -198,7 +204,7 @@ class RelayServer:
             self._answer(client, asking, Status.UNEXPECTED_MESSAGE)
 
     def _answer(self, client: _Client, end: _End, status: Status, reservation: Reservation | None = None) -> None:
-        """The last word on a stream."""
+        """Send the final response to a `hop` request, and close its stream."""
         limit = None if reservation is None else LIMIT
         message = HopMessage(HopKind.STATUS, status, reservation=reservation, limit=limit)
         client.requests.pop((end.connection, end.stream), None)
@@ -206,6 +212,7 @@ class RelayServer:
         end.connection.close(end.stream)
 
     def _reserve(self, client: _Client, asking: _End, now: Now) -> None:
+        """Grant or renew a client's reservation. Only new reservations are subject to the limits."""
         if client.expires_s <= now.wall_s:
             valid = [each.network for each in self._clients.values() if each.expires_s > now.wall_s]
             crowded = client.network and valid.count(client.network) >= limits.MAX_RESERVATIONS_OF_NETWORK
@@ -217,7 +224,7 @@ class RelayServer:
         self._answer(client, asking, Status.OK, Reservation(client.expires_s, self._addresses, promise))
 
     def _connect(self, client: _Client, caller: _End, target: PeerId, now: Now) -> None:
-        """Tell a peer that somebody wants to reach it."""
+        """Start a circuit by sending a `stop` request to the target, or refuse the caller if that is not possible."""
         other = self._clients.get(target)
         if other is None or other.expires_s <= now.wall_s or target == caller.peer:
             self._answer(client, caller, Status.NO_RESERVATION)
@@ -244,6 +251,10 @@ class RelayServer:
     # --- circuits
 
     def _on_data(self, circuit: _Circuit, end: _End, data: bytes) -> None:
+        """Forward bytes to a circuit's other end, or buffer them until the target accepts.
+
+        Exceeding a limit ends it.
+        """
         other = circuit.other(end)
         if circuit.phase is _Phase.ASKED:
             end.incoming += data
@@ -260,7 +271,7 @@ class RelayServer:
         self._touched[other.peer] = None
 
     def _on_decision(self, circuit: _Circuit) -> None:
-        """The target says whether it accepts the caller."""
+        """Handle the target's response to our `stop` request: open the circuit if it accepts, otherwise end it."""
         caller, target = circuit.caller, circuit.target
         try:
             encoded = take_prefixed(target.incoming, limits.MAX_RELAY_MESSAGE)
@@ -282,7 +293,7 @@ class RelayServer:
                 self._on_data(circuit, end, rest)
 
     def _on_end(self, circuit: _Circuit, end: _End) -> None:
-        """An end sends nothing more; the other one still may."""
+        """Handle one end closing its sending half. The other end of an open circuit may continue to send."""
         other = circuit.other(end)
         end.ended = True
         if circuit.phase is _Phase.ASKED or other.ended:

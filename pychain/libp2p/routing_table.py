@@ -1,7 +1,7 @@
-"""The peers that a member of the DHT knows: many near to it and few far away, by the distance of their hashed ids.
+"""The Kademlia routing table, which holds peers by the XOR distance of their hashed ids from ours.
 
-Peers that share the same number of leading bits with us are one bucket. Old ones that still answer keep their places,
-so that a crowd of new ids displaces nobody, and one network has few places in each bucket.
+A bucket holds the peers that share the same number of leading bits with us. To resist Sybil attacks, a new peer never
+evicts one that still responds, and each network group gets only a few slots per bucket.
 
 https://github.com/libp2p/specs/blob/master/kad-dht/README.md#kademlia-routing-table
 """
@@ -17,18 +17,19 @@ from pychain.libp2p.dht_messages import Contact
 from pychain.libp2p.keys import PeerId, peer_id_bytes
 
 BUCKET: Final = 20
-"""Peers of a bucket, and those that hold what is provided: k of the specification."""
+"""The specification's k: the size of a bucket, and the number of peers that store a provider record."""
 MAX_OF_NETWORK: Final = 3
 """Peers of one network in a bucket (go-libp2p's number)."""
 _BITS: Final = 256
 
 
 def place(key: bytes) -> int:
-    """The point of a key in the space of distances: peers and what is provided share it."""
+    """Return a key's position in the DHT's key space, which is its SHA-256 as an integer."""
     return int.from_bytes(sha256(key).digest(), "big")
 
 
 def place_of(peer: PeerId) -> int:
+    """Return a peer's position in the DHT's key space."""
     return place(peer_id_bytes(peer))
 
 
@@ -56,8 +57,10 @@ class RoutingTable:
         return None if known is None else known.contact
 
     def add(self, contact: Contact, network: str = "") -> bool:
-        """Enter a peer that answers, or its newer addresses; False if there is no room for it. network: where it is,
-        empty where that should not count."""
+        """Add a peer or update its addresses. Returns False if it is our own id or its bucket has no room for it.
+
+        network: the peer's network group, such as its IP prefix. "" is exempt from the limit per group.
+        """
         where = place_of(contact.peer)
         if where == self._ours:
             return False
@@ -70,11 +73,11 @@ class RoutingTable:
         return True
 
     def remove(self, peer: PeerId) -> None:
-        """The peer no longer answers."""
+        """Remove a peer, if it is in the table."""
         self._bucket_of(place_of(peer)).pop(peer, None)
 
     def closest(self, target: int, count: int = BUCKET) -> list[Contact]:
-        """The peers closest to a place, the closest first."""
+        """Return up to `count` peers closest to a key space position, closest first."""
         every = [known for bucket in self._buckets.values() for known in bucket.values()]
         return [known.contact for known in sorted(every, key=lambda known: known.place ^ target)[:count]]
 
@@ -82,5 +85,5 @@ class RoutingTable:
         return self._buckets.get(self._distance_class(where), {})
 
     def _distance_class(self, where: int) -> int:
-        """How many leading bits a place shares with ours."""
+        """Return the bucket index of a position, which is the number of leading bits that it shares with ours."""
         return _BITS - (where ^ self._ours).bit_length()

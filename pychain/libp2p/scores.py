@@ -1,8 +1,8 @@
-"""Peer scores of gossipsub v1.1: what each peer has brought, and what it has broken, as one number.
+"""Peer scoring of gossipsub v1.1.
 
-Positive for time in the mesh and first deliveries; negative for deliveries that the mesh owes, invalid messages, many
-peers at one address, and breaches of the protocol. Counters decay, and outlast a connection, so that nobody gets rid of
-a bad score by coming back.
+Time in the mesh and first deliveries raise a score. Missed mesh deliveries, invalid messages, IP colocation and
+protocol violations lower it. Counters decay over time. A bad score outlasts the connection, so reconnecting does not
+clear it.
 
 https://github.com/libp2p/specs/blob/master/pubsub/gossipsub/gossipsub-v1.1.md#peer-scoring
 """
@@ -18,12 +18,14 @@ from pychain.libp2p.keys import PeerId
 from pychain.libp2p.limits import MAX_SCORED
 
 _ZERO: Final = 0.01
-"""A counter below it has decayed."""
+"""A counter that decays to this value or below becomes 0."""
 
 
 class TopicWeights(Struct, frozen=True):
-    """How a peer's behaviour in one topic counts. Decays are factors a heartbeat. The names of the parameters in the
-    specification stand in brackets."""
+    """The score weights within one topic.
+
+    Decays are factors per heartbeat, and brackets give the specification's names.
+    """
 
     topic: float = 1.0
     mesh_time: float = 0.01
@@ -34,11 +36,11 @@ class TopicWeights(Struct, frozen=True):
     first_decay: float = 0.99
     first_cap: float = 100.0
     deficit: float = 0.0
-    """[P3] for the square of what a mesh peer brings less than `expected`; 0 where nobody knows the rate."""
+    """[P3] for the square of a mesh peer's shortfall below `expected` deliveries. Use 0 if the rate is unknown."""
     delivery_decay: float = 0.99
     expected: float = 0.0
     activation_ns: int = seconds(60)
-    """How long a peer may be in the mesh before that counts."""
+    """How long a peer must be in the mesh before a shortfall counts."""
     failure: float = 0.0
     """[P3b] the same deficit, kept after it left the mesh."""
     failure_decay: float = 0.99
@@ -48,7 +50,7 @@ class TopicWeights(Struct, frozen=True):
 
 
 class Weights(Struct, frozen=True):
-    """How everything else counts, and from which score on a peer is left out of what."""
+    """The score weights that apply across topics, and the score thresholds."""
 
     topics: TopicWeights = field(default_factory=TopicWeights)
     topic_cap: float = 200.0
@@ -66,9 +68,9 @@ class Weights(Struct, frozen=True):
     publish: float = -500.0
     """Below this it does not get our own messages."""
     graylist: float = -1000.0
-    """Below this it is not listened to."""
+    """Below this, its RPCs are ignored."""
     exchange: float = 10.0
-    """From this on, the peers that it names are believed."""
+    """At or above this, the peers that it offers in a PRUNE are accepted."""
     opportunistic: float = 1.0
     """With a median below this in the mesh, better peers are sought."""
     retention_ns: int = seconds(3600)
@@ -103,8 +105,9 @@ class Scores:
         """Connected peers by address."""
 
     def connected(self, peer: PeerId, host: str) -> None:
+        """Start or resume scoring a peer at this IP address. If the table is full, disconnected peers are evicted."""
         known = self._peers.pop(peer, None) or _Peer(host, left_ns=0)
-        if known.left_ns is None:  # it has come again, before its older connection ended
+        if known.left_ns is None:  # it reconnected before its old connection closed
             self._leave(known.host)
         known.host, known.left_ns = host, None
         self._peers[peer] = known
@@ -116,18 +119,23 @@ class Scores:
             del self._peers[left]
 
     def disconnected(self, peer: PeerId, now_ns: int) -> None:
+        """Record a disconnect.
+
+        A positive score is forgotten, and any other is kept so that reconnecting cannot clear it.
+        """
         known = self._peers.get(peer)
         if known is None:
             return
         self._leave(known.host)
         for topic in known.topics:
             self.pruned(peer, topic)
-        if self.score(peer) > 0:  # a good score is not kept: it would be worth stealing
+        if self.score(peer) > 0:
             del self._peers[peer]
         else:
             known.left_ns = now_ns
 
     def _leave(self, host: str) -> None:
+        """Decrement the number of connected peers at an IP address."""
         self._hosts[host] -= 1
         if not self._hosts[host]:
             del self._hosts[host]
@@ -135,17 +143,19 @@ class Scores:
     # --- what peers do
 
     def grafted(self, peer: PeerId, topic: str, now_ns: int) -> None:
+        """Start counting a peer's time in a topic's mesh."""
         if (stats := self._stats(peer, topic)) is not None:
             stats.grafted_ns, stats.mesh_s, stats.is_active = now_ns, 0.0, False
 
     def pruned(self, peer: PeerId, topic: str) -> None:
+        """Stop counting a peer's time in a topic's mesh, and turn any delivery shortfall into a lasting penalty."""
         stats = self._stats(peer, topic)
         if stats is not None and stats.grafted_ns is not None:
             stats.failed += self._deficit(stats) ** 2
             stats.grafted_ns, stats.is_active = None, False
 
     def delivered(self, peer: PeerId, topic: str, *, first: bool) -> None:
-        """It brought a valid message, as the first one or while that was being judged."""
+        """Credit a peer for a valid message. `first` is False for a duplicate that arrived during validation."""
         if (stats := self._stats(peer, topic)) is not None:
             if first:
                 stats.first = min(stats.first + 1, self.weights.topics.first_cap)
@@ -153,12 +163,12 @@ class Scores:
                 stats.delivered += 1
 
     def rejected(self, peer: PeerId, topic: str) -> None:
-        """It brought an invalid message."""
+        """Count an invalid message against a peer."""
         if (stats := self._stats(peer, topic)) is not None:
             stats.invalid += 1
 
     def penalise(self, peer: PeerId, count: float = 1) -> None:
-        """It broke the protocol."""
+        """Add `count` protocol violations to a peer's behaviour penalty."""
         if peer in self._peers:
             self._peers[peer].broken += count
 
@@ -170,7 +180,9 @@ class Scores:
     # --- time
 
     def decay(self, now_ns: int) -> None:
-        """A heartbeat has passed."""
+        """Run the heartbeat's score update: decay all counters, update mesh times, and forget long-disconnected
+        peers.
+        """
         weights = self.weights.topics
         for peer, known in list(self._peers.items()):
             if known.left_ns is not None and now_ns - known.left_ns > self.weights.retention_ns:
@@ -187,7 +199,7 @@ class Scores:
                     stats.is_active = now_ns - stats.grafted_ns >= weights.activation_ns
 
     def score(self, peer: PeerId) -> float:
-        """The score; 0 for a stranger."""
+        """Return a peer's score, or 0 if the peer is unknown."""
         known = self._peers.get(peer)
         if known is None:
             return 0.0
@@ -213,6 +225,7 @@ class Scores:
         )
 
     def _deficit(self, stats: _Topic) -> float:
+        """Return how many deliveries a mesh peer is short of the expected number, or 0 before its activation time."""
         return max(self.weights.topics.expected - stats.delivered, 0.0) if stats.is_active else 0.0
 
     def _stats(self, peer: PeerId, topic: str) -> _Topic | None:

@@ -1,7 +1,7 @@
-"""A byte stream secured by Noise between two proved identities.
+"""A byte stream that is encrypted with Noise between two authenticated peers.
 
-Each Noise message stands behind its length in two bytes, big-endian: first the three of the handshake (`noise`), whose
-last two carry the proofs of identity (`identity`), then the encrypted stream, cut into messages anywhere.
+Each Noise message has a two-byte big-endian length prefix. The first three messages are the handshake (`noise`), and
+the last two of them carry the proofs of identity (`identity`). All later messages carry the encrypted stream.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ LENGTH_BYTES: Final = 2
 
 
 class SecuredStream:
-    """One end. `remote` is the proved identity, `remote_muxers` what it named in the handshake."""
+    """One end of a Noise stream. `remote` is the peer's proved id, and `remote_muxers` the multiplexers it offered."""
 
     def __init__(
         self, identity: Identity, dialled: bool, ephemeral: bytes, prologue: bytes = b"", muxers: Sequence[str] = ()
@@ -44,14 +44,16 @@ class SecuredStream:
         return self._seal is not None
 
     def output(self) -> bytes:
-        """Take the handshake bytes to send now, if any."""
+        """Return and clear the handshake bytes to send."""
         output = bytes(self._output)
         self._output.clear()
         return output
 
     def receive(self, data: bytes) -> bytes:
-        """Take bytes of the stream, cut anywhere; returns the plaintext that they complete. Raises `NoiseError` or
-        `IdentityError`."""
+        """Process received bytes, split at any point, and return the plaintext of the messages that they complete.
+
+        Raises NoiseError or IdentityError.
+        """
         incoming, plaintexts = self._incoming, []
         with memoryview(data) as view:
             position = self._complete(view)
@@ -61,6 +63,7 @@ class SecuredStream:
                 with memoryview(incoming) as framed, framed[LENGTH_BYTES:] as message:
                     plaintexts.append(self._take(message))
                 incoming.clear()
+            # Complete messages are decrypted straight from `data`. Only an incomplete tail is copied to the buffer.
             size = len(data)
             while size - position >= LENGTH_BYTES:
                 start = position + LENGTH_BYTES
@@ -73,8 +76,10 @@ class SecuredStream:
         return plaintexts[0] if len(plaintexts) == 1 else b"".join(plaintexts)
 
     def _complete(self, data: memoryview) -> int | None:
-        """Complete the message that has begun to come; the number of bytes that this took, None if they are too few.
-        So each byte is copied once at most."""
+        """Append only as many bytes as the buffered partial message still needs.
+
+        Returns the number of bytes used, or None if the message is still incomplete.
+        """
         incoming = self._incoming
         if not incoming:
             return 0
@@ -87,14 +92,14 @@ class SecuredStream:
         return stop if stop <= len(data) else None
 
     def _take(self, message: memoryview) -> bytes:
-        """The plaintext of a message; nothing for those of the handshake."""
+        """Decrypt one message. A handshake message advances the handshake instead, and returns b""."""
         if self._open is not None:
             return self._open.open(message)
         self._advance(bytes(message))
         return b""
 
     def seal(self, plaintext: bytes) -> bytes:
-        """Encrypt bytes for the stream. Only once it is established."""
+        """Encrypt bytes into length-prefixed Noise messages. The handshake must be complete."""
         assert self._seal is not None, "the handshake is not complete"
         most = MAX_MESSAGE - TAG_BYTES
         parts: list[bytes] = []
@@ -105,7 +110,7 @@ class SecuredStream:
         return b"".join(parts)
 
     def _advance(self, message: bytes) -> None:
-        """Take a message of the handshake, and answer it."""
+        """Process a handshake message, verify the peer's identity if it is included, and queue our reply."""
         handshake = self._handshake
         assert handshake is not None
         payload = handshake.read(message)

@@ -1,7 +1,7 @@
-"""The upgrade of a byte stream: Noise and yamux are negotiated, and then carry the streams.
+"""The libp2p connection upgrade, which negotiates Noise and then yamux on a raw byte stream.
 
-In the Noise handshake both sides also name their muxers, which saves the round trips of a negotiation after it. Nothing
-but Noise and yamux is offered: never plaintext.
+Both sides name their multiplexers inside the Noise handshake, which saves a separate negotiation. Only Noise and yamux
+are offered, never plaintext.
 
 https://github.com/libp2p/specs/blob/master/connections/inlined-muxer-negotiation.md
 """
@@ -25,12 +25,12 @@ YAMUX: Final = "/yamux/1.0.0"
 
 
 def negotiation(dialled: bool, *protocols: str) -> Proposer | Responder:
-    """One side of a choice among protocols."""
+    """Return our side of a multistream-select negotiation: the proposer if we dialled, otherwise the responder."""
     return Proposer(protocols) if dialled else Responder(protocols)
 
 
 class Upgrade:
-    """One side of a connection. `muxer` is there once both sides are secured and agree on it."""
+    """One side of a connection upgrade. `muxer` is None until the handshake is done and yamux is agreed."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class Upgrade:
         self._secured = SecuredStream(identity, dialled, entropy.bytes(KEY_BYTES), muxers=(YAMUX,))
         self._muxing: Proposer | Responder | None = None
         self._output = self._securing.output()
-        if dialled:  # lazily: with a single proposal, what follows can go at once
+        if dialled:  # with a single proposal, the handshake can start without waiting for the reply
             self._output += self._secured.output()
         self.muxer: Yamux | None = None
 
@@ -57,7 +57,7 @@ class Upgrade:
         return self._secured.remote
 
     def output(self) -> bytes:
-        """Take the bytes to send now."""
+        """Return and clear the bytes to write to the socket, including encrypted yamux frames."""
         if self.muxer is not None:
             frames = self.muxer.output()
             if frames:
@@ -66,7 +66,7 @@ class Upgrade:
         return output
 
     def receive(self, data: bytes) -> list[Event]:
-        """Take bytes of the connection, cut anywhere. Raises `DecodeError`."""
+        """Pass socket bytes through negotiation, Noise and yamux, and return the stream events. Raises DecodeError."""
         if self._securing is not None:
             data = self._securing.receive(data)
             self._output += self._securing.output()
@@ -80,7 +80,10 @@ class Upgrade:
         return [] if self.muxer is None or not plaintext else self.muxer.receive(plaintext)
 
     def _choose_muxer(self, plaintext: bytes) -> bytes:
-        """Agree on yamux, if that can be done now; returns what it is to receive."""
+        """Select yamux from the handshake's list, or negotiate it if the peer sent none.
+
+        Returns the bytes for yamux.
+        """
         if not self._secured.established:
             return b""
         if self._muxing is None:

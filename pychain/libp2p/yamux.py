@@ -1,7 +1,10 @@
-"""yamux: many streams over one connection, each with its own flow control.
+"""yamux, which multiplexes streams over one connection, each with its own flow control.
 
-Frames go in as bytes, and out come events of streams. The receiver's application says how much it has consumed; only
-then the sender may send more. What exceeds the other side's window waits here.
+Bytes go in and stream events come out. A sender may have at most one window of unconsumed bytes on a stream, and the
+window reopens only when the receiving application calls `consume`. Data beyond the peer's window is queued here.
+
+The dialler's streams have odd ids and the listener's even ids. A stream is removed when it is reset, or when both sides
+have closed it and all its data is consumed.
 
 https://github.com/libp2p/specs/blob/master/yamux/README.md
 """
@@ -30,7 +33,7 @@ class Kind(IntEnum):
 
 
 class Flag(IntEnum):
-    """Bits; as an `IntFlag`, each test of one would cost as much as the rest of a frame."""
+    """The flag bits. This is not an `IntFlag`, because testing one of those costs as much as the rest of a frame."""
 
     NONE = 0
     SYN = 1
@@ -56,20 +59,20 @@ class Opened(NamedTuple):
 
 
 class Received(NamedTuple):
-    """Bytes came, which `Yamux.consume` must acknowledge."""
+    """Event: bytes arrived on a stream. Call `consume` once they are processed, so that the peer may send more."""
 
     stream: int
     data: bytes
 
 
 class Ended(NamedTuple):
-    """The other side sends nothing more on the stream; we still may."""
+    """Event: the peer has closed its sending half of the stream. We may continue to send."""
 
     stream: int
 
 
 class Reset(NamedTuple):
-    """The stream is gone, and what was under way is lost."""
+    """Event: the stream was aborted, and any data in flight is lost."""
 
     stream: int
 
@@ -92,14 +95,14 @@ class _Stream:
     may_send: int = limits.INITIAL_WINDOW
     unread: int = 0
     consumed: int = 0
-    """Bytes for which the other side has not been given new room yet."""
+    """Consumed bytes that we have not yet returned to the peer in a window update."""
     unsent: deque[bytes] = field(default_factory=deque)
     closing: bool = False
-    """We send nothing more than `unsent`."""
+    """The application has closed the stream. FIN follows once `unsent` is empty."""
     closed: bool = False
-    """Our end was sent."""
+    """We have sent FIN."""
     ended: bool = False
-    """The other side's end came."""
+    """We have received FIN."""
 
 
 class Yamux:
@@ -114,14 +117,14 @@ class Yamux:
         self._window = window
         self._max_streams = max_streams
         self._parity = 1 if dialled else 0
-        """Of our streams' numbers."""
+        """The parity of the stream ids that we assign."""
         self._next = 1 if dialled else 2
         self._streams: dict[int, _Stream] = {}
         self._counts = {True: 0, False: 0}
         """Open streams, ours and the other side's."""
         self._incoming = b""
         self._left = 0
-        """Bytes of the data frame that is being received."""
+        """The payload bytes still missing from the current data frame."""
         self._receiving = 0
         self._ends = False
         """Whether the stream ends with that frame."""
@@ -141,13 +144,13 @@ class Yamux:
     # --- what the application does
 
     def output(self) -> bytes:
-        """Take the bytes to send now."""
+        """Return and clear the encoded frames to send."""
         output = b"".join(self._output)
         self._output.clear()
         return output
 
     def open(self) -> int | None:
-        """Open a stream; None if there are too many, or the other side is leaving."""
+        """Open a stream and return its id, or None if too many are open or the peer has sent a go-away."""
         if self._counts[True] >= self._max_streams or self.farewell is not None:
             return None
         number = self._next
@@ -166,20 +169,20 @@ class Yamux:
         self._flush(number, stream)
 
     def close(self, number: int) -> None:
-        """Send nothing more on a stream after what was sent. The other side may still send."""
+        """Close our sending half of a stream after its queued data. The peer may continue to send."""
         stream = self._streams.get(number)
         if stream is not None and not stream.closing:
             stream.closing = True
             self._flush(number, stream)
 
     def reset(self, number: int) -> None:
-        """Drop a stream at once."""
+        """Abort a stream in both directions, discarding its queued data."""
         if number in self._streams:
             self._remove(number)
             self._frame(Kind.WINDOW_UPDATE, Flag.RST, number, 0)
 
     def consume(self, number: int, count: int) -> None:
-        """The application has dealt with bytes of a stream, so that the other side may send more."""
+        """Mark `count` received bytes of a stream as processed, so that the peer may send more."""
         stream = self._streams.get(number)
         if stream is None:
             return
@@ -189,27 +192,29 @@ class Yamux:
         if stream.ended:
             self._remove_if_over(number, stream)
         elif 2 * stream.consumed >= stream.window:
+            # Updates are sent only once half the window is consumed, to save frames.
             self._frame(Kind.WINDOW_UPDATE, Flag.NONE, number, stream.consumed)
             stream.may_receive += stream.consumed
             stream.consumed = 0
 
     def ping(self, nonce: int) -> None:
-        """Ask for a sign of life; `Pong` answers."""
+        """Send a yamux ping. A `Pong` event with the same nonce follows."""
         self._frame(Kind.PING, Flag.SYN, 0, nonce)
 
     def leave(self, code: GoAway) -> None:
-        """Tell the other side that the connection ends."""
+        """Send a go-away frame with this code."""
         self._frame(Kind.GO_AWAY, Flag.NONE, 0, code)
 
-    # --- frames that come
+    # --- incoming frames
 
     def receive(self, data: bytes) -> list[Event]:
-        """Take bytes of the connection, cut anywhere. Raises `YamuxError`."""
+        """Process received bytes, split at any point, and return the resulting events. Raises YamuxError."""
         events: list[Event] = []
         if self._incoming:
             data, self._incoming = self._incoming + data, b""
         position, end = 0, len(data)
         while position < end:
+            # A data frame's payload is delivered as it arrives, without waiting for the whole frame.
             if self._left:
                 piece = data[position : position + self._left]
                 position += len(piece)
@@ -227,6 +232,10 @@ class Yamux:
         return events
 
     def _on_header(self, events: list[Event], version: int, kind: int, flags: int, number: int, length: int) -> None:
+        """Handle a frame header and its flags.
+
+        `number` is the stream id. Raises YamuxError for a protocol violation.
+        """
         if version != 0 or kind > Kind.GO_AWAY:
             raise YamuxError("a frame of an unknown version or type")
         if kind != Kind.DATA or not length:
@@ -243,6 +252,7 @@ class Yamux:
         if flags & Flag.SYN:
             self._on_new(number, events)
         stream = self._streams.get(number)
+        # Frames for a removed stream are tolerated, because they may have been in flight when we reset it.
         if stream is None and number % 2 == self._parity and number >= self._next:
             raise YamuxError("a frame for a stream that was never opened")
         if kind == Kind.WINDOW_UPDATE:
@@ -255,12 +265,14 @@ class Yamux:
             self._remove(number)
             events.append(Reset(number))
         elif flags & Flag.FIN:
+            # FIN on a data frame takes effect only after the frame's payload.
             if self._left:
                 self._ends = True
             else:
                 self._on_end(number, events)
 
     def _on_new(self, number: int, events: list[Event]) -> None:
+        """Accept a stream that the peer opens, or reset it if the peer has too many. Raises YamuxError for a bad id."""
         if number == 0 or number % 2 == self._parity or number in self._streams:
             raise YamuxError("a stream has a wrong number")
         self.overhead += 1
@@ -272,7 +284,7 @@ class Yamux:
         events.append(Opened(number))
 
     def _on_data(self, number: int, stream: _Stream | None, length: int) -> None:
-        """A data frame begins. What comes for a stream that we have reset is read and dropped."""
+        """Start receiving a data frame. Raises YamuxError if it exceeds the window or follows the peer's FIN."""
         if stream is not None:
             if length > stream.may_receive or stream.ended:
                 raise YamuxError("more bytes came on a stream than it had room for")
@@ -282,6 +294,10 @@ class Yamux:
         self._receiving, self._left = number, length
 
     def _deliver(self, data: bytes, events: list[Event]) -> None:
+        """Report payload bytes of the current frame.
+
+        Drops them if the stream is gone, or resets it if too much is unread.
+        """
         number = self._receiving
         stream = self._streams.get(number)
         if stream is None:
@@ -302,10 +318,10 @@ class Yamux:
             events.append(Ended(number))
             self._remove_if_over(number, stream)
 
-    # --- frames that go
+    # --- outgoing frames
 
     def _flush(self, number: int, stream: _Stream) -> None:
-        """Send what the other side has room for, and the end once nothing is left."""
+        """Send as much queued data as the peer's window allows, then FIN if the stream is closing and drained."""
         while stream.unsent and stream.may_send:
             data = stream.unsent.popleft()
             size = min(len(data), stream.may_send, limits.MAX_FRAME)
