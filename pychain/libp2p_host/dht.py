@@ -19,11 +19,17 @@ from pychain.system.entropy import SystemEntropy
 
 
 class Dht:
-    """Make it on a running loop. `protocol`: the DHT's, such as /ipfs/kad/1.0.0. It knows the members with which the
-    host is connected, and those whom they name."""
+    """A Kademlia DHT node on a `Host`. Create it while the event loop is running.
+
+    It bootstraps from the host's connected peers that support the protocol.
+    """
 
     def __init__(self, host: Host, protocol: str, *, max_answer: int = DHT_ANSWER_READ) -> None:
-        """`max_answer`: how many bytes of an answer are read."""
+        """Attach a DHT node to a host.
+
+        protocol: the DHT's protocol id, such as /ipfs/kad/1.0.0.
+        max_answer: how many bytes of a response to read.
+        """
         self.protocols = (protocol,)
         random = Random(int.from_bytes(SystemEntropy().bytes(8), "big"))
         self.member = Kademlia(host.peer_id, random, host.addresses)
@@ -36,19 +42,20 @@ class Dht:
         host.add(self)
 
     async def find_peer(self, peer: PeerId) -> tuple[Contact, ...]:
-        """The peer with its addresses; nothing if nobody knows it."""
+        """Search the DHT for a peer's addresses. Returns its contact, or an empty tuple if it was not found."""
         return await self._found(self.member.find_peer(peer))
 
     async def find_providers(self, name: bytes) -> tuple[Contact, ...]:
-        """The providers of what has these bytes, or this name."""
+        """Search the DHT for the peers that provide `name`, which may be a name or the content itself."""
         return await self._found(self.member.find_providers(key_of(name), time.monotonic_ns()))
 
     def provide(self, name: bytes) -> None:
-        """Tell others that this program provides it."""
+        """Announce this host as a provider of `name`, and keep republishing that."""
         self.member.provide(key_of(name))
         self._go_on()
 
     def take(self, link: Link, event: Event) -> None:
+        """Handle an event of one of the host's connections. Called by the host."""
         if link not in self._links:
             self._links[link] = KademliaLink(
                 link.connection, self.member, self.protocols[0], "", time.monotonic_ns(), max_answer=self._max_answer
@@ -57,18 +64,21 @@ class Dht:
         self._go_on()
 
     def closed(self, link: Link) -> None:
+        """Detach a closed connection. Called by the host."""
         kademlia = self._links.pop(link, None)
         if kademlia is not None:
             kademlia.closed()
             self._go_on()
 
     def stop(self) -> None:
+        """Cancel the timer and the pending dials. Called by the host when it closes."""
         if self._timer is not None:
             self._timer.cancel()
         for dial in self._dials:
             dial.cancel()
 
     async def _found(self, search: int | None) -> tuple[Contact, ...]:
+        """Wait for the result of a search. Raises ConnectionError if `search` is None because too many are running."""
         if search is None:
             raise ConnectionError("there are too many searches at a time")
         self._searches[search] = found = asyncio.get_running_loop().create_future()
@@ -77,7 +87,7 @@ class Dht:
         return contacts
 
     def _go_on(self) -> None:
-        """Ask what is to be asked, and tell what was found."""
+        """Advance the DHT: run its timers, send its requests, resolve finished searches and schedule the next call."""
         if self._timer is not None:
             self._timer.cancel()
         now_ns = time.monotonic_ns()
@@ -97,7 +107,7 @@ class Dht:
             self._timer = loop.call_later(max(due_ns - now_ns, 0) / NS, self._go_on)
 
     async def _ask(self, question: Question) -> None:
-        """Ask a peer, which may have to be dialled first."""
+        """Send a DHT request, dialling the peer first if necessary. A failed dial is reported to the DHT."""
         try:
             link = await self._host.reach(question.receiver.peer, *question.receiver.addresses)
         except OSError:

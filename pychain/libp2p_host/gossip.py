@@ -18,11 +18,11 @@ from pychain.libp2p_host.link import Link
 from pychain.system.entropy import SystemEntropy
 
 Judge = Callable[[Arrived], Verdict]
-"""Decides about a message that has come; what it accepts is passed on."""
+"""Validates a received message. Only accepted messages are forwarded."""
 
 
 class Gossip:
-    """Make it on a running loop. `router` is the whole router, with its scores and meshes."""
+    """Gossipsub on a `Host`. Create it while the event loop is running. `router` is the underlying `Gossipsub`."""
 
     protocols = PROTOCOLS
 
@@ -35,8 +35,13 @@ class Gossip:
         signed: bool = True,
         max_topic: int = MAX_TOPIC,
     ) -> None:
-        """`message_id`: by author and number by default. `signed`: as all programs of these topics agree. `max_topic`:
-        as in `Gossipsub`."""
+        """Attach gossipsub to a host.
+
+        judge: receives each new message and returns its `Verdict`.
+        message_id: computes a message's id. The default uses the author and sequence number.
+        signed: whether messages are signed. All peers of a topic must use the same setting.
+        max_topic: the longest topic name remembered from a peer's subscriptions, unless we have joined that topic.
+        """
         identity = host.identity if signed else None
         random = Random(int.from_bytes(SystemEntropy().bytes(8), "big"))
         self.router = Gossipsub(identity, random, message_id, max_topic=max_topic)
@@ -46,6 +51,7 @@ class Gossip:
         self._beat()
 
     def subscribe(self, topic: str) -> None:
+        """Join a topic. Its messages are passed to the `judge` callback."""
         self.router.subscribe(topic, time.monotonic_ns())
         self._flush()
 
@@ -54,12 +60,13 @@ class Gossip:
         self._flush()
 
     def publish(self, topic: str, data: bytes) -> int:
-        """Returns to how many peers the message goes."""
+        """Publish a message, and return the number of peers that it is sent to."""
         count = self.router.publish(topic, data, time.monotonic_ns())
         self._flush()
         return count
 
     def take(self, link: Link, event: Event) -> None:
+        """Handle an event of one of the host's connections, and validate any new messages. Called by the host."""
         if link not in self._links:
             self._links[link] = GossipLink(link.connection, self.router, link.remote_host, outbound=link.dialled)
         for told in self._links[link].take(event, time.monotonic_ns()) or ():
@@ -69,6 +76,7 @@ class Gossip:
         self._flush()
 
     def closed(self, link: Link) -> None:
+        """Detach a closed connection. Called by the host."""
         gossip = self._links.pop(link, None)
         if gossip is not None:
             gossip.closed(time.monotonic_ns())
@@ -78,6 +86,7 @@ class Gossip:
         self._timer.cancel()
 
     def _beat(self) -> None:
+        """Run the router's heartbeat, and schedule the next one."""
         now_ns = time.monotonic_ns()
         self.router.poll(now_ns)
         self._flush()
@@ -85,6 +94,7 @@ class Gossip:
         self._timer = asyncio.get_running_loop().call_later((due_ns - now_ns) / NS, self._beat)
 
     def _flush(self) -> None:
+        """Write the router's pending output to the peers' connections."""
         output = dict(self.router.output())
         for peer, data in output.items():
             self.router.links[peer][-1].send(data)

@@ -27,21 +27,21 @@ from pychain.libp2p_host.stream import Serve
 from pychain.system.entropy import SystemEntropy
 
 MAX_CONNECTIONS: Final = 256
-"""Connections that others may open, unless the application wants another number."""
+"""The default limit on inbound connections."""
 MAX_KNOWN: Final = 4096
 """Peers whose addresses are remembered."""
 FIRST_PAUSE_S: Final = 1.0
 LONGEST_PAUSE_S: Final = 60.0
-"""Time before a lost peer is dialled again; it doubles from the first to the longest."""
+"""The delay before redialling a lost peer doubles from `FIRST_PAUSE_S` up to this value."""
 _HOSTS: Final = ("ip4", "ip6", "dns", "dns4", "dns6")
 
 
 class Service(Protocol):
-    """Something that acts on the events of all connections, such as gossipsub."""
+    """A protocol handler that receives the events of all connections, such as gossipsub."""
 
     @property
     def protocols(self) -> tuple[str, ...]:
-        """Those whose streams it serves."""
+        """The protocols whose streams it handles."""
         ...
 
     def take(self, link: Link, event: Event) -> None: ...
@@ -49,12 +49,15 @@ class Service(Protocol):
     def closed(self, link: Link) -> None: ...
 
     def stop(self) -> None:
-        """The host ends."""
+        """Release timers and tasks, because the host is closing."""
         ...
 
 
 class Host:
-    """Use it as an asynchronous context manager. A peer may have several connections; the newest is used."""
+    """A libp2p host on asyncio, which listens, dials and serves protocols. Use it with `async with`.
+
+    A peer may have several connections, and the newest is used.
+    """
 
     def __init__(
         self,
@@ -65,8 +68,13 @@ class Host:
         max_streams: int = MAX_STREAMS,
         max_connections: int = MAX_CONNECTIONS,
     ) -> None:
-        """`identity`: a new one by default. `window`, `max_streams`: as in `Connection`. `max_connections`: how many
-        others may open."""
+        """Create a host.
+
+        identity: a new random one by default.
+        window: how many bytes of each stream may be in flight or unread.
+        max_streams: how many streams each side of a connection may have open.
+        max_connections: the limit on inbound connections.
+        """
         self.identity = identity or Identity(SigningKey.generate(), os.urandom(32))
         self.peer_id = self.identity.peer_id
         self._agent = agent
@@ -77,7 +85,7 @@ class Host:
         self._services: list[Service] = []
         self._servers: list[asyncio.Server] = []
         self.addresses: tuple[Multiaddr, ...] = ()
-        """Where it listens, as identify tells others."""
+        """The listening addresses that are advertised to peers."""
         self._links: dict[PeerId, list[Link]] = {}
         self._inbound: dict[Link, None] = {}
         self._known: dict[PeerId, tuple[Multiaddr, ...]] = {}
@@ -93,7 +101,7 @@ class Host:
         await self.close()
 
     async def close(self) -> None:
-        """End all connections, and tell the peers."""
+        """Stop listening, stop all services, and close all connections gracefully."""
         for server in self._servers:
             server.close()
         for service in self._services:
@@ -104,7 +112,7 @@ class Host:
         for link in dict.fromkeys(links):
             link.part()
         ends = asyncio.gather(*[link.closed.wait() for link in links], *self._keeping, return_exceptions=True)
-        with suppress(TimeoutError):  # some do not read what is still to be sent
+        with suppress(TimeoutError):  # a peer that does not read could block the close forever
             await asyncio.wait_for(ends, TIMEOUT_S)
         for link in links:
             link.abort()
@@ -112,12 +120,15 @@ class Host:
     # --- what it offers
 
     def handle(self, protocol: str, serve: Serve) -> None:
-        """Serve the streams that others open for a protocol. `writer.get_extra_info("peername")` says who."""
+        """Call `serve(reader, writer)` for each stream that a peer opens with this protocol.
+
+        `writer.get_extra_info("peername")` returns the peer's id.
+        """
         self._handlers[protocol] = serve
         self._tell()
 
     def add(self, service: Service) -> None:
-        """Have a service act on the events of all connections, also of those that there are."""
+        """Register a service for the events of all connections, including the existing ones."""
         self._services.append(service)
         self._tell()
         for link in self._joined_links():
@@ -125,14 +136,16 @@ class Host:
             link.flush()
 
     async def listen(self, address: str = "/ip4/127.0.0.1/tcp/0") -> str:
-        """Accept connections. Returns the address to dial, with the port that was free for 0. The host 0.0.0.0 means
-        all addresses of this machine; then peers are told none."""
+        """Listen on a TCP multiaddr, and return the full address for peers to dial.
+
+        Port 0 picks a free port. The host 0.0.0.0 listens on all interfaces, but is not advertised to peers.
+        """
         host, port = _place(Multiaddr.parse(address))
         server = await asyncio.get_running_loop().create_server(self._accepted, host, port)
         self._servers.append(server)
         name = server.sockets[0].getsockname()
         bound = Multiaddr.parse(f"/{'ip6' if ':' in name[0] else 'ip4'}/{name[0]}/tcp/{name[1]}")
-        if name[0] not in ("0.0.0.0", "::"):  # these say nothing to others
+        if name[0] not in ("0.0.0.0", "::"):  # peers cannot dial a wildcard address
             self.addresses += (bound,)
             self._tell()
         return str(bound.with_peer(self.peer_id))
@@ -142,6 +155,7 @@ class Host:
         return About(agent=self._agent, protocols=protocols, addresses=self.addresses)
 
     def _tell(self) -> None:
+        """Send our current protocols and addresses to all peers with identify/push."""
         for link in self._joined_links():
             link.connection.push(self._about())
             link.flush()
@@ -150,36 +164,42 @@ class Host:
 
     @property
     def peers(self) -> tuple[PeerId, ...]:
-        """Those who are connected."""
+        """The ids of the connected peers."""
         return tuple([peer for peer, links in self._links.items() if any(link.is_open for link in links)])
 
     async def connect(self, peer: str) -> PeerId:
-        """Connect to a peer, by its address or, where it was met before, by its id; returns the id. Raises `OSError`
-        where it is not reached, and `DecodeError` for what is neither."""
+        """Connect to a peer, given its multiaddr or the id of a peer seen before. Returns its id.
+
+        Raises OSError if it is unreachable, and DecodeError if the text is neither an address nor an id.
+        """
         return (await self._found(peer)).peer
 
     def keep(self, peer: str) -> None:
         """Stay connected with a peer: dial it now, and again whenever the connection is lost."""
+        # Parse it now, so that a malformed address raises in the caller and not in the background task.
         self._named(peer)
         task = asyncio.get_running_loop().create_task(self._keep(peer))
         self._keeping[task] = None
 
     async def open(self, peer: str, *protocols: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Open a stream for the first of these protocols that the peer speaks. It is dialled if it is not connected, or
-        does not answer. Raises `ConnectionRefusedError` where it speaks none, else as `connect`."""
+        """Open a stream to a peer with the first of these protocols that it supports. Returns (reader, writer).
+
+        The peer is dialled if it is not connected or its connection turns out to be dead. Raises ConnectionRefusedError
+        if it supports none of the protocols, and otherwise the errors of `connect`.
+        """
         link = await self._found(peer)
         try:
             stream = await link.open(*protocols)
         except ConnectionRefusedError:
             raise
-        except OSError:  # the connection was dead, and nobody knew
+        except OSError:  # the connection had died unnoticed, so redial once
             link.abort()
             await link.closed.wait()
             stream = await (await self._found(peer)).open(*protocols)
         return stream.reader, stream.writer
 
     async def ping(self, peer: str) -> float:
-        """The seconds that a round trip takes. Raises as `connect`."""
+        """Ping a peer, and return the round-trip time in seconds. Raises the errors of `connect`."""
         link = await self._found(peer)
         loop = asyncio.get_running_loop()
         begin = loop.time()
@@ -187,7 +207,7 @@ class Host:
         return loop.time() - begin
 
     def _named(self, peer: str) -> tuple[PeerId | None, tuple[Multiaddr, ...]]:
-        """The id and the address that a text has. Raises `DecodeError`."""
+        """Parse a peer id or a TCP multiaddr into (peer id or None, addresses). Raises DecodeError."""
         if not peer.startswith("/"):
             return read_peer_id(peer), ()
         address = Multiaddr.parse(peer)
@@ -197,12 +217,15 @@ class Host:
         return name, (address,)
 
     async def _found(self, peer: str) -> Link:
+        """Return a connection to the peer with this id or multiaddr, dialling it if necessary."""
         name, addresses = self._named(peer)
         return await (self._dial(addresses[0], None) if name is None else self.reach(name, *addresses))
 
     async def reach(self, peer: PeerId, *addresses: Multiaddr) -> Link:
-        """The newest connection with a peer, or a new one, to these addresses or where it was met before. Raises
-        `ConnectionError`."""
+        """Return the newest open connection to a peer, or dial it at `addresses` and then at its known addresses.
+
+        Raises ConnectionError if all attempts fail.
+        """
         for link in reversed(self._links.get(peer, ())):
             if link.is_open:
                 return link
@@ -212,9 +235,13 @@ class Host:
                 return await self._dial(address, peer)
             except OSError as error:
                 reasons.append(f"{address}: {error}")
-        raise ConnectionError(f"{peer} was not reached: {'; '.join(reasons) or 'no address of it is known'}")
+        raise ConnectionError(f"{peer} was not reached: {'; '.join(reasons) or 'no address is known for it'}")
 
     async def _dial(self, address: Multiaddr, expected: PeerId | None) -> Link:
+        """Dial an address and wait until the peer is identified.
+
+        Raises OSError on failure or if it is not `expected`.
+        """
         host, port = _place(address)
         async with asyncio.timeout(TIMEOUT_S):
             _, link = await asyncio.get_running_loop().create_connection(lambda: self._link(True), host, port)
@@ -230,6 +257,7 @@ class Host:
         return link
 
     async def _keep(self, peer: str) -> None:
+        """Keep a connection to a peer forever, redialling with exponential backoff."""
         pause_s = FIRST_PAUSE_S
         while True:
             try:
@@ -267,17 +295,20 @@ class Host:
         return [link for links in self._links.values() for link in links]
 
     def _joined(self, link: Link) -> None:
+        """Register an authenticated connection. Raises ConnectionRefusedError if it exceeds the inbound limit."""
         if len(self._inbound) > self._max_connections and link in self._inbound:
-            raise ConnectionRefusedError("all places are taken")
+            raise ConnectionRefusedError("all inbound connection slots are in use")
         self._links.setdefault(link.peer, []).append(link)
 
     def _happened(self, link: Link, event: Event) -> None:
+        """Pass a connection's event to all services, and remember any addresses that the peer advertises."""
         if isinstance(event, Identified):
             self._know(link.peer, *[address for address in event.about.addresses if _is_dialable(address)])
         for service in self._services:
             service.take(link, event)
 
     def _left(self, link: Link) -> None:
+        """Unregister a closed connection, and notify the services."""
         self._inbound.pop(link, None)
         links = self._links.get(link.peer, [])
         if link in links:
@@ -295,7 +326,7 @@ def _is_dialable(address: Multiaddr) -> bool:
 
 
 def _place(address: Multiaddr) -> tuple[str, int]:
-    """Host and port of a TCP address. Raises `MultiaddrError`."""
+    """Return the host and port of a TCP multiaddr. Raises MultiaddrError for any other kind."""
     if not _is_dialable(address):
-        raise MultiaddrError(f"{address} is no address of TCP, such as /ip4/127.0.0.1/tcp/4001")
+        raise MultiaddrError(f"{address} is not a TCP address, such as /ip4/127.0.0.1/tcp/4001")
     return address.parts[0][1], int(address.parts[1][1])

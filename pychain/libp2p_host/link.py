@@ -18,26 +18,29 @@ from pychain.libp2p.yamux import Ended, GoAway, Received, Reset
 from pychain.libp2p_host.stream import Serve, Stream
 
 TIMEOUT_S: Final = 10.0
-"""Time for a handshake, for the answer to a new stream, and to a ping."""
+"""The timeout for a handshake, a stream negotiation and a ping."""
 MAX_WAITING: Final = 1 << 20
-"""Bytes that wait for a peer before its writers are paused."""
+"""Bytes that may be queued for a peer before its writers are paused."""
 
 
 class Owner(NamedTuple):
-    """The host, as its connections see it."""
+    """The callbacks through which a connection reports to its host."""
 
     serving: Callable[[str], Serve | None]
-    """Who serves a protocol's streams; None where a service acts on their events."""
+    """Returns the handler for a protocol's streams, or None if a service handles them."""
     joined: Callable[[Link], None]
-    """The peer has proved its identity. Raises `ConnectionError` where it is not welcome."""
+    """Called when the peer is authenticated. Raises ConnectionError to reject it."""
     happened: Callable[[Link, Event], None]
     """Called with every event."""
     left: Callable[[Link], None]
-    """A connection is gone."""
+    """Called when the connection has closed."""
 
 
 class Link(asyncio.Protocol):
-    """A connection and its streams. `ready` is done once the peer has said what it speaks, `closed` at the end."""
+    """A libp2p connection on an asyncio socket.
+
+    `ready` resolves when the peer is identified, and `closed` is set at the end.
+    """
 
     def __init__(self, owner: Owner, connection: Connection, *, dialled: bool) -> None:
         self._owner = owner
@@ -58,7 +61,11 @@ class Link(asyncio.Protocol):
     # --- what the host does
 
     async def open(self, *protocols: str) -> Stream:
-        """Raises `ConnectionRefusedError` where the peer speaks none of the protocols."""
+        """Open a stream with the first of these protocols that the peer supports.
+
+        Raises ConnectionRefusedError if it supports none or too many streams are open, and TimeoutError without a
+        reply.
+        """
         number = self.connection.open(*protocols)
         if number is None:
             raise ConnectionRefusedError(f"{self.peer} takes no more streams")
@@ -85,7 +92,7 @@ class Link(asyncio.Protocol):
             await answer
 
     def part(self, code: GoAway = GoAway.NORMAL) -> None:
-        """End the connection, and say why."""
+        """Close the connection gracefully, after sending a go-away with this code."""
         if self._transport is not None and self.is_open:
             self.connection.leave(code)
             self._transport.write(self.connection.output())
@@ -97,11 +104,12 @@ class Link(asyncio.Protocol):
 
     @property
     def is_open(self) -> bool:
-        """Neither side has said that it ends."""
+        """Whether the socket is connected and not closing."""
         return self._transport is not None and not self._transport.is_closing()
 
     @property
     def is_full(self) -> bool:
+        """Whether so much output is queued that writers should pause."""
         waiting = 0 if self._transport is None else self._transport.get_write_buffer_size()
         return waiting + self.connection.unsent > MAX_WAITING
 
@@ -121,6 +129,7 @@ class Link(asyncio.Protocol):
         self.flush()
 
     def data_received(self, data: bytes) -> None:
+        """Feed socket bytes to the connection and dispatch its events. A violation or a flood of frames closes it."""
         try:
             for event in self.connection.receive(data):
                 self._on_event(event)
@@ -136,6 +145,7 @@ class Link(asyncio.Protocol):
             self.part()
 
     def resume_writing(self) -> None:
+        """Let each stream pause or resume its writer, depending on how much output is queued."""
         for stream in list(self._streams.values()):
             stream.look()
 
@@ -150,15 +160,15 @@ class Link(asyncio.Protocol):
         self._owner.left(self)
 
     def _fail(self, error: Exception) -> None:
-        """Tell everybody who waits."""
+        """Fail all pending futures (handshake, stream opens and pings) with a ConnectionError."""
         futures: list[asyncio.Future[Any]] = [self.ready, *self._opening.values(), *self._pings]
         for waiting in futures:
             if not waiting.done():
                 waiting.set_exception(ConnectionError(str(error)))
-                waiting.exception()  # perhaps nobody waits
+                waiting.exception()  # marks it as retrieved, so asyncio logs nothing if nobody awaits it
 
     def _on_time(self) -> None:
-        """Keep the connection alive, or give it up."""
+        """Run the keep-alive timer. Aborts the connection if the handshake is incomplete or the peer has timed out."""
         now_ns = time.monotonic_ns()
         if not self.connection.is_ready or not self.connection.poll(now_ns):
             self._fail(TimeoutError("there was no answer"))
@@ -169,10 +179,11 @@ class Link(asyncio.Protocol):
         self._timer = asyncio.get_running_loop().call_later((due_ns - now_ns) / NS, self._on_time)
 
     def _waits_for(self, number: int) -> bool:
-        """Whether somebody still wants to know what becomes of a new stream."""
+        """Return True if an `open` call is still waiting for this stream's negotiation."""
         return number in self._opening and not self._opening[number].done()
 
     def _on_event(self, event: Event) -> None:
+        """Dispatch a connection event to the stream or future that it concerns, and then to the host."""
         match event:
             case Connected(peer):
                 self.peer = peer
@@ -191,7 +202,7 @@ class Link(asyncio.Protocol):
             case Ended(number) if number in self._streams:
                 self._streams[number].ended()
             case Reset(number) if self._waits_for(number):
-                refusal = ConnectionRefusedError(f"{self.peer} does not speak that protocol")
+                refusal = ConnectionRefusedError(f"{self.peer} does not support that protocol")
                 self._opening[number].set_exception(refusal)
             case Reset(number) if number in self._streams:
                 self._streams.pop(number).lost(ConnectionResetError(f"{self.peer} has ended the stream"))

@@ -1,4 +1,4 @@
-"""A stream of a libp2p connection as asyncio's own streams know it: a transport under a reader and a writer."""
+"""Adapts a libp2p stream to an asyncio transport, with a `StreamReader` and a `StreamWriter`."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ class Carrier(Protocol):
 
     @property
     def is_full(self) -> bool:
-        """Whether so much waits to be sent that nobody should write more."""
+        """Whether so much output is queued that writers should pause."""
         ...
 
     def flush(self) -> None:
-        """Send what the connection has to say."""
+        """Write the connection's pending output to the socket."""
         ...
 
     def forget(self, number: int) -> None:
-        """Nothing more happens on a stream."""
+        """Stop tracking a finished stream."""
         ...
 
 
 class Stream(asyncio.Transport):
-    """One stream. Closing it is as with TCP: what was written still goes out, and what comes afterwards is refused."""
+    """A libp2p stream as an asyncio transport. As in TCP, closing sends what was written and refuses later input."""
 
     def __init__(self, carrier: Carrier, number: int, protocol: str, serve: Serve | None = None) -> None:
         super().__init__({"peername": carrier.peer, "protocol": protocol})
@@ -43,7 +43,7 @@ class Stream(asyncio.Transport):
         self._number = number
         self._is_reading = True
         self._held = 0
-        """Bytes that the application has not taken while it was not reading."""
+        """Received bytes that are not yet acknowledged, because reading is paused."""
         self._is_paused = False
         self._is_closing = False
         self._has_ended = False
@@ -56,6 +56,7 @@ class Stream(asyncio.Transport):
     # --- from the connection
 
     def received(self, data: bytes) -> None:
+        """Deliver received bytes to the reader. Bytes that arrive after `close` reset the stream."""
         if self._is_closing:
             self._connection.reset(self._number)
             self._carrier.forget(self._number)
@@ -65,7 +66,7 @@ class Stream(asyncio.Transport):
         self._consume()
 
     def ended(self) -> None:
-        """The peer writes nothing more."""
+        """Report EOF to the reader, because the peer has closed its sending half."""
         self._has_ended = True
         if self._is_closing:
             self._carrier.forget(self._number)
@@ -73,13 +74,13 @@ class Stream(asyncio.Transport):
             self._protocol.eof_received()
 
     def lost(self, error: Exception) -> None:
-        """The stream is gone. That is no error for a reader who has got everything."""
+        """Report that the stream is gone. The reader sees `error` only if the peer had not finished sending."""
         if not self._is_closing:
             self._is_closing = True
             self._protocol.connection_lost(None if self._has_ended else error)
 
     def look(self) -> None:
-        """Have the application pause, or go on writing."""
+        """Pause or resume the application's writer, depending on whether the connection's send queue is full."""
         if self._carrier.is_full is not self._is_paused and not self._is_closing:
             self._is_paused = self._carrier.is_full
             self._protocol.pause_writing() if self._is_paused else self._protocol.resume_writing()
@@ -131,18 +132,20 @@ class Stream(asyncio.Transport):
         self._carrier.flush()
 
     def _consume(self) -> None:
-        """Let the peer send more, as far as the application reads."""
+        """Acknowledge the received bytes so that the peer may send more, unless reading is paused."""
         if self._is_reading:
             self._connection.consume(self._number, self._held)
             self._held = 0
 
 
 def _served(serve: Serve) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]:
+    """Wrap a stream handler so that its stream is closed when it returns, and aborted if the peer disconnects."""
+
     async def run(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             await serve(reader, writer)
         except (ConnectionError, asyncio.IncompleteReadError):
-            writer.transport.abort()  # the peer has left, or the stream with it
+            writer.transport.abort()  # the connection or the stream was lost
         finally:
             writer.close()
 
