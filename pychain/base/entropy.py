@@ -14,8 +14,8 @@ from pychain import native
 _MASK: Final = 2**64 - 1
 _STEP: Final = 0x9E3779B97F4A7C15
 """The increment of SplitMix64's state for each number."""
-_FIRST_DRAWN: Final = 8
-_MOST_DRAWN: Final = 128
+_FIRST_BATCH: Final = 8
+_MAX_BATCH: Final = 128
 """The largest batch of numbers.
 
 One call of the C core costs as much as fifty buffered numbers, so they are batched. Batches start small and double, so
@@ -41,25 +41,25 @@ class Random:
     The algorithm is SplitMix64 (Steele, Lea, Flood 2014).
     """
 
-    __slots__ = ("_ahead", "_count", "_state")
+    __slots__ = ("_buffer", "_count", "_state")
 
     def __init__(self, seed: int) -> None:
         self._state = seed & _MASK
-        self._ahead: list[int] = []
+        self._buffer: list[int] = []
         """Buffered numbers in reverse order, so that `pop` returns the next one."""
-        self._count = _FIRST_DRAWN
+        self._count = _FIRST_BATCH
 
     def u64(self) -> int:
         """A uniform integer in [0, 2^64)."""
-        return (self._ahead or self._draw()).pop()
+        return (self._buffer or self._refill()).pop()
 
-    def _draw(self) -> list[int]:
+    def _refill(self) -> list[int]:
         """Refill the empty buffer with the next batch of numbers, and return the buffer."""
-        self._ahead += native.draws(self._state, self._count)
-        self._ahead.reverse()
+        self._buffer += native.draws(self._state, self._count)
+        self._buffer.reverse()
         self._state = (self._state + self._count * _STEP) & _MASK
-        self._count = min(2 * self._count, _MOST_DRAWN)
-        return self._ahead
+        self._count = min(2 * self._count, _MAX_BATCH)
+        return self._buffer
 
     def waits(self, count: int) -> list[int]:
         """Return `count` exponentially distributed integers with mean 2^`WAIT_BITS`.
@@ -67,8 +67,8 @@ class Random:
         The results equal those of `count` calls of `exponential`, but are computed much faster.
         """
         # Rewind the state over the unused buffered numbers, so that batching does not change the sequence.
-        waits, self._state = native.waits((self._state - len(self._ahead) * _STEP) & _MASK, count)
-        self._ahead.clear()
+        waits, self._state = native.waits((self._state - len(self._buffer) * _STEP) & _MASK, count)
+        self._buffer.clear()
         return waits
 
     def below(self, bound: int) -> int:

@@ -17,8 +17,8 @@ from pychain.base.text import MAX_NAME
 
 T = TypeVar("T")
 
-_PLACE = re.compile(r" \(byte (\d+)\)")
-_CUT = "Input data was truncated"
+_BYTE_OFFSET = re.compile(r" \(byte (\d+)\)")
+_TRUNCATED = "Input data was truncated"
 """The error message of msgspec for truncated input."""
 
 
@@ -30,7 +30,7 @@ class NewerFormatError(DecodeError):
         self.version = version
 
 
-class _Opening(msgspec.Struct):
+class _FormatHeader(msgspec.Struct):
     """The fields that all documents have; the rest is ignored."""
 
     format: str
@@ -48,7 +48,7 @@ def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
     """
     data = data.removeprefix(BOM_UTF8)  # some editors write it
     try:
-        opening = msgspec.json.decode(data, type=_Opening)
+        opening = msgspec.json.decode(data, type=_FormatHeader)
         refuse_repeated_keys(data, what)
         if opening.format != name:
             raise DecodeError(f"not {what}: its format is '{opening.format}'")
@@ -58,7 +58,7 @@ def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
             raise DecodeError(f"not {what}: there is no version {opening.version}")
         return msgspec.json.decode(data, type=versions[opening.version - 1])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise DecodeError(f"not {what}: {_cause(data, str(error))}") from None
+        raise DecodeError(f"not {what}: {_explain_error(data, str(error))}") from None
 
 
 def refuse_repeated_keys(data: bytes, what: str) -> None:
@@ -78,15 +78,15 @@ def refuse_repeated_keys(data: bytes, what: str) -> None:
     json.loads(data.decode(), object_pairs_hook=check, parse_int=str)
 
 
-def _cause(data: bytes, error: str) -> str:
+def _explain_error(data: bytes, error: str) -> str:
     """Turn a JSON parser's error into advice for the user: wrong encoding, truncated file, or the faulty line."""
     try:
         text_of(data)
     except DecodeError as other:
         return str(other)
-    if error == _CUT:
+    if error == _TRUNCATED:
         return "its end is missing: copy the whole file" if data.strip() else "the file is empty"
-    found = _PLACE.search(error)
+    found = _BYTE_OFFSET.search(error)
     if found is None:
         return plainly(error)
     line = data.count(b"\n", 0, int(found[1])) + 1

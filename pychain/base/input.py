@@ -27,7 +27,7 @@ _STRING = re.compile(
     r'(?s:"{3}(?:\\.|[^\\])*?(?:"{3,5}|\\?\Z))|"(?:\\.|[^"\\\n])*+"?' + r"|(?s:'{3}.*?(?:'{3,5}|\Z))|'[^'\n]*+'?|#.*"
 )
 """Matches a TOML string or comment, even an unterminated string."""
-_BEGINNING = 1024
+_SNIFF_BYTES = 1024
 """How many leading bytes are examined to distinguish text from binary data."""
 
 
@@ -38,7 +38,7 @@ def text_of(data: bytes) -> str:
     try:
         return data.removeprefix(BOM_UTF8).decode("utf-8")
     except UnicodeDecodeError as error:
-        if any(byte < ord("\t") for byte in data[:_BEGINNING]):
+        if any(byte < ord("\t") for byte in data[:_SNIFF_BYTES]):
             raise DecodeError("this is not text, but binary data or a compressed file") from None
         line = data.count(b"\n", 0, error.start) + 1
         raise DecodeError(f"line {line} is not UTF-8 text, but probably Latin-1: save it as UTF-8") from None
@@ -55,7 +55,7 @@ def toml_of(text: str) -> dict[str, Any]:
         line = number[0] if number else text.count("\n") + 1
         advice = "give it all its values at once" if "overwrite" in what else _TOML
         wrong = text.removeprefix("\ufeff").split("\n")[int(line) - 1]
-        advice = _advice_on(re.sub(r"\"[^\"]*\"|'[^']*'|#.*", "", wrong)) or advice
+        advice = _diagnose_line(re.sub(r"\"[^\"]*\"|'[^']*'|#.*", "", wrong)) or advice
         raise DecodeError(f"line {line} is not TOML: {what}; {advice}") from None
     except (ValueError, RecursionError) as error:  # an integer of thousands of digits, thousands of brackets
         raise DecodeError(f"this is not TOML: {error}") from None
@@ -70,7 +70,7 @@ def _refuse_deep_keys(text: str) -> None:
         raise DecodeError(f"line {line} has a key of more than {MAX_KEY_PARTS} parts")
 
 
-def _advice_on(line: str) -> str | None:
+def _diagnose_line(line: str) -> str | None:
     """Return advice on the likely mistake in a TOML line whose strings and comment are removed, or None."""
     for each in line:
         if not each.isascii():

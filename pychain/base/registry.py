@@ -66,7 +66,9 @@ def name_of(value: object) -> str:
     """Return the `name` attribute of a plug-in's value. Raises ConfigError if it is missing or invalid."""
     name = getattr(value, "name", None)
     if not isinstance(name, str) or len(name) > MAX_NAME or re.match(NAME_PATTERN, name) is None:
-        raise ConfigError(f"{_known(value).__qualname__}: `name` must be 1 to {MAX_NAME} of a-z, 0-9, '.', '_' and '-'")
+        raise ConfigError(
+            f"{_class_or_function(value).__qualname__}: `name` must be 1 to {MAX_NAME} of a-z, 0-9, '.', '_' and '-'"
+        )
     return name
 
 
@@ -125,7 +127,7 @@ class Registry(Generic[T]):
         given = tuple(plugins)
         if not given and name in self.built_in:
             return self.built_in[name]  # the common case, which skips the slow scan of entry points
-        table = self._table(given)
+        table = self._loaders(given)
         if name not in table:
             raise ConfigError(
                 f"{self.kind} '{name}' is unknown; there are {', '.join(table)}{did_you_mean(name, table)}; "
@@ -138,11 +140,11 @@ class Registry(Generic[T]):
 
         Raises ConfigError for a duplicate.
         """
-        return list(self._table(tuple(plugins)))
+        return list(self._loaders(tuple(plugins)))
 
     def all(self, plugins: Iterable[Plugin] = ()) -> dict[str, T]:
         """Load all components and return them by name, in the order of `names`."""
-        return {name: find() for name, find in self._table(tuple(plugins)).items()}
+        return {name: find() for name, find in self._loaders(tuple(plugins)).items()}
 
     def holds(self, value: object) -> bool:
         """Return True if a value belongs in this registry: a concrete subclass of its base, or an allowed instance."""
@@ -156,31 +158,33 @@ class Registry(Generic[T]):
         made: T = value if as_it_is else value()
         return made
 
-    def _table(self, plugins: tuple[Plugin, ...]) -> dict[str, Callable[[], T]]:
+    def _loaders(self, plugins: tuple[Plugin, ...]) -> dict[str, Callable[[], T]]:
         """Map every available name to a function that loads its component. Raises ConfigError for a duplicate name."""
-        table: dict[str, Callable[[], T]] = {name: partial(_same, each) for name, each in self.built_in.items()}
-        for name, plugin in self._given(plugins).items():
+        table: dict[str, Callable[[], T]] = {name: partial(_identity, each) for name, each in self.built_in.items()}
+        for name, plugin in self._plugins_by_name(plugins).items():
             if name in table:
-                raise ConfigError(f"{self.kind} '{name}' of {_place(plugin)} has a built-in one's name: rename it")
+                raise ConfigError(
+                    f"{self.kind} '{name}' of {_describe_origin(plugin)} has a built-in one's name: rename it"
+                )
             table[name] = partial(self.made, plugin.value)
-        for name, point in self._installed().items():
+        for name, point in self._entry_points().items():
             if name in table:
                 raise ConfigError(f"there are two of {self.kind} '{name}', one in the installed package {point.module}")
             table[name] = partial(self._load, point)
         return table
 
-    def _given(self, plugins: tuple[Plugin, ...]) -> dict[str, Plugin]:
+    def _plugins_by_name(self, plugins: tuple[Plugin, ...]) -> dict[str, Plugin]:
         """Return the plug-ins that belong in this registry, by name. Raises ConfigError for a duplicate name."""
         given: dict[str, Plugin] = {}
         for plugin in plugins:
             if self.holds(plugin.value):
                 other = given.setdefault(plugin.name, plugin)
                 if other.value is not plugin.value:
-                    places = f"{_place(other)} and {_place(plugin)}"
+                    places = f"{_describe_origin(other)} and {_describe_origin(plugin)}"
                     raise ConfigError(f"there are two of {self.kind} '{plugin.name}': {places}")
         return given
 
-    def _installed(self) -> dict[str, EntryPoint]:
+    def _entry_points(self) -> dict[str, EntryPoint]:
         """Return the entry points of installed packages, by name. Raises ConfigError for a duplicate name."""
         from importlib.metadata import entry_points
 
@@ -202,24 +206,24 @@ class Registry(Generic[T]):
         except Exception as error:
             raise ConfigError(f"{what} cannot be loaded: {type(error).__name__}: {error}") from None
         if made is None or name_of(made) != point.name:
-            raise ConfigError(f"{what}: {_called(value)} is not a {self.kind} with that name")
+            raise ConfigError(f"{what}: {_qualified_name(value)} is not a {self.kind} with that name")
         return made
 
 
-def _same(value: T) -> T:
+def _identity(value: T) -> T:
     return value
 
 
-def _place(plugin: Plugin) -> str:
+def _describe_origin(plugin: Plugin) -> str:
     """Describe where a plug-in is defined, for error messages."""
-    return _called(plugin.value) if plugin.origin is None else str(plugin.origin)
+    return _qualified_name(plugin.value) if plugin.origin is None else str(plugin.origin)
 
 
-def _called(value: object) -> str:
+def _qualified_name(value: object) -> str:
     """Return `module.qualname` of a class or function, or of an object's class, for error messages."""
-    return f"{_known(value).__module__}.{_known(value).__qualname__}"
+    return f"{_class_or_function(value).__module__}.{_class_or_function(value).__qualname__}"
 
 
-def _known(value: Any) -> Any:
+def _class_or_function(value: Any) -> Any:
     """Return a class or function unchanged, and the class of any other object."""
     return value if inspect.isclass(value) or inspect.isroutine(value) else type(value)

@@ -28,15 +28,15 @@ def is_line(text: str) -> bool:
 
 def printable(text: str) -> str:
     """`text` with unprintable characters (line breaks and terminal escapes included) escaped."""
-    return text if text.isprintable() else _escaped(text, str.isprintable)
+    return text if text.isprintable() else _escape(text, str.isprintable)
 
 
 def readable(text: str) -> str:
     """Escape line breaks and control codes in `text`, but keep Unicode spaces and joiners."""
-    return text if is_line(text) else _escaped(text, is_line)
+    return text if is_line(text) else _escape(text, is_line)
 
 
-def _escaped(text: str, is_kept: Callable[[str], bool]) -> str:
+def _escape(text: str, is_kept: Callable[[str], bool]) -> str:
     return "".join(each if is_kept(each) else each.encode("unicode_escape").decode("ascii") for each in text)
 
 

@@ -35,7 +35,7 @@ PACKAGED_PREFIXES: Mapping[str, str] = MappingProxyType({"pyc": "main", "tpyc": 
 
 def encode_address(hrp: str, public_key: bytes) -> str:
     """Return the bech32m address of a 32-byte public key. `hrp` is the network's address prefix."""
-    return bech32m_encode(hrp, _regroup(public_key, 8, 5, pad=True))
+    return bech32m_encode(hrp, _convert_bits(public_key, 8, 5, pad=True))
 
 
 def decode_address(hrp: str, address: str) -> bytes:
@@ -45,20 +45,20 @@ def decode_address(hrp: str, address: str) -> bytes:
     """
     start = f"{hrp}1"
     if not address.isascii():
-        place, character = next(each for each in enumerate(address, 1) if not each[1].isascii())
-        raise DecodeError(f"an address is ASCII, but at position {place} it has {described(character)}")
+        position, character = next(each for each in enumerate(address, 1) if not each[1].isascii())
+        raise DecodeError(f"an address is ASCII, but at position {position} it has {described(character)}")
     if address.split() not in ([address], []):
         raise DecodeError("the address contains a blank or a line break")
     if not address.lower().startswith(start):
-        raise DecodeError(f"{_foreign(address)}: addresses of this network begin with '{start}'")
+        raise DecodeError(f"{_describe_foreign(address)}: addresses of this network begin with '{start}'")
     length = len(start) + _KEY_SYMBOLS + _CHECKSUM_SYMBOLS
     if len(address) != length:
         raise DecodeError(f"the address has {len(address)} characters, but addresses of this network have {length}")
     _, symbols = bech32m_decode(address)
-    return bytes(_regroup(symbols, 5, 8, pad=False))
+    return bytes(_convert_bits(symbols, 5, 8, pad=False))
 
 
-def _foreign(text: str) -> str:
+def _describe_foreign(text: str) -> str:
     """Explain what a text without this network's prefix is: a payment link, another network's address, or neither."""
     scheme, colon, _ = text.partition(":")
     if colon and scheme.isalpha():
@@ -90,7 +90,7 @@ def key_prefix(hrp: str, beginning: str) -> bytes:
 
 def bech32m_encode(hrp: str, symbols: list[int]) -> str:
     """Encode a prefix and 5-bit symbols as a bech32m string with a checksum."""
-    checksum = _polymod([*_expand(hrp), *symbols, *[0] * _CHECKSUM_SYMBOLS]) ^ _BECH32M
+    checksum = _polymod([*_expand_hrp(hrp), *symbols, *[0] * _CHECKSUM_SYMBOLS]) ^ _BECH32M
     tail = [checksum >> 5 * (_CHECKSUM_SYMBOLS - 1 - i) & 31 for i in range(_CHECKSUM_SYMBOLS)]
     return hrp + "1" + "".join(_CHARSET[symbol] for symbol in [*symbols, *tail])
 
@@ -106,19 +106,19 @@ def bech32m_decode(text: str) -> tuple[str, list[int]]:
     prefix, separator, data = text.lower().rpartition("1")
     if not separator or not prefix or len(data) < _CHECKSUM_SYMBOLS:
         raise DecodeError("an address is a prefix, the digit 1, and at least six more characters")
-    for place, character in enumerate(data, len(prefix) + 2):
+    for position, character in enumerate(data, len(prefix) + 2):
         if character not in _VALUES:
-            raise DecodeError(f"the address is mistyped: addresses do not use '{character}', character {place}")
+            raise DecodeError(f"the address is mistyped: addresses do not use '{character}', character {position}")
     symbols = [_VALUES[character] for character in data]
-    checksum = _polymod([*_expand(prefix), *symbols])
+    checksum = _polymod([*_expand_hrp(prefix), *symbols])
     if checksum != _BECH32M:
-        wrong = _wrong_place(checksum ^ _BECH32M, len(data))
+        wrong = _locate_typo(checksum ^ _BECH32M, len(data))
         where = "" if wrong is None else f"; look at character {len(prefix) + 2 + wrong}, '{data[wrong]}'"
         raise DecodeError(f"the address is mistyped: its checksum is wrong{where}")
     return prefix, symbols[:-_CHECKSUM_SYMBOLS]
 
 
-def _wrong_place(difference: int, length: int) -> int | None:
+def _locate_typo(difference: int, length: int) -> int | None:
     """Return the index of the single mistyped symbol that explains a checksum error, or None if no single one does.
 
     difference: the computed checksum XOR the valid one.
@@ -127,15 +127,15 @@ def _wrong_place(difference: int, length: int) -> int | None:
     An error in the last symbol equals the difference, and each later symbol multiplies an error once. So this divides
     until one symbol is left. That also reveals the correct symbol, but BIP 173 advises against suggesting it.
     """
-    for place in reversed(range(length)):
+    for index in reversed(range(length)):
         if difference < 32:
-            return place
+            return index
         top = _TOP[difference & 31]
         difference = (difference ^ _FEEDBACK[top]) >> 5 | top << 25
     return None
 
 
-def _expand(hrp: str) -> list[int]:
+def _expand_hrp(hrp: str) -> list[int]:
     """Expand the prefix into the 5-bit symbols that the checksum covers (BIP 173)."""
     return [*[ord(c) >> 5 for c in hrp], 0, *[ord(c) & 31 for c in hrp]]
 
@@ -149,7 +149,7 @@ def _polymod(symbols: list[int]) -> int:
     return check
 
 
-def _regroup(values: Iterable[int], width_in: int, width_out: int, *, pad: bool) -> list[int]:
+def _convert_bits(values: Iterable[int], width_in: int, width_out: int, *, pad: bool) -> list[int]:
     """Convert `width_in`-bit values to `width_out`-bit values, most significant bit first.
 
     With `pad`, leftover bits are padded with zeros. Without it, they are dropped, and DecodeError is raised if they are

@@ -63,7 +63,7 @@ class Columns(NamedTuple):
 
 
 _NO_TRANSFERS = Columns(b"", b"")
-_COINBASE_ALONE = bytes((COINBASE_TYPE,)), 0
+_COINBASE_ONLY_TYPES = bytes((COINBASE_TYPE,)), 0
 
 
 class Block:
@@ -104,7 +104,7 @@ class Block:
         self._moves_and_keys: tuple[list[Move], list[bytes]] | None = None
         self._columns = None if self.count > 1 else _NO_TRANSFERS
         self._transactions: tuple[Transaction, ...] | None = None
-        self._types = _COINBASE_ALONE if self.count == 1 and first is not None else None
+        self._types = _COINBASE_ONLY_TYPES if self.count == 1 and first is not None else None
         self._locks: tuple[int, int] | None = None if self.count > 1 else (0, 0)
 
     @property
@@ -117,14 +117,14 @@ class Block:
     @property
     def types(self) -> bytes:
         """One byte per transaction, holding its type."""
-        return (self._types or self._survey())[0]
+        return (self._types or self._scan_types())[0]
 
     @property
     def longest_transfer(self) -> int:
         """The size in bytes of the longest single-key transfer, or 0 if there is none."""
-        return (self._types or self._survey())[1]
+        return (self._types or self._scan_types())[1]
 
-    def _survey(self) -> tuple[bytes, int]:
+    def _scan_types(self) -> tuple[bytes, int]:
         """Compute and cache the transaction types and the size of the longest single-key transfer."""
         self._types = native.transaction_types(self.raw, self.offsets)
         return self._types
@@ -176,14 +176,14 @@ class Block:
     @property
     def moves(self) -> list[Move]:
         """(sender index, recipient index, sequence, amount, fee) of each transfer. The indexes refer to `accounts`."""
-        return self._look()[0]
+        return self._unpack_moves()[0]
 
     @property
     def accounts(self) -> list[bytes]:
         """The distinct accounts that the transfers touch, in order of first appearance, sender before recipient."""
-        return self._look()[1]
+        return self._unpack_moves()[1]
 
-    def _look(self) -> tuple[list[Move], list[bytes]]:
+    def _unpack_moves(self) -> tuple[list[Move], list[bytes]]:
         """Unpack and cache `moves` and `accounts`. Safe to call from any thread."""
         seen = self._moves_and_keys
         if seen is None:
@@ -224,7 +224,7 @@ def decode_block(raw: bytes, header: Header | None = None) -> Block:
     """
     if header is None:
         header = decode_header(raw[:HEADER_BYTES])
-    if _is_empty(raw):
+    if _is_coinbase_only(raw):
         return _empty_block(raw, header, native.sha256d(raw[_FIRST:]))
     reader = Reader(raw, HEADER_BYTES)
     count = reader.compact_size()
@@ -253,12 +253,12 @@ def empty_blocks(raws: Sequence[bytes], headers: Sequence[Header]) -> dict[int, 
 
     Long chains have many such blocks, so their coinbases are hashed in one batch.
     """
-    chosen = [at for at, raw in enumerate(raws) if _is_empty(raw)]
+    chosen = [at for at, raw in enumerate(raws) if _is_coinbase_only(raw)]
     txids = transaction_ids([raws[at][_FIRST:] for at in chosen])
     return {at: _empty_block(raws[at], headers[at], txid) for at, txid in zip(chosen, txids, strict=True)}
 
 
-def _is_empty(raw: bytes) -> bool:
+def _is_coinbase_only(raw: bytes) -> bool:
     """Return True if a raw block consists of exactly a header and one coinbase."""
     has_one = raw.startswith(_ONLY_A_COINBASE, HEADER_BYTES)
     return has_one and _FIRST + MIN_TRANSACTION_BYTES <= len(raw) == coinbase_end(raw, _FIRST)

@@ -325,7 +325,7 @@ def parse_spec(text: str) -> ChainSpec:
         genesis_time=file.genesis.time,
         genesis_bits=file.genesis.bits,
         genesis_message=file.genesis.message,
-        allocations=_allocations(file),
+        allocations=_parse_allocations(file),
         name=file.name,
         p2p_port=file.node.p2p_port,
         api_port=file.node.api_port,
@@ -334,11 +334,11 @@ def parse_spec(text: str) -> ChainSpec:
         dev=file.node.dev,
         plain=file.node.plain,
         libp2p=file.node.libp2p,
-        upgrades=_upgrades(file),
+        upgrades=_parse_upgrades(file),
     )
 
 
-def _allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:
+def _parse_allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:
     """Returns the account and the amount of each allocation. Raises ConfigError if an entry names no valid account."""
     found: dict[bytes, int] = {}
     for number, entry in enumerate(file.genesis.allocations, 1):
@@ -362,7 +362,7 @@ def _allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:
     return tuple(found.items())
 
 
-def _upgrades(file: _SpecFile) -> Upgrades:
+def _parse_upgrades(file: _SpecFile) -> Upgrades:
     """Return the file's upgrades sorted by height. Raises ConfigError if they conflict or are too many.
 
     Development networks have shared accounts from block 1, unless the file sets another height.

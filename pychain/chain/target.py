@@ -14,14 +14,14 @@ DIFFICULTY_1_TARGET = 0xFFFF << 208
 """Bitcoin's easiest target, bits 0x1d00ffff: difficulty 1."""
 _SIGN = 0x0080_0000
 _DIGITS = 0x007F_FFFF
-_REMEMBERED = 1024
+_CACHE_SIZE = 1024
 """The cache size for targets and work.
 
 A header's bits are decoded several times, and again for each later header in a retarget window.
 """
 
 
-@lru_cache(maxsize=_REMEMBERED)
+@lru_cache(maxsize=_CACHE_SIZE)
 def target_from_bits(bits: int) -> int:
     """Decode compact `bits` to a target. Raises DecodeError if it is negative, zero or wider than 256 bits."""
     size, digits = bits >> 24, bits & _DIGITS
@@ -50,7 +50,7 @@ def work_from_target(target: int) -> int:
     return 2**256 // (target + 1)
 
 
-@lru_cache(maxsize=_REMEMBERED)
+@lru_cache(maxsize=_CACHE_SIZE)
 def work_from_bits(bits: int) -> int:
     """Return the expected number of hashes needed to meet compact `bits`. Raises DecodeError if they are invalid."""
     return work_from_target(target_from_bits(bits))

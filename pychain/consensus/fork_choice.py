@@ -54,7 +54,7 @@ class Longest(ForkChoiceRule):
         return height
 
 
-def _of_function(name: str, function: Callable[[int, int], int]) -> ForkChoiceRule:
+def _wrap_function(name: str, function: Callable[[int, int], int]) -> ForkChoiceRule:
     """Wrap a function `(chain_work, height) -> weight` as a fork-choice rule with this name."""
 
     class Function(ForkChoiceRule):
@@ -68,5 +68,5 @@ def _of_function(name: str, function: Callable[[int, int], int]) -> ForkChoiceRu
 
 
 FORK_CHOICE_RULES: Registry[ForkChoiceRule] = Registry(
-    "fork_choice rule", "pychain.fork_choice", ForkChoiceRule, (MostWork(), Longest()), of_function=_of_function
+    "fork_choice rule", "pychain.fork_choice", ForkChoiceRule, (MostWork(), Longest()), of_function=_wrap_function
 )

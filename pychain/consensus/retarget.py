@@ -209,7 +209,7 @@ class Lwma(RetargetRule):
         return bits_from_target(max(1, min(targets * weighted // (window * due), spec.pow_limit)))
 
 
-def _of_function(name: str, function: Callable[[ChainSpec, Branch], int]) -> RetargetRule:
+def _wrap_function(name: str, function: Callable[[ChainSpec, Branch], int]) -> RetargetRule:
     """Wrap a function `(spec, branch) -> bits` as a retarget rule with this name."""
 
     class Function(RetargetRule):
@@ -227,5 +227,5 @@ RETARGET_RULES: Registry[RetargetRule] = Registry(
     "pychain.retarget",
     RetargetRule,
     (Asert(), Fixed(), Bitcoin(), Lwma(), Bip54()),
-    of_function=_of_function,
+    of_function=_wrap_function,
 )

@@ -19,7 +19,7 @@ MAX_PERIODS = 64
 """The size of the period cache. Each retarget upgrade needs an entry for each distinct bits value before it."""
 
 
-class _Later(NamedTuple):
+class _RetargetUpgrade(NamedTuple):
     """A retarget rule that an upgrade activates at `height`."""
 
     height: int
@@ -38,12 +38,12 @@ class _Period(NamedTuple):
     spec: ChainSpec
     start: int
 
-    def part_of(self, branch: Branch) -> Branch:
+    def visible_branch(self, branch: Branch) -> Branch:
         """Return the part of `branch` that this period's rule may see."""
-        return _Since(branch, self.start) if self.start else branch
+        return _BranchSuffix(branch, self.start) if self.start else branch
 
 
-class _Since:
+class _BranchSuffix:
     """A view of a branch in which the block at `start` has height 0."""
 
     def __init__(self, branch: Branch, start: int) -> None:
@@ -76,8 +76,10 @@ class Rulebook:
             fork_choice = FORK_CHOICE_RULES.named(spec.fork_choice, given)
             _check_parameters("fork_choice", spec.fork_choice, fork_choice.parameters, spec.fork_choice_params)
             fork_choice.check(spec)
-            self._later = tuple(
-                _Later(each.height, each.retarget, _retarget_rule(spec.under(each.retarget, spec.genesis_bits), given))
+            self._upgrades = tuple(
+                _RetargetUpgrade(
+                    each.height, each.retarget, _retarget_rule(spec.under(each.retarget, spec.genesis_bits), given)
+                )
                 for each in spec.upgrades.retargets
                 if each.retarget is not None
             )
@@ -93,18 +95,18 @@ class Rulebook:
 
     def next_bits(self, branch: Branch) -> int:
         """Return the bits that a header on top of `branch` must have."""
-        period = self._period_on(branch)
-        return period.rule.next_bits(period.spec, period.part_of(branch))
+        period = self._active_period(branch)
+        return period.rule.next_bits(period.spec, period.visible_branch(branch))
 
     def least_time(self, branch: Branch) -> int:
         """Return the retarget rule's earliest timestamp for a header on top of `branch`, or 0 if it sets no limit."""
-        period = self._period_on(branch)
-        return period.rule.least_time(period.spec, period.part_of(branch))
+        period = self._active_period(branch)
+        return period.rule.least_time(period.spec, period.visible_branch(branch))
 
-    def _period_on(self, branch: Branch) -> _Period:
+    def _active_period(self, branch: Branch) -> _Period:
         """Return the retarget period that applies to the next header on `branch`."""
         # The upgrades are sorted latest first, so the first active one applies.
-        for later in self._later:
+        for later in self._upgrades:
             if later.height <= branch.height + 1:
                 # The new rule starts from the bits of the block before its activation, which can differ between
                 # branches.

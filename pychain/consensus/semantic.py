@@ -182,7 +182,7 @@ def check_signatures(
     # must be recomputed.
     raws, base = b"".join([block.raw for block in blocks]), 0
     for block in blocks:
-        positions.append(_unknown(block, known))
+        positions.append(_unverified_positions(block, known))
         offsets = native.transaction_offsets(raws, base + block.offsets[0], block.count) if base else block.offsets
         if len(positions[-1]) == block.count - 1:
             starts += offsets[1:-1]
@@ -224,7 +224,7 @@ def check_strictly(spec: ChainSpec, transfers: Sequence[Transfer], threads: int 
     return valid[: len(transfers)]
 
 
-def _unknown(block: Block, known: KnownTxids | None) -> Sequence[int]:
+def _unverified_positions(block: Block, known: KnownTxids | None) -> Sequence[int]:
     """Return the positions of the block's transfers whose txids are not in `known`."""
     if not known:
         return range(1, block.count)
@@ -260,10 +260,12 @@ def verify_blocks(
 def parsed_blocks(spec: ChainSpec, raws: Sequence[bytes], heights: Sequence[int] = ()) -> list[Block | RuleError]:
     """Decode raw blocks (level 1), and return a `Block` or a `RuleError` for each. Step 1 of `verify_blocks`."""
     # Coinbase-only blocks are common, so their headers and coinbases are hashed in batches.
-    begins = [raw[:HEADER_BYTES] for raw in raws]
-    empty = empty_blocks(raws, decode_headers(begins)) if set(map(len, begins)) == {HEADER_BYTES} else {}
+    raw_headers = [raw[:HEADER_BYTES] for raw in raws]
+    empty = empty_blocks(raws, decode_headers(raw_headers)) if set(map(len, raw_headers)) == {HEADER_BYTES} else {}
     return [
-        empty[at] if at in empty and len(raw) <= rules_at(spec, height).max_block_bytes else _parsed(spec, raw, height)
+        empty[at]
+        if at in empty and len(raw) <= rules_at(spec, height).max_block_bytes
+        else _parse_or_error(spec, raw, height)
         for at, (raw, height) in enumerate(zip(raws, heights or map(claimed_height, raws), strict=True))
     ]
 
@@ -273,7 +275,7 @@ def sound_blocks(
 ) -> list[Block | RuleError]:
     """Replace each block that fails `check_block` by its error, and keep earlier errors. Step 2 of `verify_blocks`."""
     return [
-        _sound(spec, result, heights[at] if heights else None) if isinstance(result, Block) else result
+        _check_or_error(spec, result, heights[at] if heights else None) if isinstance(result, Block) else result
         for at, result in enumerate(results)
     ]
 
@@ -282,22 +284,22 @@ def signed_blocks(
     spec: ChainSpec, results: Sequence[Block | RuleError], known: KnownTxids | None = None
 ) -> list[Block | RuleError]:
     """Replace each block with an invalid signature by its error, and keep earlier errors. Step 3 of `verify_blocks`."""
-    judged = list(results)
+    checked = list(results)
     signed = {at: block for at, block in enumerate(results) if isinstance(block, Block) and block.count > 1}
     for at, error in zip(signed, check_signatures(spec, list(signed.values()), known), strict=True):
         if error is not None:
-            judged[at] = error
-    return judged
+            checked[at] = error
+    return checked
 
 
-def _parsed(spec: ChainSpec, raw: bytes, height: int) -> Block | RuleError:
+def _parse_or_error(spec: ChainSpec, raw: bytes, height: int) -> Block | RuleError:
     try:
         return parse_block(spec, raw, height)
     except RuleError as error:
         return error
 
 
-def _sound(spec: ChainSpec, block: Block, height: int | None) -> Block | RuleError:
+def _check_or_error(spec: ChainSpec, block: Block, height: int | None) -> Block | RuleError:
     try:
         check_block(spec, block, height)
     except RuleError as error:

@@ -72,7 +72,7 @@ class BlockConnection:
 
         matured: the reward of the block at `maturing_height`. With maturity 0, the block's own reward is used instead.
         """
-        self.coinbase = _coinbase_at(block, height)
+        self.coinbase = _checked_coinbase(block, height)
         self._spec = spec
         self._accounts = accounts
         self._credit = _credit(spec, self.coinbase, matured)
@@ -114,8 +114,8 @@ class BlockConnection:
             return False
         rows, applied, fees = native.apply_transfers(self._before, self._columns.transfers)
         if applied < self._transfers:
-            raise self._fault(rows, applied)
-        _check_amount(self._spec, self.coinbase, fees)
+            raise self._transfer_error(rows, applied)
+        _check_coinbase_amount(self._spec, self.coinbase, fees)
         # The reward is credited after the transfers, so this block cannot spend it.
         if self._credit is not None:
             at = ROW.size * index_in(self._keys, self._credit.recipient)
@@ -124,7 +124,7 @@ class BlockConnection:
         self.rows = rows
         return True
 
-    def _fault(self, rows: bytes, applied: int) -> RuleError:
+    def _transfer_error(self, rows: bytes, applied: int) -> RuleError:
         """Return the error (wrong sequence or insufficient balance) for the transfer after the `applied` valid ones."""
         sender, _, sequence, amount, fee = self._columns.move(applied)
         _, balance, due = ROW.unpack_from(rows, ROW.size * sender)
@@ -156,8 +156,8 @@ class EmptyBlocks:
 
     def connect(self, block: Block, height: int, matured: Reward | None) -> bytes:
         """Apply the next coinbase-only block and return its undo record. Raises RuleError if the coinbase is wrong."""
-        coinbase = _coinbase_at(block, height)
-        _check_amount(self._spec, coinbase, 0)
+        coinbase = _checked_coinbase(block, height)
+        _check_coinbase_amount(self._spec, coinbase, 0)
         credit = _credit(self._spec, coinbase, matured)
         if credit is None:
             return _NO_ROW
@@ -167,7 +167,7 @@ class EmptyBlocks:
         return _ONE_ROW + ROW.pack(key, before.balance, before.sequence)
 
 
-def _coinbase_at(block: Block, height: int) -> Coinbase:
+def _checked_coinbase(block: Block, height: int) -> Coinbase:
     """Return the block's coinbase. Raises RuleError if it is missing or has another height."""
     coinbase = coinbase_of(block)
     if coinbase.height != height:
@@ -175,7 +175,7 @@ def _coinbase_at(block: Block, height: int) -> Coinbase:
     return coinbase
 
 
-def _check_amount(spec: ChainSpec, coinbase: Coinbase, fees: int) -> None:
+def _check_coinbase_amount(spec: ChainSpec, coinbase: Coinbase, fees: int) -> None:
     """Raise RuleError unless the coinbase claims exactly the subsidy plus the fees."""
     due = subsidy(spec, coinbase.height) + fees
     if coinbase.amount != due:

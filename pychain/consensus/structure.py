@@ -32,9 +32,9 @@ SHARED_RULES = {
     SharedFault.PREIMAGE: Rule.TX_PREIMAGE,
 }
 """The rule that a transfer from a shared account breaks, by its fault."""
-_OF_SHARED = (Rule.TX_CONDITION, Rule.TX_WITNESS, Rule.TX_PREIMAGE)
+_SHARED_ONLY_RULES = (Rule.TX_CONDITION, Rule.TX_WITNESS, Rule.TX_PREIMAGE)
 """The rules that only a shared-account transfer can violate."""
-_MARKS = range(MAX_EXTRA_BYTES + 1, MAX_MARK_BYTES + 1)
+_MARK_LENGTHS = range(MAX_EXTRA_BYTES + 1, MAX_MARK_BYTES + 1)
 """The lengths of a coinbase's extra that are reserved for upgrade marks."""
 
 
@@ -79,7 +79,7 @@ def later_rule(rules: HeightRules, block: Block) -> str | None:
     if later:
         return f"a transaction has type {later[0]}"
     extra = b"" if block.coinbase is None else block.coinbase.extra
-    if len(extra) not in _MARKS or (rules.mark and extra.startswith(rules.mark)):
+    if len(extra) not in _MARK_LENGTHS or (rules.mark and extra.startswith(rules.mark)):
         return None
     return f"the coinbase marks new rules by {len(extra)} bytes of extra"
 
@@ -90,7 +90,7 @@ def check_mark(spec: ChainSpec, coinbase: Coinbase, height: int) -> None:
     Such a block comes from a miner who has not upgraded.
     """
     mark = spec.upgrades.required_marks.get(height)
-    if mark and (len(coinbase.extra) not in _MARKS or not coinbase.extra.startswith(mark)):
+    if mark and (len(coinbase.extra) not in _MARK_LENGTHS or not coinbase.extra.startswith(mark)):
         raise RuleError(Rule.UPGRADE_MARK, "the rules change at this block, and its coinbase does not mark it")
 
 
@@ -143,7 +143,7 @@ def known_at(spec: ChainSpec, height: int, read: Transfer | RuleError) -> Transf
 
     read: a decoded transfer or its error. It is returned unchanged, or replaced by a `needs-newer-version` error.
     """
-    is_shared = read.rule in _OF_SHARED if isinstance(read, RuleError) else isinstance(read, SharedTransfer)
+    is_shared = read.rule in _SHARED_ONLY_RULES if isinstance(read, RuleError) else isinstance(read, SharedTransfer)
     if not is_shared or SHARED_TYPE in rules_at(spec, height).transaction_types:
         return read
     since = spec.upgrades.shared_accounts

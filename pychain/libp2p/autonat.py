@@ -94,27 +94,27 @@ class QuestionStreams(ABC, Generic[Question, Answer]):
         self._connection = connection
         self._asked: dict[int, Question] = {}
         """Our pending requests, by stream."""
-        self._coming: dict[int, bytearray] = {}
+        self._inbound: dict[int, bytearray] = {}
         """The receive buffer of each inbound stream."""
 
     def take(self, event: Event) -> list[Answer] | None:
         """Handle a connection event and return the AutoNAT events, or None if it belongs to another protocol."""
         match event:
             case StreamReady(stream, protocol, True) if protocol == self.accepted:
-                self._coming[stream] = bytearray()
+                self._inbound[stream] = bytearray()
                 return []
             case StreamReady(stream) if stream in self._asked:
                 return []
-            case Received(stream, data) if stream in self._asked or stream in self._coming:
+            case Received(stream, data) if stream in self._asked or stream in self._inbound:
                 self._connection.consume(stream, len(data))
                 try:
                     return self._on_data(stream, data)
                 except DecodeError:
                     self._connection.reset(stream)
-                    return self._over(stream)
-            case Ended(stream) | Reset(stream) if stream in self._asked or stream in self._coming:
+                    return self._end_stream(stream)
+            case Ended(stream) | Reset(stream) if stream in self._asked or stream in self._inbound:
                 self._connection.close(stream)
-                return self._over(stream)
+                return self._end_stream(stream)
         return None
 
     @abstractmethod
@@ -122,7 +122,7 @@ class QuestionStreams(ABC, Generic[Question, Answer]):
         """Handle bytes received on one of the streams. Raises DecodeError."""
 
     @abstractmethod
-    def _over(self, stream: int) -> list[Answer]:
+    def _end_stream(self, stream: int) -> list[Answer]:
         """Forget a finished stream, and report its request if that is still unanswered."""
 
 
@@ -143,21 +143,21 @@ class AutonatLink(QuestionStreams[bytearray, Told]):
         self._connection.send(stream, prefixed(encode_answer(status, address)))
         self._connection.close(stream)
 
-    def _over(self, stream: int) -> list[Told]:
-        self._coming.pop(stream, None)
+    def _end_stream(self, stream: int) -> list[Told]:
+        self._inbound.pop(stream, None)
         return [] if self._asked.pop(stream, None) is None else [DialTried(None)]
 
     def _on_data(self, stream: int, data: bytes) -> list[Told]:
         """Buffer bytes until a whole request or response has arrived, and return its event. Raises DecodeError."""
         is_answer = stream in self._asked
-        incoming = self._asked[stream] if is_answer else self._coming[stream]
+        incoming = self._asked[stream] if is_answer else self._inbound[stream]
         incoming += data
         encoded = take_prefixed(incoming, MAX_RELAY_MESSAGE)
         if encoded is None:
             return []
         message = Fields(encoded)
         if not is_answer:
-            del self._coming[stream]
+            del self._inbound[stream]
             addresses = Fields(Fields(message.blob(_DIAL) or b"").blob(_PEER) or b"").blobs(_ADDRESSES)
             return [DialAsked(stream, readable(addresses[:MAX_ADDRESSES]))]
         response = message.blob(_RESPONSE)

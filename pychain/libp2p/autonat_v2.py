@@ -34,7 +34,7 @@ _FIXED64: Final = 1
 class _Question(Struct):
     nonce: bytes
     incoming: bytearray
-    has_paid: bool = False
+    has_sent_data: bool = False
     """Whether we have sent dial data. The server may ask for it only once."""
 
 
@@ -49,7 +49,7 @@ class DialBacks:
         """Start waiting for a dial-back with this nonce."""
         self._awaited[nonce] = False
 
-    def came(self, nonce: bytes) -> None:
+    def on_dial_back(self, nonce: bytes) -> None:
         """Record that a dial-back delivered this nonce. Unknown nonces are ignored."""
         if nonce in self._awaited:
             self._awaited[nonce] = True
@@ -82,47 +82,47 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
     def closed(self) -> None:
         """Drop all pending requests, because the connection has closed."""
         for stream in list(self._asked):
-            self._over(stream)
+            self._end_stream(stream)
 
-    def _over(self, stream: int, reached: bool | None = None) -> list[DialTried]:
-        self._coming.pop(stream, None)
+    def _end_stream(self, stream: int, reached: bool | None = None) -> list[DialTried]:
+        self._inbound.pop(stream, None)
         question = self._asked.pop(stream, None)
         if question is None:
             return []
-        came = self._backs.done(question.nonce)
+        was_delivered = self._backs.done(question.nonce)
         # A server's claim of success counts only if its dial-back really delivered the nonce.
-        return [DialTried(reached if came or not reached else None)]
+        return [DialTried(reached if was_delivered or not reached else None)]
 
     def _on_data(self, stream: int, data: bytes) -> list[DialTried]:
         """Handle bytes of a dial-back, a request for dial data, or a dial response. Raises DecodeError."""
-        incoming = self._coming[stream] if stream in self._coming else self._asked[stream].incoming
+        incoming = self._inbound[stream] if stream in self._inbound else self._asked[stream].incoming
         incoming += data
         encoded = take_prefixed(incoming, MAX_RELAY_MESSAGE)
         if encoded is None:
             return []
         message = Fields(encoded)
-        if stream in self._coming:
-            self._backs.came(message.blob(1) or b"")
+        if stream in self._inbound:
+            self._backs.on_dial_back(message.blob(1) or b"")
             self._connection.send(stream, prefixed(number(1, 0)))
             self._connection.close(stream)
-            return self._over(stream)
+            return self._end_stream(stream)
         wanted = message.blob(_DATA_REQUEST)
         if wanted is not None:
-            self._pay(stream, Fields(wanted).number(2) or 0)
+            self._send_dial_data(stream, Fields(wanted).number(2) or 0)
             return self._on_data(stream, b"") if incoming else []
         response = Fields(message.blob(_RESPONSE) or b"")
         self._connection.close(stream)
         found = response.number(3) if response.number(1) == _OK else None
-        return self._over(stream, {_OK: True, _DIAL_ERROR: False}.get(found or 0))
+        return self._end_stream(stream, {_OK: True, _DIAL_ERROR: False}.get(found or 0))
 
-    def _pay(self, stream: int, count: int) -> None:
+    def _send_dial_data(self, stream: int, count: int) -> None:
         """Send the `count` bytes of dial data that a server requests.
 
         Raises NatError if it asks twice or for too much.
         """
         question = self._asked[stream]
-        if question.has_paid or count > MAX_DIAL_DATA:
+        if question.has_sent_data or count > MAX_DIAL_DATA:
             raise NatError(f"a server wants {count} bytes before it dials")
-        question.has_paid = True
+        question.has_sent_data = True
         for _ in range(0, count, DIAL_DATA_PIECE):
             self._connection.send(stream, prefixed(blob(_DATA, blob(1, bytes(DIAL_DATA_PIECE)))))

@@ -64,10 +64,10 @@ class _Stream(Struct):
     negotiation: Proposer | Responder | None
     """None once both sides agree on the protocol."""
     is_inbound: bool
-    is_applied: bool
+    is_application: bool
     """Whether the stream's events go to the application. Otherwise the connection handles them itself."""
     protocol: str = ""
-    came: bytearray = field(default_factory=bytearray)
+    buffer: bytearray = field(default_factory=bytearray)
     """The buffered bytes of an incomplete identify message or ping."""
     closed: bool = False
     ended: bool = False
@@ -112,9 +112,9 @@ class Connection:
         self._pinging: int | None = None
         self._pings: list[bytes] = []
         """For each unanswered ping, the bytes that are still expected back."""
-        self._heard = True
-        self._asked = False
-        self._next_look_ns: int | None = None
+        self._has_received = True
+        self._awaits_pong = False
+        self._next_check_ns: int | None = None
         self.about = About()
         self.observed: Multiaddr | None = None
         """The peer's address as we see it, which we report to the peer in identify."""
@@ -165,7 +165,7 @@ class Connection:
 
         `StreamReady` or `Reset` follows. With a single protocol, data may be sent without waiting for it.
         """
-        return self._open(protocols, is_applied=True)
+        return self._open(protocols, is_application=True)
 
     def send(self, stream: int, data: bytes) -> None:
         """Send bytes on a stream; ignored if it is gone."""
@@ -219,29 +219,29 @@ class Connection:
 
     def _push(self) -> None:
         if self.is_ready and PUSH in self.about.protocols and (stream := self._open((PUSH,))) is not None:
-            self._tell(stream)
+            self._send_identify(stream)
 
     # --- time
 
     def deadline(self) -> int | None:
         """When `poll` should be called next, monotonic ns."""
-        return self._next_look_ns
+        return self._next_check_ns
 
     def poll(self, now_ns: int) -> bool:
         """Run the keep-alive timer, which pings an idle peer. Returns False if the peer has timed out.
 
         Owners that have their own keep-alive need not call this.
         """
-        if self._next_look_ns is not None and now_ns < self._next_look_ns:
+        if self._next_check_ns is not None and now_ns < self._next_check_ns:
             return True
-        if not self._heard and (self._asked or not self.is_ready):
+        if not self._has_received and (self._awaits_pong or not self.is_ready):
             return False
-        self._asked = not self._heard
-        self._heard = False
+        self._awaits_pong = not self._has_received
+        self._has_received = False
         muxer = self._upgrade.muxer
-        if self._asked and muxer is not None:
+        if self._awaits_pong and muxer is not None:
             muxer.ping(0)
-        self._next_look_ns = now_ns + (limits.KEEP_ALIVE_TIMEOUT_NS if self._asked else limits.KEEP_ALIVE_NS)
+        self._next_check_ns = now_ns + (limits.KEEP_ALIVE_TIMEOUT_NS if self._awaits_pong else limits.KEEP_ALIVE_NS)
         return True
 
     # --- what comes
@@ -251,7 +251,7 @@ class Connection:
 
         Raises DecodeError if the peer violates the protocol. The connection must then be closed.
         """
-        self._heard = True
+        self._has_received = True
         was_ready = self.is_ready
         events: list[Event] = []
         frames = self._upgrade.receive(data)
@@ -268,7 +268,9 @@ class Connection:
 
     def _on_event(self, event: FrameEvent, events: list[Event]) -> None:
         if isinstance(event, Opened):
-            self._streams[event.stream] = _Stream(Responder(self._ours.protocols), is_inbound=True, is_applied=False)
+            self._streams[event.stream] = _Stream(
+                Responder(self._ours.protocols), is_inbound=True, is_application=False
+            )
             return
         if isinstance(event, Pong) or event.stream not in self._streams:
             return
@@ -283,18 +285,18 @@ class Connection:
 
     def _on_data(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
         """Pass a stream's bytes to the negotiation, to identify or ping, or to the application."""
-        came = len(data)
+        received_bytes = len(data)
         try:
             if stream.negotiation is not None:
                 data = self._negotiate(number, stream, stream.negotiation, data, events)
-            if data and not stream.is_applied:
-                self._serve(number, stream, data, events)
+            if data and not stream.is_application:
+                self._on_service_data(number, stream, data, events)
                 data = b""
         except DecodeError:  # only this stream is affected, so the connection stays open
             self._drop(number, stream, events)
             return
         # Bytes that were handled here are consumed now. The application consumes its own, which gives backpressure.
-        self.consume(number, came - len(data))
+        self.consume(number, received_bytes - len(data))
         if data:
             events.append(Received(number, data))
 
@@ -308,16 +310,16 @@ class Connection:
         if side.chosen is not None:
             stream.negotiation, stream.protocol = None, side.chosen
             if side.chosen not in SERVICES:
-                stream.is_applied = True
+                stream.is_application = True
                 events.append(StreamReady(number, side.chosen, stream.is_inbound))
-            elif stream.is_inbound and self._serves_too_many():
+            elif stream.is_inbound and self._has_too_many_service_streams():
                 raise DecodeError("too many streams of identify and ping")
             elif stream.is_inbound and side.chosen == IDENTIFY:
                 self.charge(_IDENTIFY_COST)
-                self._tell(number)
+                self._send_identify(number)
         return rest
 
-    def _serves_too_many(self) -> bool:
+    def _has_too_many_service_streams(self) -> bool:
         """Return True if the peer has more identify and ping streams open than allowed."""
         served = [stream for stream in self._streams.values() if stream.is_inbound and stream.protocol in SERVICES]
         return len(served) > limits.MAX_SERVICE_STREAMS
@@ -328,7 +330,7 @@ class Connection:
         if stream.negotiation is not None:  # the other side gave up
             self._drop(number, stream, events)
             return
-        if stream.is_applied:
+        if stream.is_application:
             events.append(Ended(number))
         else:
             self.close(number)
@@ -337,18 +339,18 @@ class Connection:
 
     def _drop(self, number: int, stream: _Stream, events: list[Event]) -> None:
         """Reset a stream, and report that to the application if it knows the stream."""
-        if stream.is_applied:
+        if stream.is_application:
             events.append(Reset(number))
         self.reset(number)
 
-    def _open(self, protocols: Sequence[str], *, is_applied: bool = False) -> int | None:
+    def _open(self, protocols: Sequence[str], *, is_application: bool = False) -> int | None:
         """Open a stream and start negotiating one of `protocols`. Returns its id, or None if too many are open."""
         muxer = self._upgrade.muxer
         assert muxer is not None, "the connection is not ready"
         number = muxer.open()
         if number is not None:
             proposer = Proposer(protocols)
-            self._streams[number] = _Stream(proposer, is_inbound=False, is_applied=is_applied)
+            self._streams[number] = _Stream(proposer, is_inbound=False, is_application=is_application)
             muxer.send(number, proposer.output())
         return number
 
@@ -360,30 +362,30 @@ class Connection:
 
     # --- identify and ping
 
-    def _tell(self, number: int) -> None:
+    def _send_identify(self, number: int) -> None:
         """Send our identify message on a stream, and close the stream."""
         ours = structs.replace(self._ours, observed=self.observed)
         self.send(number, prefixed(encode_about(ours, self._identity.public_key, self._envelope)))
         self.close(number)
 
-    def _serve(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
+    def _on_service_data(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
         """Handle bytes on an identify or ping stream. Raises DecodeError."""
         if number == self._pinging:
             self._on_pong(data, events)
         elif stream.protocol == PING:
-            stream.came += data
-            whole = len(stream.came) - len(stream.came) % limits.PING_BYTES
+            stream.buffer += data
+            whole = len(stream.buffer) - len(stream.buffer) % limits.PING_BYTES
             self.charge(whole // limits.PING_BYTES)
-            self.send(number, bytes(stream.came[:whole]))
-            del stream.came[:whole]
+            self.send(number, bytes(stream.buffer[:whole]))
+            del stream.buffer[:whole]
         # Identify data is expected on a push stream that the peer opened, or on an identify stream that we opened.
         elif stream.is_inbound == (stream.protocol == PUSH):
-            self._on_message(number, stream, data, events)
+            self._on_identify_data(number, stream, data, events)
 
-    def _on_message(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
+    def _on_identify_data(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
         """Decode the identify messages on a stream. Long information is split into several, which are merged."""
-        stream.came += data
-        while (message := take_prefixed(stream.came, limits.MAX_IDENTIFY)) is not None:
+        stream.buffer += data
+        while (message := take_prefixed(stream.buffer, limits.MAX_IDENTIFY)) is not None:
             self.charge(_IDENTIFY_COST)
             self.close(number)
             assert self.remote is not None

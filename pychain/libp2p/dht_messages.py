@@ -65,7 +65,7 @@ class DhtMessage(Struct, frozen=True):
         encoded = number(_KIND, self.kind) + blob(_KEY, self.key)
         for field, contacts in ((_CLOSER, self.closer), (_PROVIDERS, self.providers)):
             for contact in contacts:
-                part = blob(field, _encoded(contact))
+                part = blob(field, _encode_contact(contact))
                 if len(encoded) + len(part) > MAX_DHT_MESSAGE:
                     return encoded
                 encoded += part
@@ -81,15 +81,15 @@ class DhtMessage(Struct, frozen=True):
         kind, key = fields.number(_KIND) or 0, fields.blob(_KEY) or b""
         if kind not in list(Kind) or len(key) > MAX_DHT_KEY:
             raise DhtError("a message of the DHT has an unknown type, or a long key")
-        return cls(Kind(kind), key, _contacts(fields.blobs(_CLOSER)), _contacts(fields.blobs(_PROVIDERS)))
+        return cls(Kind(kind), key, _decode_contacts(fields.blobs(_CLOSER)), _decode_contacts(fields.blobs(_PROVIDERS)))
 
 
-def _encoded(contact: Contact) -> bytes:
+def _encode_contact(contact: Contact) -> bytes:
     addresses = [blob(_ADDRESS, address.encode()) for address in contact.addresses]
     return blob(_ID, peer_id_bytes(contact.peer)) + b"".join(addresses)
 
 
-def _contacts(encoded: list[bytes]) -> tuple[Contact, ...]:
+def _decode_contacts(encoded: list[bytes]) -> tuple[Contact, ...]:
     """Decode up to `MAX_CONTACTS` contacts, skipping those with an invalid peer id."""
     found = []
     for each in encoded[:MAX_CONTACTS]:

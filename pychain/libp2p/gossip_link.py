@@ -53,7 +53,7 @@ class GossipLink:
                 if self._writing is None and any(name in about.protocols for name in PROTOCOLS):
                     self._writing = self._connection.open(*PROTOCOLS)
                 if self.is_joined and self._connection.remote is not None:
-                    self._router.recorded(self._connection.remote, self._record())
+                    self._router.recorded(self._connection.remote, self._newest_record())
                 return None  # other protocols need this event too
             case StreamReady(stream, protocol, inbound) if protocol in PROTOCOLS:
                 return self._on_stream(stream, protocol, inbound, now_ns)
@@ -71,7 +71,7 @@ class GossipLink:
             case Reset(stream) if stream == self._writing:
                 self._writing = None
                 if self.is_joined and self._links[-1] is self:
-                    self._go_on(now_ns)
+                    self._fail_over(now_ns)
             case _:
                 return None
         return []
@@ -96,11 +96,11 @@ class GossipLink:
             was_last = self._links[-1] is self
             self._links.remove(self)
             if was_last:
-                self._go_on(now_ns)
+                self._fail_over(now_ns)
             elif self._reading is not None:  # js-libp2p replaces its own stream only when we open one
                 self._links[-1]._reopen()
 
-    def _go_on(self, now_ns: int) -> None:
+    def _fail_over(self, now_ns: int) -> None:
         """Reopen our lost stream on the newest connection that allows it, or remove the peer from the router."""
         while self._links and not self._links[-1]._reopen():
             self._links.pop().is_joined = False
@@ -116,16 +116,16 @@ class GossipLink:
             self._connection.reset(self._writing)
         self._writing = stream
         self._reopened += 1
-        self._tell_router()
+        self._register_peer()
         return True
 
-    def _tell_router(self) -> None:
+    def _register_peer(self) -> None:
         assert self._connection.remote is not None
         self._router.connected(
-            self._connection.remote, self._host, self._protocol, outbound=self._outbound, record=self._record()
+            self._connection.remote, self._host, self._protocol, outbound=self._outbound, record=self._newest_record()
         )
 
-    def _record(self) -> bytes:
+    def _newest_record(self) -> bytes:
         """Return the newest signed peer record that the peer has sent on any connection."""
         every = [link._connection.about for link in self._links]
         return max(every, key=lambda about: -1 if about.record is None else about.record.sequence).envelope
@@ -140,7 +140,7 @@ class GossipLink:
         elif not self.is_joined:
             self.is_joined, self._protocol = True, protocol
             self._links.append(self)
-            self._tell_router()
+            self._register_peer()
             if self._reading is not None:  # the peer's stream was ready first, and RPCs may be buffered
                 self._connection.consume(self._reading, len(self._incoming))
                 return self._on_data(self._reading, b"", now_ns)

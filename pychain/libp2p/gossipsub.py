@@ -97,7 +97,7 @@ class _Peer(Struct):
     """The index of the peer's protocol in `PROTOCOLS`."""
     record: bytes
     topics: dict[str, None] = field(default_factory=dict)
-    newly: dict[str, None] = field(default_factory=dict)
+    new_topics: dict[str, None] = field(default_factory=dict)
     """The topics that the peer joined since the last heartbeat, whose latest messages it may have missed."""
     control: Rpc | None = None
     """The control messages to send with the next output."""
@@ -170,9 +170,9 @@ class Gossipsub:
         self.scores.connected(peer, host)
         self.meshes.connected(peer, outbound=outbound)
         for topic in self.meshes.topics():
-            self._control(peer).subscriptions.append((topic, True))
+            self._pending_control(peer).subscriptions.append((topic, True))
             if peer in self.meshes.mesh(topic):
-                self._control(peer).graft.append(topic)
+                self._pending_control(peer).graft.append(topic)
         left = limits.MAX_REPEATED_BYTES
         for identifier in [each for topic in self._peers[peer].topics for each in self._cache.recent(topic)]:
             kept = self._cache.get(identifier)  # the older connection may have lost it
@@ -215,15 +215,15 @@ class Gossipsub:
         """Join a topic's mesh, and announce the subscription to all peers."""
         if self.meshes.join(topic, now_ns):
             for peer in self._peers:
-                self._control(peer).subscriptions.append((topic, True))
-            self._tell_mesh(now_ns)
+                self._pending_control(peer).subscriptions.append((topic, True))
+            self._queue_mesh_changes(now_ns)
 
     def unsubscribe(self, topic: str, now_ns: int) -> None:
         """Leave a topic."""
         self.meshes.leave(topic, now_ns)
-        self._tell_mesh(now_ns)
+        self._queue_mesh_changes(now_ns)
         for peer in self._peers:
-            self._control(peer).subscriptions.append((topic, False))
+            self._pending_control(peer).subscriptions.append((topic, False))
 
     def publish(self, topic: str, data: bytes, now_ns: int) -> int:
         """Publish a message, and return the number of peers it is sent to. A duplicate is not sent and returns 0."""
@@ -306,9 +306,9 @@ class Gossipsub:
             if prune.peers and self.scores.score(sender) >= self.scores.weights.exchange:
                 events.append(PeersOffered(_checked_records(prune)))
         if (rpc.have or rpc.want) and self.scores.score(sender) >= self.scores.weights.gossip:
-            self._on_have(sender, rpc.have, now_ns)
-            self._on_want(sender, rpc.want)
-        self._tell_mesh(now_ns)
+            self._on_ihave(sender, rpc.have, now_ns)
+            self._on_iwant(sender, rpc.want)
+        self._queue_mesh_changes(now_ns)
         return events
 
     def _on_subscription(self, sender: PeerId, topic: str, joins: bool, now_ns: int) -> None:
@@ -323,7 +323,7 @@ class Gossipsub:
             self.meshes.unsubscribed(sender, topic)
         elif topic in topics or has_room or self.meshes.is_joined(topic):
             if topic not in topics:
-                self._peers[sender].newly[topic] = None
+                self._peers[sender].new_topics[topic] = None
             topics[topic] = None
             self.meshes.subscribed(sender, topic, now_ns)
 
@@ -344,7 +344,7 @@ class Gossipsub:
             return None
         is_ours = bool(self._ours) and message.author == self._ours
         # A message dropped for lack of room is not marked as seen, so it can be accepted when it arrives again.
-        if is_ours or self._is_crowded(len(raw)):
+        if is_ours or self._is_queue_full(len(raw)):
             return None
         try:
             check_signature(message, signed=self._identity is not None)
@@ -360,29 +360,31 @@ class Gossipsub:
         if len(raw) >= DONT_WANT_BYTES:
             for name in self.meshes.mesh(message.topic):
                 if name != sender and self._peers[name].version == 0:
-                    self._control(name).dont_want.append(identifier)
+                    self._pending_control(name).dont_want.append(identifier)
         return Arrived(identifier, message.topic, message.data, sender)
 
-    def _is_crowded(self, size: int) -> bool:
+    def _is_queue_full(self, size: int) -> bool:
         """Return True if the validation queue has no room for another message of `size` bytes."""
         return len(self._pending) >= limits.MAX_PENDING or self._pending_bytes + size > limits.MAX_PENDING_BYTES
 
-    def _on_have(self, sender: PeerId, have: list[tuple[str, list[bytes]]], now_ns: int) -> None:
+    def _on_ihave(self, sender: PeerId, have: list[tuple[str, list[bytes]]], now_ns: int) -> None:
         """Handle IHAVE by requesting unseen messages, within the peer's limits for this heartbeat."""
         peer = self._peers[sender]
         peer.announcements += bool(have)
         if peer.announcements > limits.MAX_IHAVE_MESSAGES:
             return
-        told = [each for topic, ids in have if self.meshes.is_joined(topic) for each in ids[: limits.MAX_IHAVE_IDS]]
-        unknown = [each for each in dict.fromkeys(told) if each not in self._seen and each not in self._promises]
+        announced = [
+            each for topic, ids in have if self.meshes.is_joined(topic) for each in ids[: limits.MAX_IHAVE_IDS]
+        ]
+        unknown = [each for each in dict.fromkeys(announced) if each not in self._seen and each not in self._promises]
         wanted = self._random.shuffled(unknown)[: limits.MAX_IHAVE_IDS - peer.asked]
         if wanted:
             peer.asked += len(wanted)
-            self._control(sender).want += wanted
+            self._pending_control(sender).want += wanted
             # Only one random id of the request is tracked. That bounds memory, and the peer cannot tell which it is.
             self._promises[wanted[0]] = (sender, now_ns + PROMISE_NS)
 
-    def _on_want(self, sender: PeerId, want: list[bytes]) -> None:
+    def _on_iwant(self, sender: PeerId, want: list[bytes]) -> None:
         """Handle IWANT by sending the cached messages, each at most `MAX_IWANT_REPEATS` times per peer."""
         peer = self._peers[sender]
         for identifier in want[: limits.MAX_IHAVE_IDS]:
@@ -412,33 +414,33 @@ class Gossipsub:
                 self.scores.penalise(name, BROKEN_PROMISE)
         self.scores.decay(now_ns)
         self.meshes.upkeep(now_ns)
-        self._tell_mesh(now_ns)
+        self._queue_mesh_changes(now_ns)
         for topic in self.meshes.published_topics():
             identifiers = self._cache.recent(topic)
             if identifiers:
-                newly = [name for name, peer in self._peers.items() if topic in peer.newly]
-                for name in dict.fromkeys([*self.meshes.listeners(topic), *newly]):
+                new_topics = [name for name, peer in self._peers.items() if topic in peer.new_topics]
+                for name in dict.fromkeys([*self.meshes.listeners(topic), *new_topics]):
                     some = self._random.shuffled(identifiers)[: limits.MAX_IHAVE_IDS]
-                    self._control(name).have.append((topic, some))
+                    self._pending_control(name).have.append((topic, some))
         self._cache.shift()
         for peer in self._peers.values():
             peer.announcements = peer.asked = 0
-            peer.newly.clear()
+            peer.new_topics.clear()
             peer.dont_want = {each: left - 1 for each, left in peer.dont_want.items() if left > 1}
 
-    def _tell_mesh(self, now_ns: int) -> None:
+    def _queue_mesh_changes(self, now_ns: int) -> None:
         """Queue GRAFT and PRUNE messages for the pending mesh changes."""
         for name, topic, backoff_ns, offers in self.meshes.take_changes():
             if name not in self._peers:
                 continue
             if backoff_ns is None:
-                self._control(name).graft.append(topic)
+                self._pending_control(name).graft.append(topic)
             else:
                 others = self.meshes.others(topic, name) if offers and self.scores.score(name) >= 0 else []
                 peers = tuple([(peer_id_bytes(other), self._peers[other].record) for other in others])
-                self._control(name).prune.append(Prune(topic, backoff_ns // NS, peers))
+                self._pending_control(name).prune.append(Prune(topic, backoff_ns // NS, peers))
 
-    def _control(self, name: PeerId) -> Rpc:
+    def _pending_control(self, name: PeerId) -> Rpc:
         """Return the pending control RPC for a peer, creating it if necessary, and mark the peer as having output."""
         peer = self._peers[name]
         self._waiting[name] = None

@@ -60,7 +60,7 @@ class _Search(Struct):
     found: dict[PeerId, Contact] = field(default_factory=dict)
 
 
-class _Asked(NamedTuple):
+class _PendingRequest(NamedTuple):
     search: int
     receiver: PeerId
     until_ns: int
@@ -98,7 +98,7 @@ class Kademlia:
         self._provided: dict[bytes, int] = {}
         """Our own keys, and when each is announced next."""
         self._searches: dict[int, _Search] = {}
-        self._asked: dict[int, _Asked] = {}
+        self._asked: dict[int, _PendingRequest] = {}
         self._count = 0
         self._output: list[Question] = []
         self._found: list[Found] = []
@@ -148,7 +148,7 @@ class Kademlia:
             raise DhtError("a question has no key")
         closer = [each for each in self.table.closest(place(message.key), BUCKET + 1) if each.peer != sender][:BUCKET]
         if message.kind is Kind.FIND_NODE:
-            wanted = self._known(message.key)
+            wanted = self._local_contact(message.key)
             closer = wanted + [each for each in closer if each not in wanted]
         providers = self.providers(message.key, now_ns) if message.kind is Kind.GET_PROVIDERS else ()
         return DhtMessage(message.kind, message.key, tuple(closer), providers)
@@ -163,7 +163,7 @@ class Kademlia:
         ours = (Contact(self.ours, self.addresses),) if key in self._provided else ()
         return ours + self._providers.get(key, now_ns)
 
-    def _known(self, key: bytes) -> list[Contact]:
+    def _local_contact(self, key: bytes) -> list[Contact]:
         """Return the contact for this binary peer id if it is ours or a connected peer's, otherwise an empty list.
 
         This also finds DHT clients, which are not in the routing table.
@@ -181,14 +181,14 @@ class Kademlia:
         Returns its id for `Found`, or None if too many searches are running.
         """
         key = peer_id_bytes(peer)
-        return self._search(DhtMessage(Kind.FIND_NODE, key), self._known(key), sought=peer)
+        return self._start_search(DhtMessage(Kind.FIND_NODE, key), self._local_contact(key), sought=peer)
 
     def find_providers(self, key: bytes, now_ns: int) -> int | None:
         """Start a search for a key's providers.
 
         Returns its id for `Found`, or None if too many searches are running.
         """
-        return self._search(DhtMessage(Kind.GET_PROVIDERS, key), self.providers(key, now_ns))
+        return self._start_search(DhtMessage(Kind.GET_PROVIDERS, key), self.providers(key, now_ns))
 
     def provide(self, key: bytes) -> None:
         """Announce ourselves as a provider of a key, and republish that until `withdraw` is called."""
@@ -198,7 +198,7 @@ class Kademlia:
         """Stop republishing our provider record for a key. Copies at other peers expire by themselves."""
         self._provided.pop(key, None)
 
-    def _search(
+    def _start_search(
         self,
         question: DhtMessage,
         known: Iterable[Contact] = (),
@@ -216,7 +216,7 @@ class Kademlia:
         target = place(question.key)
         lookup = Lookup(self.ours, target, self.table.closest(target))
         self._searches[self._count] = search = _Search(question, lookup, sought, announces)
-        self._hear(search, known)
+        self._add_results(search, known)
         return self._count
 
     # --- answers
@@ -229,13 +229,13 @@ class Kademlia:
             return
         search.lookup.answered(asked.receiver, answer.closer)
         if search.sought is not None:
-            self._hear(search, [each for each in answer.closer if each.peer == search.sought])
+            self._add_results(search, [each for each in answer.closer if each.peer == search.sought])
             if asked.receiver == search.sought:  # the peer itself answered, so the search is complete
-                self._end(asked.search)
+                self._finish_search(asked.search)
         elif search.question.kind is Kind.GET_PROVIDERS:
-            self._hear(search, answer.providers)
+            self._add_results(search, answer.providers)
             if len(search.found) >= MAX_PROVIDERS:
-                self._end(asked.search)
+                self._finish_search(asked.search)
 
     def failed(self, number: int) -> None:
         """Record that the request with this number failed, and remove its receiver from the routing table."""
@@ -247,14 +247,14 @@ class Kademlia:
         if search is not None:
             search.lookup.failed(asked.receiver)
 
-    def _hear(self, search: _Search, contacts: Iterable[Contact]) -> None:
+    def _add_results(self, search: _Search, contacts: Iterable[Contact]) -> None:
         """Add contacts to a search's results, merging the addresses reported for the same peer."""
         for contact in contacts:
             known = search.found.get(contact.peer, Contact(contact.peer))
             addresses = tuple(dict.fromkeys(known.addresses + contact.addresses))[:MAX_ADDRESSES_OF_CONTACT]
             search.found[contact.peer] = Contact(contact.peer, addresses)
 
-    def _end(self, number: int) -> None:
+    def _finish_search(self, number: int) -> None:
         """Finish a search and queue its result. If it announces a key, send ADD_PROVIDER to the closest peers."""
         search = self._searches.pop(number)
         if search.announces:
@@ -273,10 +273,10 @@ class Kademlia:
         for number, search in list(self._searches.items()):
             while (contact := search.lookup.next()) is not None:
                 self._count += 1
-                self._asked[self._count] = _Asked(number, contact.peer, now_ns + ANSWER_NS)
+                self._asked[self._count] = _PendingRequest(number, contact.peer, now_ns + ANSWER_NS)
                 self._output.append(Question(self._count, contact, search.question))
             if search.lookup.is_over:
-                self._end(number)
+                self._finish_search(number)
         output, self._output = self._output, []
         return output
 
@@ -302,7 +302,7 @@ class Kademlia:
             self._refresh_ns = now_ns + REFRESH_NS
             somewhere = b"".join([self._random.u64().to_bytes(8, "big") for _ in range(4)])
             for key in (peer_id_bytes(self.ours), _SHA256 + somewhere):
-                self._search(DhtMessage(Kind.FIND_NODE, key))
+                self._start_search(DhtMessage(Kind.FIND_NODE, key))
         for key in [key for key, due_ns in self._provided.items() if due_ns <= now_ns]:
-            if self._search(DhtMessage(Kind.FIND_NODE, key), announces=True) is not None:
+            if self._start_search(DhtMessage(Kind.FIND_NODE, key), announces=True) is not None:
                 self._provided[key] = now_ns + PROVIDE_NS

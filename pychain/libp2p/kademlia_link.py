@@ -60,7 +60,7 @@ class KademliaLink:
         match event:
             case Identified(about):
                 assert self._connection.remote is not None
-                contact = Contact(self._connection.remote, self._shared(about.addresses))
+                contact = Contact(self._connection.remote, self._filter_addresses(about.addresses))
                 self._dht.connected(contact, self._network, serves=self._protocol in about.protocols, by=self)
                 return False
             case StreamReady(stream, protocol, True) if protocol == self._protocol:
@@ -73,12 +73,12 @@ class KademliaLink:
                     self._on_data(stream, data, now_ns)
                 except DecodeError:
                     self._connection.reset(stream)
-                    self._over(stream)
+                    self._end_stream(stream)
             case Ended(stream) if stream in self._streams:
                 self._connection.close(stream)
-                self._over(stream)
+                self._end_stream(stream)
             case Reset(stream) if stream in self._streams:
-                self._over(stream)
+                self._end_stream(stream)
             case _:
                 return False
         return True
@@ -90,17 +90,17 @@ class KademliaLink:
             self._dht.failed(question.number)
             return
         self._streams[stream] = question.number, bytearray()
-        self._connection.send(stream, prefixed(self._told(question.message).encode()))
+        self._connection.send(stream, prefixed(self._filter_outgoing(question.message).encode()))
         self._connection.close(stream)
 
     def closed(self) -> None:
         """Fail the pending requests and unregister from the DHT, because the connection has closed."""
         for stream in list(self._streams):
-            self._over(stream)
+            self._end_stream(stream)
         if self._connection.remote is not None:
             self._dht.disconnected(self._connection.remote, by=self)
 
-    def _over(self, stream: int) -> None:
+    def _end_stream(self, stream: int) -> None:
         number, _ = self._streams.pop(stream)
         if number != NO_NUMBER:
             self._dht.failed(number)  # does nothing if the request was answered
@@ -114,12 +114,12 @@ class KademliaLink:
             self._on_answer(stream, number, incoming)
             return
         while (encoded := take_prefixed(incoming, MAX_DHT_MESSAGE)) is not None:
-            message = self._heard(DhtMessage.decode(encoded))
+            message = self._filter_incoming(DhtMessage.decode(encoded))
             if not self._rate.take(1, now_ns):
                 raise DhtError("too many questions came")
             answer = self._dht.answer(self._connection.remote, self._network, message, now_ns)
             if answer is not None:
-                self._connection.send(stream, prefixed(self._told(answer).encode()))
+                self._connection.send(stream, prefixed(self._filter_outgoing(answer).encode()))
 
     def _on_answer(self, stream: int, number: int, incoming: bytearray) -> None:
         """Pass a response to the DHT once it is complete or `max_answer` bytes have arrived. Raises DecodeError."""
@@ -128,29 +128,34 @@ class KademliaLink:
         if len(incoming) < end:
             return
         is_whole = size <= self._max_answer
-        self._dht.answered(number, self._heard(DhtMessage.decode(bytes(incoming[start:end]), is_whole=is_whole)))
+        self._dht.answered(
+            number, self._filter_incoming(DhtMessage.decode(bytes(incoming[start:end]), is_whole=is_whole))
+        )
         del incoming[:end]
         if not is_whole:
             self._connection.reset(stream)
-            self._over(stream)
+            self._end_stream(stream)
 
-    def _told(self, message: DhtMessage) -> DhtMessage:
+    def _filter_outgoing(self, message: DhtMessage) -> DhtMessage:
         """Return a message with only the addresses that are meaningful to both sides, dropping contacts left without
         any.
         """
         return structs.replace(
-            message, closer=self._reachable(message.closer), providers=self._reachable(message.providers)
+            message, closer=self._filter_contacts(message.closer), providers=self._filter_contacts(message.providers)
         )
 
-    _heard = _told
+    _filter_incoming = _filter_outgoing
 
-    def _reachable(self, contacts: Iterable[Contact]) -> tuple[Contact, ...]:
+    def _filter_contacts(self, contacts: Iterable[Contact]) -> tuple[Contact, ...]:
         """Filter each contact's addresses for this peer, add our extra ones, and drop contacts without addresses."""
         shared = [
-            Contact(each.peer, self._shared(each.addresses) + (self._seen() if each.peer == self._dht.ours else ()))
+            Contact(
+                each.peer,
+                self._filter_addresses(each.addresses) + (self._seen() if each.peer == self._dht.ours else ()),
+            )
             for each in contacts
         ]
         return tuple([contact for contact in shared if contact.addresses])
 
-    def _shared(self, addresses: Iterable[Multiaddr]) -> tuple[Multiaddr, ...]:
+    def _filter_addresses(self, addresses: Iterable[Multiaddr]) -> tuple[Multiaddr, ...]:
         return tuple([address for address in addresses if self._concerns(address)])

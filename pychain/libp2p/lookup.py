@@ -14,23 +14,23 @@ from pychain.libp2p.routing_table import BUCKET, place_of
 
 CONCURRENCY: Final = 10
 """Requests in flight (the specification's alpha)."""
-MAX_HEARD: Final = 400
+MAX_CANDIDATES: Final = 400
 """Candidates remembered per lookup, enough for 20 disjoint responses. The farthest are dropped first."""
 MAX_ASKED: Final = 100
 """The most peers that one lookup queries, so that invented closer peers cannot keep it running."""
 
 
 class _State(Enum):
-    HEARD = "heard"
+    NEW = "new"
     ASKED = "asked"
     ANSWERED = "answered"
     FAILED = "failed"
 
 
-class _Heard(Struct):
+class _Candidate(Struct):
     contact: Contact
     distance: int
-    state: _State = _State.HEARD
+    state: _State = _State.NEW
 
 
 class Lookup:
@@ -39,53 +39,53 @@ class Lookup:
     def __init__(self, ours: PeerId, target: int, start: Iterable[Contact]) -> None:
         self._target = target
         self._ours = ours
-        self._heard: dict[PeerId, _Heard] = {}
+        self._candidates: dict[PeerId, _Candidate] = {}
         self._asked = 0
-        self.hear(start)
+        self.add_candidates(start)
 
-    def hear(self, contacts: Iterable[Contact]) -> None:
+    def add_candidates(self, contacts: Iterable[Contact]) -> None:
         """Add peers as candidates. If there are too many, the farthest unqueried ones are dropped."""
         for contact in contacts:
-            if contact.peer != self._ours and contact.peer not in self._heard:
-                self._heard[contact.peer] = _Heard(contact, place_of(contact.peer) ^ self._target)
-        if len(self._heard) > MAX_HEARD:
-            left = [heard for heard in self._heard.values() if heard.state is _State.HEARD]
-            left.sort(key=lambda heard: heard.distance, reverse=True)
-            for heard in left[: len(self._heard) - MAX_HEARD]:
-                del self._heard[heard.contact.peer]
+            if contact.peer != self._ours and contact.peer not in self._candidates:
+                self._candidates[contact.peer] = _Candidate(contact, place_of(contact.peer) ^ self._target)
+        if len(self._candidates) > MAX_CANDIDATES:
+            left = [candidate for candidate in self._candidates.values() if candidate.state is _State.NEW]
+            left.sort(key=lambda candidate: candidate.distance, reverse=True)
+            for candidate in left[: len(self._candidates) - MAX_CANDIDATES]:
+                del self._candidates[candidate.contact.peer]
 
     def next(self) -> Contact | None:
         """Return the closest unqueried peer and mark it as queried, or None if no request should be sent now."""
-        waiting = sum([heard.state is _State.ASKED for heard in self._heard.values()])
+        waiting = sum([candidate.state is _State.ASKED for candidate in self._candidates.values()])
         if waiting >= CONCURRENCY or self._asked >= MAX_ASKED:
             return None
-        for heard in self._nearest():
-            if heard.state is _State.HEARD:
-                heard.state = _State.ASKED
+        for candidate in self._nearest():
+            if candidate.state is _State.NEW:
+                candidate.state = _State.ASKED
                 self._asked += 1
-                return heard.contact
+                return candidate.contact
         return None
 
     def answered(self, peer: PeerId, closer: Iterable[Contact]) -> None:
         """Record a queried peer's response, and add the closer peers in it as candidates."""
-        self._heard[peer].state = _State.ANSWERED
-        self.hear(closer)
+        self._candidates[peer].state = _State.ANSWERED
+        self.add_candidates(closer)
 
     def failed(self, peer: PeerId) -> None:
         """Record that a queried peer was unreachable or timed out."""
-        self._heard[peer].state = _State.FAILED
+        self._candidates[peer].state = _State.FAILED
 
     @property
     def is_over(self) -> bool:
         """Whether the closest peers have all answered, or the search has asked enough."""
-        states = [heard.state for heard in self._nearest()]
-        return _State.ASKED not in states and (_State.HEARD not in states or self._asked >= MAX_ASKED)
+        states = [candidate.state for candidate in self._nearest()]
+        return _State.ASKED not in states and (_State.NEW not in states or self._asked >= MAX_ASKED)
 
     def closest(self) -> list[Contact]:
         """The closest peers that have answered."""
-        return [heard.contact for heard in self._nearest() if heard.state is _State.ANSWERED]
+        return [candidate.contact for candidate in self._nearest() if candidate.state is _State.ANSWERED]
 
-    def _nearest(self) -> list[_Heard]:
+    def _nearest(self) -> list[_Candidate]:
         """The peers closest to the target that have not failed."""
-        alive = [heard for heard in self._heard.values() if heard.state is not _State.FAILED]
-        return sorted(alive, key=lambda heard: heard.distance)[:BUCKET]
+        alive = [candidate for candidate in self._candidates.values() if candidate.state is not _State.FAILED]
+        return sorted(alive, key=lambda candidate: candidate.distance)[:BUCKET]

@@ -25,7 +25,7 @@ SLACK_NS: Final = seconds(2)
 """Extra time that we wait after a backoff, because peers penalise an early graft (two heartbeats, as in go-libp2p)."""
 FANOUT_NS: Final = seconds(60)
 """How long after our last message we keep the fanout peers of a topic that we have not joined."""
-OPPORTUNITY: Final = 60
+OPPORTUNISTIC_GRAFT_BEATS: Final = 60
 """Heartbeats between two rounds of opportunistic grafting."""
 
 
@@ -203,12 +203,12 @@ class Meshes:
             if len(mesh) < self._degrees.low:
                 self._fill(topic, self._degrees.target, now_ns)
             elif len(mesh) > self._degrees.high:
-                self._thin(topic, mesh, now_ns)
+                self._prune_excess(topic, mesh, now_ns)
             if len(mesh) >= self._degrees.low:
                 lacking = self._degrees.outbound - sum([self._outbound[peer] for peer in mesh])
                 self._fill(topic, len(mesh) + lacking, now_ns, only_outbound=True)
-            if self._beats % OPPORTUNITY == 0 and len(mesh) > 1:
-                self._improve(topic, mesh, now_ns)
+            if self._beats % OPPORTUNISTIC_GRAFT_BEATS == 0 and len(mesh) > 1:
+                self._graft_opportunistically(topic, mesh, now_ns)
         for topic, (known, last_ns) in list(self._fanout.items()):
             if now_ns - last_ns > FANOUT_NS:
                 del self._fanout[topic]
@@ -229,7 +229,7 @@ class Meshes:
         is_waiting = now_ns < self._backoffs.get((topic, peer), -SLACK_NS) + SLACK_NS
         return peer not in self._meshes[topic] and not is_waiting and self._scores.score(peer) >= above
 
-    def _thin(self, topic: str, mesh: dict[PeerId, None], now_ns: int) -> None:
+    def _prune_excess(self, topic: str, mesh: dict[PeerId, None], now_ns: int) -> None:
         """Prune a mesh to its target size, keeping the best-scored peers, the outbound quota, and random others."""
         ranked = sorted(self._random.shuffled(list(mesh)), key=self._scores.score, reverse=True)
         best, rest = ranked[: self._degrees.best], self._random.shuffled(ranked[self._degrees.best :])
@@ -241,7 +241,7 @@ class Meshes:
             if peer not in kept:
                 self._prune(topic, peer, now_ns, BACKOFF_NS)
 
-    def _improve(self, topic: str, mesh: dict[PeerId, None], now_ns: int) -> None:
+    def _graft_opportunistically(self, topic: str, mesh: dict[PeerId, None], now_ns: int) -> None:
         """Opportunistic grafting: if the mesh's median score is low, graft up to two peers that score above it."""
         scores = sorted([self._scores.score(peer) for peer in mesh])
         median = scores[len(scores) // 2]

@@ -43,7 +43,7 @@ class _Protocol(NamedTuple):
     show: Callable[[bytes], str] = bytes.decode
 
 
-def _port(text: str) -> bytes:
+def _parse_port(text: str) -> bytes:
     if not (text.isascii() and text.isdecimal() and len(text) <= 5 and int(text) < 1 << 16):
         raise ValueError(text)
     return int(text).to_bytes(_PORT_BYTES, "big")
@@ -53,7 +53,7 @@ def _show_port(value: bytes) -> str:
     return str(int.from_bytes(value, "big"))
 
 
-def _name(text: str) -> bytes:
+def _parse_name(text: str) -> bytes:
     if not text or "/" in text:
         raise ValueError(text)
     return text.encode()
@@ -66,16 +66,16 @@ def _show_name(value: bytes) -> str:
     return text
 
 
-def _onion(text: str) -> bytes:
+def _parse_onion(text: str) -> bytes:
     host, _, port = text.partition(":")
-    return b32decode(host.upper()) + _port(port)
+    return b32decode(host.upper()) + _parse_port(port)
 
 
 def _show_onion(value: bytes) -> str:
     return f"{b32encode(value[:_ONION_BYTES]).decode().lower()}:{_show_port(value[_ONION_BYTES:])}"
 
 
-def _hash(text: str) -> bytes:
+def _parse_hash(text: str) -> bytes:
     """Parse a certificate hash in multibase base64url. Raises ValueError."""
     if not text.startswith("u"):  # multibase's letter for base64url
         raise ValueError(text)
@@ -88,27 +88,27 @@ def _show_hash(value: bytes) -> str:
 
 _PROTOCOLS: Final = (
     _Protocol(4, "ip4", 4, lambda text: IPv4Address(text).packed, lambda value: str(IPv4Address(value))),
-    _Protocol(6, "tcp", _PORT_BYTES, _port, _show_port),
+    _Protocol(6, "tcp", _PORT_BYTES, _parse_port, _show_port),
     _Protocol(41, "ip6", 16, lambda text: IPv6Address(text).packed, lambda value: str(IPv6Address(value))),
-    _Protocol(42, "ip6zone", _VARIABLE, _name, _show_name),
-    _Protocol(53, "dns", _VARIABLE, _name, _show_name),
-    _Protocol(54, "dns4", _VARIABLE, _name, _show_name),
-    _Protocol(55, "dns6", _VARIABLE, _name, _show_name),
-    _Protocol(56, "dnsaddr", _VARIABLE, _name, _show_name),
-    _Protocol(273, "udp", _PORT_BYTES, _port, _show_port),
+    _Protocol(42, "ip6zone", _VARIABLE, _parse_name, _show_name),
+    _Protocol(53, "dns", _VARIABLE, _parse_name, _show_name),
+    _Protocol(54, "dns4", _VARIABLE, _parse_name, _show_name),
+    _Protocol(55, "dns6", _VARIABLE, _parse_name, _show_name),
+    _Protocol(56, "dnsaddr", _VARIABLE, _parse_name, _show_name),
+    _Protocol(273, "udp", _PORT_BYTES, _parse_port, _show_port),
     _Protocol(280, "webrtc-direct"),
     _Protocol(281, "webrtc"),
     _Protocol(290, "p2p-circuit"),
     _Protocol(421, "p2p", _VARIABLE, lambda text: peer_id_bytes(read_peer_id(text)), peer_id_from_bytes),
     _Protocol(443, "https"),
-    _Protocol(445, "onion3", _ONION_BYTES + _PORT_BYTES, _onion, _show_onion),
+    _Protocol(445, "onion3", _ONION_BYTES + _PORT_BYTES, _parse_onion, _show_onion),
     _Protocol(448, "tls"),
-    _Protocol(449, "sni", _VARIABLE, _name, _show_name),
+    _Protocol(449, "sni", _VARIABLE, _parse_name, _show_name),
     _Protocol(454, "noise"),
     _Protocol(460, "quic"),
     _Protocol(461, "quic-v1"),
     _Protocol(465, "webtransport"),
-    _Protocol(466, "certhash", _VARIABLE, _hash, _show_hash),
+    _Protocol(466, "certhash", _VARIABLE, _parse_hash, _show_hash),
     _Protocol(477, "ws"),
     _Protocol(478, "wss"),
     _Protocol(480, "http"),
@@ -137,7 +137,7 @@ class Multiaddr(Struct, frozen=True):
             protocol = _BY_NAME.get(word)
             if protocol is None:
                 raise MultiaddrError(f"{text[:80]!r} is not a multiaddr: {word[:40]!r} is not a known protocol")
-            value = _read(protocol, next(left, "")) if protocol.size else b""
+            value = _encode_value(protocol, next(left, "")) if protocol.size else b""
             parts.append((protocol.name, protocol.show(value) if protocol.size else ""))
         return cls(tuple(parts))
 
@@ -146,14 +146,14 @@ class Multiaddr(Struct, frozen=True):
         """Decode the binary form. Raises MultiaddrError, also for an unknown protocol, whose length cannot be known."""
         if not 0 < len(data) <= MAX_BYTES:
             raise MultiaddrError("an address is empty or too long")
-        return cls(tuple(_parts(data)))
+        return cls(tuple(_decode_parts(data)))
 
     def encode(self) -> bytes:
         """The binary form."""
         encoded = b""
         for name, text in self.parts:
             protocol = _BY_NAME[name]
-            value = _read(protocol, text) if protocol.size else b""
+            value = _encode_value(protocol, text) if protocol.size else b""
             encoded += varint(protocol.code) + (varint(len(value)) if protocol.size == _VARIABLE else b"") + value
         return encoded
 
@@ -171,7 +171,7 @@ class Multiaddr(Struct, frozen=True):
         return "".join([f"/{name}/{value}" if value else f"/{name}" for name, value in self.parts])
 
 
-def _read(protocol: _Protocol, text: str) -> bytes:
+def _encode_value(protocol: _Protocol, text: str) -> bytes:
     """Convert one protocol's value from text to bytes. Raises MultiaddrError if it is invalid."""
     try:
         value = protocol.read(text)
@@ -182,19 +182,19 @@ def _read(protocol: _Protocol, text: str) -> bytes:
     return value
 
 
-def _parts(data: bytes) -> Iterator[tuple[str, str]]:
+def _decode_parts(data: bytes) -> Iterator[tuple[str, str]]:
     """Yield the (protocol name, value as text) pairs of a binary multiaddr. Raises MultiaddrError."""
     position = 0
     for _ in range(MAX_PARTS):
         if position == len(data):
             return
-        code, position = _number(data, position)
+        code, position = _read_varint(data, position)
         protocol = _BY_CODE.get(code)
         if protocol is None:
             raise MultiaddrError(f"protocol {code} of an address is unknown")
         size = protocol.size
         if size == _VARIABLE:
-            size, position = _number(data, position)
+            size, position = _read_varint(data, position)
         value = data[position : position + size]
         if len(value) < size:
             raise MultiaddrError("an address is cut off")
@@ -206,7 +206,7 @@ def _parts(data: bytes) -> Iterator[tuple[str, str]]:
     raise MultiaddrError(f"an address has over {MAX_PARTS} parts")
 
 
-def _number(data: bytes, position: int) -> tuple[int, int]:
+def _read_varint(data: bytes, position: int) -> tuple[int, int]:
     """Return the varint at `position` and its end offset. Raises MultiaddrError if it is malformed or truncated."""
     try:
         found = read_varint(data, position)

@@ -31,7 +31,7 @@ def encoded(name: str) -> bytes:
     return varint(len(line)) + line
 
 
-class _Lines:
+class _MessageReader:
     """Reassembles multistream-select messages from a byte stream."""
 
     def __init__(self) -> None:
@@ -75,7 +75,7 @@ class Proposer:
         """`protocols`: at least one, the preferred one first."""
         self._left = list(reversed(protocols))
         self._proposed = self._left.pop()
-        self._lines = _Lines()
+        self._messages = _MessageReader()
         self._greeted = False
         self._output = encoded(HEADER) + encoded(self._proposed)
         self.chosen: str | None = None
@@ -90,14 +90,14 @@ class Proposer:
 
         Raises NegotiationError if the peer violates the protocol or rejects every proposal.
         """
-        for line in self._lines.feed(data):
+        for line in self._messages.feed(data):
             if not self._greeted:
                 if line != HEADER:
                     raise NegotiationError("the other side does not speak multistream-select 1.0")
                 self._greeted = True
             elif line == self._proposed:
                 self.chosen = line
-                return self._lines.rest()
+                return self._messages.rest()
             elif line != _REFUSED:
                 raise NegotiationError("the other side agreed to something that was not proposed")
             elif not self._left:
@@ -113,7 +113,7 @@ class Responder:
 
     def __init__(self, protocols: Container[str]) -> None:
         self._protocols = protocols
-        self._lines = _Lines()
+        self._messages = _MessageReader()
         self._greeted = False
         self._refused = 0
         self._output = b""
@@ -129,7 +129,7 @@ class Responder:
 
         Raises NegotiationError if the peer violates the protocol or makes too many proposals.
         """
-        for line in self._lines.feed(data):
+        for line in self._messages.feed(data):
             if not self._greeted:
                 if line != HEADER:
                     raise NegotiationError("the other side does not speak multistream-select 1.0")
@@ -138,7 +138,7 @@ class Responder:
             elif line in self._protocols:
                 self.chosen = line
                 self._output += encoded(line)
-                return self._lines.rest()
+                return self._messages.rest()
             else:
                 self._refused += 1
                 if self._refused > MAX_PROPOSALS:

@@ -94,7 +94,7 @@ class Rpc(Struct):
     prune: list[Prune] = field(default_factory=list)
 
     def encode(self) -> bytes:
-        return _joined(self._parts())
+        return _encode_parts(self._parts())
 
     def encode_split(self, most: int) -> list[bytes]:
         """Encode this RPC as one or more RPCs of at most `most` bytes each. A single larger part is not split."""
@@ -107,7 +107,7 @@ class Rpc(Struct):
                 left = most
             left -= size
             rpcs[-1].append(part)
-        return [_joined(parts) for parts in rpcs]
+        return [_encode_parts(parts) for parts in rpcs]
 
     def _parts(self) -> Iterator[tuple[int, bytes]]:
         """Yield (RPC field number, encoded value) for each part that can be sent in an RPC of its own."""
@@ -116,18 +116,18 @@ class Rpc(Struct):
         for message in self.messages:
             yield _PUBLISH, message
         for topic, ids in self.have:
-            for some in _shares(ids):
-                yield _CONTROL, blob(_IHAVE, blob(1, topic.encode()) + _ids(2, some))
+            for some in _chunk_ids(ids):
+                yield _CONTROL, blob(_IHAVE, blob(1, topic.encode()) + _encode_ids(2, some))
         for name, ids in ((_IWANT, self.want), (_IDONTWANT, self.dont_want)):
-            for some in _shares(ids):
-                yield _CONTROL, blob(name, _ids(1, some))
+            for some in _chunk_ids(ids):
+                yield _CONTROL, blob(name, _encode_ids(1, some))
         for topic in self.graft:
             yield _CONTROL, blob(_GRAFT, blob(1, topic.encode()))
         for prune in self.prune:
-            yield _CONTROL, blob(_PRUNE, _encoded_prune(prune))
+            yield _CONTROL, blob(_PRUNE, _encode_prune(prune))
 
 
-def _joined(parts: Iterable[tuple[int, bytes]]) -> bytes:
+def _encode_parts(parts: Iterable[tuple[int, bytes]]) -> bytes:
     """Encode parts as one RPC, merging all control parts into one field."""
     parts = list(parts)
     control = b"".join([part for name, part in parts if name == _CONTROL])
@@ -135,7 +135,7 @@ def _joined(parts: Iterable[tuple[int, bytes]]) -> bytes:
     return b"".join(others) + (blob(_CONTROL, control) if control else b"")
 
 
-def _shares(ids: list[bytes]) -> Iterator[list[bytes]]:
+def _chunk_ids(ids: list[bytes]) -> Iterator[list[bytes]]:
     """Split message ids into chunks of at most `_IDS_OF_PART`."""
     for start in range(0, len(ids), _IDS_OF_PART):
         yield ids[start : start + _IDS_OF_PART]
@@ -161,7 +161,7 @@ def decode_rpc(data: bytes) -> Rpc:
         with suppress(DecodeError):
             if name == _SUBSCRIPTION:
                 options = Fields(value, MAX_SMALL_FIELDS)
-                rpc.subscriptions.append((_topic(options.blob(2)), bool(options.number(1))))
+                rpc.subscriptions.append((_decode_topic(options.blob(2)), bool(options.number(1))))
             elif name == _CONTROL:
                 for kind, part in fields(value, MAX_CONTROL_FIELDS):
                     if isinstance(part, bytes):
@@ -178,17 +178,17 @@ def _read_control(rpc: Rpc, kind: int, data: bytes) -> None:
         part = Fields(data, MAX_CONTROL_FIELDS)
         match kind:
             case 1:
-                rpc.have.append((_topic(part.blob(1)), _ids_of(part.blobs(2))))
+                rpc.have.append((_decode_topic(part.blob(1)), _valid_ids(part.blobs(2))))
             case 2:
-                rpc.want += _ids_of(part.blobs(1))
+                rpc.want += _valid_ids(part.blobs(1))
             case 3:
-                rpc.graft.append(_topic(part.blob(1)))
+                rpc.graft.append(_decode_topic(part.blob(1)))
             case 4:
                 peers = [Fields(peer, MAX_SMALL_FIELDS) for peer in part.blobs(2)]
                 offered = tuple([(peer.blob(1) or b"", peer.blob(2) or b"") for peer in peers])
-                rpc.prune.append(Prune(_topic(part.blob(1)), part.number(3) or 0, offered))
+                rpc.prune.append(Prune(_decode_topic(part.blob(1)), part.number(3) or 0, offered))
             case 5:
-                rpc.dont_want += _ids_of(part.blobs(1))
+                rpc.dont_want += _valid_ids(part.blobs(1))
 
 
 def decode_message(raw: bytes) -> Message:
@@ -202,7 +202,7 @@ def decode_message(raw: bytes) -> Message:
             is_common = False
     get = found.get
     return Message(
-        _topic(get(_TOPIC)),
+        _decode_topic(get(_TOPIC)),
         get(_DATA, b""),
         raw,
         get(_FROM, b""),
@@ -249,21 +249,21 @@ def check_signature(message: Message, *, signed: bool) -> None:
         raise PubsubError("the signature of a message is wrong")
 
 
-def _encoded_prune(prune: Prune) -> bytes:
+def _encode_prune(prune: Prune) -> bytes:
     peers = [blob(2, blob(1, peer) + (blob(2, record) if record else b"")) for peer, record in prune.peers]
     return blob(1, prune.topic.encode()) + b"".join(peers) + number(3, prune.backoff_s)
 
 
-def _ids(name: int, ids: Iterable[bytes]) -> bytes:
+def _encode_ids(name: int, ids: Iterable[bytes]) -> bytes:
     return b"".join([blob(name, each) for each in ids])
 
 
-def _ids_of(ids: list[bytes]) -> list[bytes]:
+def _valid_ids(ids: list[bytes]) -> list[bytes]:
     """Return the message ids that are within `MAX_MESSAGE_ID`. Longer ones would only waste memory."""
     return [each for each in ids if len(each) <= MAX_MESSAGE_ID]
 
 
-def _topic(value: bytes | None) -> str:
+def _decode_topic(value: bytes | None) -> str:
     if not value:
         raise PubsubError("a topic is missing")
     return value.decode(errors="replace")

@@ -49,7 +49,7 @@ class PeerRecord(Struct, frozen=True):
 
 def sealed(identity: Identity, domain: bytes, payload_type: bytes, payload: bytes) -> bytes:
     """Wrap a payload in a libp2p signed envelope, signed by `identity`."""
-    signature = identity.sign(_signed(domain, payload_type, payload))
+    signature = identity.sign(_signing_message(domain, payload_type, payload))
     key = identity.public_key.encode()
     return blob(_KEY, key) + blob(_TYPE, payload_type) + blob(_PAYLOAD, payload) + blob(_SIGNATURE, signature)
 
@@ -80,7 +80,7 @@ def open_record(envelope: bytes) -> PeerRecord:
     payload_type = outer.blob(_TYPE) or b""
     if payload_type not in _DOMAINS:
         raise NoRecordError("an envelope holds no peer record")
-    if not key.verifies(_signed(_DOMAINS[payload_type], payload_type, payload), outer.blob(_SIGNATURE) or b""):
+    if not key.verifies(_signing_message(_DOMAINS[payload_type], payload_type, payload), outer.blob(_SIGNATURE) or b""):
         raise RecordError("the signature of a peer record is wrong")
     if key.peer_id != peer:
         raise RecordError("a peer record is signed by another peer")
@@ -98,6 +98,6 @@ def readable(addresses: Iterable[bytes]) -> tuple[Multiaddr, ...]:
     return tuple(found)
 
 
-def _signed(domain: bytes, payload_type: bytes, payload: bytes) -> bytes:
+def _signing_message(domain: bytes, payload_type: bytes, payload: bytes) -> bytes:
     """Return the bytes that an envelope's signature covers: the three parts, each prefixed with its length."""
     return b"".join([varint(len(part)) + part for part in (domain, payload_type, payload)])

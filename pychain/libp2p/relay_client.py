@@ -92,7 +92,7 @@ class RelayClient:
         self._has_room = has_room
         self._requests: dict[int, tuple[PeerId | None, bytearray]] = {}
         """For each of our requests, by stream, the target (None for a reservation) and the receive buffer."""
-        self._callers: dict[int, bytearray] = {}
+        self._stop_streams: dict[int, bytearray] = {}
         """The receive buffer of each `stop` stream that the relay has opened."""
         self.circuits: dict[int, Circuit] = {}
         """The open relayed connections, by stream."""
@@ -100,11 +100,11 @@ class RelayClient:
 
     def reserve(self) -> None:
         """Ask for a reservation, or to renew it; `Reserved` or `Refused` follows."""
-        self._ask(None, HopMessage(HopKind.RESERVE))
+        self._send_request(None, HopMessage(HopKind.RESERVE))
 
     def connect(self, target: PeerId) -> None:
         """Connect to a peer that has a reservation; `Relayed` or `Refused` follows."""
-        self._ask(target, HopMessage(HopKind.CONNECT, peer=target))
+        self._send_request(target, HopMessage(HopKind.CONNECT, peer=target))
 
     def part(self, circuit: Circuit) -> None:
         """Close a relayed connection gracefully."""
@@ -125,34 +125,34 @@ class RelayClient:
         """
         match event:
             case StreamReady(stream, protocol, True) if protocol == STOP:
-                self._callers[stream] = bytearray()
+                self._stop_streams[stream] = bytearray()
                 return []
             case StreamReady(stream) if stream in self._requests:
                 return []
-            case Received(stream, data) if self._knows(stream):
+            case Received(stream, data) if self._owns_stream(stream):
                 self._connection.consume(stream, len(data))
                 try:
                     return self._on_data(stream, data)
                 except DecodeError as error:
                     self._connection.reset(stream)
-                    return self._over(stream, str(error))
-            case Ended(stream) | Reset(stream) if self._knows(stream):
+                    return self._end_stream(stream, str(error))
+            case Ended(stream) | Reset(stream) if self._owns_stream(stream):
                 self._connection.close(stream)
-                return self._over(stream, _NO_ANSWER)
+                return self._end_stream(stream, _NO_ANSWER)
         return None
 
-    def _knows(self, stream: int) -> bool:
-        return stream in self.circuits or stream in self._requests or stream in self._callers
+    def _owns_stream(self, stream: int) -> bool:
+        return stream in self.circuits or stream in self._requests or stream in self._stop_streams
 
-    def _ask(self, target: PeerId | None, message: HopMessage) -> None:
+    def _send_request(self, target: PeerId | None, message: HopMessage) -> None:
         stream = self._connection.open(HOP)
         if stream is not None:  # with too many open streams, the request is dropped
             self._requests[stream] = target, bytearray()
             self._connection.send(stream, prefixed(message.encode()))
 
-    def _over(self, stream: int, reason: str) -> list[Told]:
+    def _end_stream(self, stream: int, reason: str) -> list[Told]:
         """Forget a finished stream, and report its circuit as ended or its request as refused."""
-        self._callers.pop(stream, None)
+        self._stop_streams.pop(stream, None)
         circuit = self.circuits.pop(stream, None)
         if circuit is not None:
             return [Parted(circuit)]
@@ -164,17 +164,17 @@ class RelayClient:
         Raises DecodeError to reset the stream.
         """
         if stream in self.circuits:
-            return self._carry(self.circuits[stream], data)
-        incoming = self._callers[stream] if stream in self._callers else self._requests[stream][1]
+            return self._feed_circuit(self.circuits[stream], data)
+        incoming = self._stop_streams[stream] if stream in self._stop_streams else self._requests[stream][1]
         incoming += data
         encoded = take_prefixed(incoming, MAX_RELAY_MESSAGE)
         if encoded is None:
             return []
-        if stream in self._callers:
-            return self._on_caller(stream, StopMessage.decode(encoded), bytes(incoming))
-        return self._on_answer(stream, HopMessage.decode(encoded), bytes(incoming))
+        if stream in self._stop_streams:
+            return self._on_stop_request(stream, StopMessage.decode(encoded), bytes(incoming))
+        return self._on_hop_response(stream, HopMessage.decode(encoded), bytes(incoming))
 
-    def _on_answer(self, stream: int, answer: HopMessage, rest: bytes) -> list[Told]:
+    def _on_hop_response(self, stream: int, answer: HopMessage, rest: bytes) -> list[Told]:
         """Handle the relay's response to our RESERVE or CONNECT. Raises RelayError if the relay refused.
 
         rest: bytes after the response, which already belong to the relayed connection.
@@ -184,33 +184,33 @@ class RelayClient:
             raise RelayError(f"the relay refused: {status.name.lower().replace('_', ' ')}")
         target, _ = self._requests.pop(stream)
         if target is not None:
-            return self._begin(Circuit(stream, target, self._make(True), inbound=False), rest)
+            return self._open_circuit(Circuit(stream, target, self._make(True), inbound=False), rest)
         self._connection.close(stream)
         if answer.reservation is None:
             return [Refused(None, "the relay did not say until when")]
         self.has_reserved = True
         return [Reserved(answer.reservation)]
 
-    def _on_caller(self, stream: int, message: StopMessage, rest: bytes) -> list[Told]:
+    def _on_stop_request(self, stream: int, message: StopMessage, rest: bytes) -> list[Told]:
         """Accept or refuse an inbound connection that the relay offers. Accepting needs a reservation and room."""
         if message.kind is not StopKind.CONNECT or message.peer is None:
             raise RelayError("a relay did not say who wants to connect")
-        del self._callers[stream]
+        del self._stop_streams[stream]
         if not (self.has_reserved and self._has_room()):
             status = Status.RESOURCE_LIMIT_EXCEEDED if self.has_reserved else Status.PERMISSION_DENIED
             self._connection.send(stream, prefixed(StopMessage(StopKind.STATUS, status).encode()))
             self._connection.close(stream)
             return []
         self._connection.send(stream, prefixed(StopMessage(StopKind.STATUS, Status.OK).encode()))
-        return self._begin(Circuit(stream, message.peer, self._make(False), inbound=True), rest)
+        return self._open_circuit(Circuit(stream, message.peer, self._make(False), inbound=True), rest)
 
-    def _begin(self, circuit: Circuit, rest: bytes) -> list[Told]:
+    def _open_circuit(self, circuit: Circuit, rest: bytes) -> list[Told]:
         """Register a new circuit, send its first bytes, and process the bytes that have already arrived for it."""
         self.circuits[circuit.stream] = circuit
         self.flush()
-        return self._carry(circuit, rest) if rest else []
+        return self._feed_circuit(circuit, rest) if rest else []
 
-    def _carry(self, circuit: Circuit, data: bytes) -> list[Told]:
+    def _feed_circuit(self, circuit: Circuit, data: bytes) -> list[Told]:
         """Feed bytes to a relayed connection. Raises DecodeError if they are invalid or the wrong peer answers."""
         events = circuit.connection.receive(data)
         remote = circuit.connection.remote

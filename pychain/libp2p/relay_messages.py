@@ -91,7 +91,7 @@ class HopMessage(Struct, frozen=True):
     def encode(self) -> bytes:
         parts = [number(1, self.kind)]
         if self.peer is not None:
-            parts.append(_encoded_peer(2, self.peer))
+            parts.append(_encode_peer(2, self.peer))
         if self.reservation is not None:
             parts.append(blob(3, self.reservation.encode()))
         if self.limit is not None:
@@ -110,8 +110,8 @@ class HopMessage(Struct, frozen=True):
             inner = Fields(encoded)
             addresses = readable(inner.blobs(_ADDRESSES)[:MAX_ADDRESSES])
             reservation = Reservation(inner.number(_EXPIRES) or 0, addresses, inner.blob(_VOUCHER) or b"")
-        kind, status = _known(HopKind, fields.number(1)), _status(fields.number(5))
-        return cls(kind, status, _peer(fields.blob(2)), reservation, _limit(fields.blob(4)))
+        kind, status = _decode_kind(HopKind, fields.number(1)), _decode_status(fields.number(5))
+        return cls(kind, status, _decode_peer(fields.blob(2)), reservation, _decode_limit(fields.blob(4)))
 
 
 class StopKind(IntEnum):
@@ -130,7 +130,7 @@ class StopMessage(Struct, frozen=True):
     def encode(self) -> bytes:
         parts = [number(1, self.kind)]
         if self.peer is not None:
-            parts.append(_encoded_peer(2, self.peer))
+            parts.append(_encode_peer(2, self.peer))
         if self.limit is not None:
             parts.append(blob(3, self.limit.encode()))
         if self.status is not None:
@@ -141,8 +141,8 @@ class StopMessage(Struct, frozen=True):
     def decode(cls, message: bytes) -> StopMessage:
         """Decode a `stop` message. Raises DecodeError if it is malformed."""
         fields = Fields(message)
-        kind, status = _known(StopKind, fields.number(1)), _status(fields.number(4))
-        return cls(kind, status, _peer(fields.blob(2)), _limit(fields.blob(3)))
+        kind, status = _decode_kind(StopKind, fields.number(1)), _decode_status(fields.number(4))
+        return cls(kind, status, _decode_peer(fields.blob(2)), _decode_limit(fields.blob(3)))
 
 
 def voucher(identity: Identity, peer: PeerId, expires_s: int) -> bytes:
@@ -151,22 +151,22 @@ def voucher(identity: Identity, peer: PeerId, expires_s: int) -> bytes:
     return sealed(identity, _VOUCHER_DOMAIN, _VOUCHER_TYPE, payload)
 
 
-def _encoded_peer(field: int, peer: PeerId) -> bytes:
+def _encode_peer(field: int, peer: PeerId) -> bytes:
     return blob(field, blob(_ID, peer_id_bytes(peer)))
 
 
-def _peer(message: bytes | None) -> PeerId | None:
+def _decode_peer(message: bytes | None) -> PeerId | None:
     return None if message is None else peer_id_from_bytes(Fields(message).blob(_ID) or b"")
 
 
-def _limit(message: bytes | None) -> Limit | None:
+def _decode_limit(message: bytes | None) -> Limit | None:
     if message is None:
         return None
     fields = Fields(message)
     return Limit(fields.number(_DURATION) or 0, fields.number(_DATA) or 0)
 
 
-def _known(kinds: type[K], value: int | None) -> K:
+def _decode_kind(kinds: type[K], value: int | None) -> K:
     """Convert a message's type field to a member of `kinds`. Raises RelayError if it is unknown."""
     try:
         return kinds(value or 0)
@@ -174,7 +174,7 @@ def _known(kinds: type[K], value: int | None) -> K:
         raise RelayError(f"{value} is not a known message type") from None
 
 
-def _status(value: int | None) -> Status | None:
+def _decode_status(value: int | None) -> Status | None:
     """Convert a status field to a `Status`. Unknown codes count as CONNECTION_FAILED."""
     if value is None:
         return None

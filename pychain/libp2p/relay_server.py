@@ -50,7 +50,7 @@ class _End(Struct, eq=False):
     connection: Connection
     stream: int
     incoming: bytearray
-    carried: int = 0
+    relayed_bytes: int = 0
     """Bytes relayed from this end so far."""
     ended: bool = False
 
@@ -149,7 +149,7 @@ class RelayServer:
                 return True
             case Ended(stream) | Reset(stream) if client is not None:
                 if (connection, stream) in client.ends:
-                    self._cut(client.ends[connection, stream][0])
+                    self._end_circuit(client.ends[connection, stream][0])
                     return True
                 if (
                     client.requests.pop((connection, stream), None) is not None
@@ -165,9 +165,9 @@ class RelayServer:
             return
         for circuit, end in list(client.ends.values()):
             if end.connection is connection and (connection, end.stream) in client.ends:
-                self._cut(circuit)
+                self._end_circuit(circuit)
         client.connections.remove(connection)
-        client.requests = {each: came for each, came in client.requests.items() if each[0] is not connection}
+        client.requests = {key: request for key, request in client.requests.items() if key[0] is not connection}
         if not client.connections:
             del self._clients[connection.remote]
 
@@ -179,7 +179,7 @@ class RelayServer:
     def poll(self, now_ns: int) -> None:
         """End the circuits whose time is over."""
         for circuit in [each for each in self._circuits.values() if each.until_ns <= now_ns]:
-            self._cut(circuit)
+            self._end_circuit(circuit)
 
     # --- requests
 
@@ -259,18 +259,18 @@ class RelayServer:
         if circuit.phase is _Phase.ASKED:
             end.incoming += data
             if len(end.incoming) > limits.MAX_RELAY_MESSAGE:
-                self._cut(circuit)
+                self._end_circuit(circuit)
             elif end is circuit.target:
-                self._on_decision(circuit)
+                self._on_stop_response(circuit)
             return
-        end.carried += len(data)
-        if end.carried > limits.CIRCUIT_BYTES:
-            self._cut(circuit)
+        end.relayed_bytes += len(data)
+        if end.relayed_bytes > limits.CIRCUIT_BYTES:
+            self._end_circuit(circuit)
             return
         other.connection.send(other.stream, data)
         self._touched[other.peer] = None
 
-    def _on_decision(self, circuit: _Circuit) -> None:
+    def _on_stop_response(self, circuit: _Circuit) -> None:
         """Handle the target's response to our `stop` request: open the circuit if it accepts, otherwise end it."""
         caller, target = circuit.caller, circuit.target
         try:
@@ -281,7 +281,7 @@ class RelayServer:
             if message.kind is not StopKind.STATUS or message.status is not Status.OK:
                 raise RelayError("the peer does not want to be reached")
         except DecodeError:
-            self._cut(circuit)
+            self._end_circuit(circuit)
             return
         circuit.phase = _Phase.OPEN
         accepted = HopMessage(HopKind.STATUS, Status.OK, limit=LIMIT)
@@ -297,12 +297,12 @@ class RelayServer:
         other = circuit.other(end)
         end.ended = True
         if circuit.phase is _Phase.ASKED or other.ended:
-            self._cut(circuit)
+            self._end_circuit(circuit)
             return
         other.connection.close(other.stream)
         self._touched[other.peer] = None
 
-    def _cut(self, circuit: _Circuit) -> None:
+    def _end_circuit(self, circuit: _Circuit) -> None:
         """End a circuit on both sides."""
         for number, each in self._circuits.items():
             if each is circuit:

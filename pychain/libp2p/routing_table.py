@@ -33,7 +33,7 @@ def place_of(peer: PeerId) -> int:
     return place(peer_id_bytes(peer))
 
 
-class _Known(Struct):
+class _Entry(Struct):
     contact: Contact
     network: str
     place: int
@@ -44,7 +44,7 @@ class RoutingTable:
 
     def __init__(self, ours: PeerId) -> None:
         self._ours = place_of(ours)
-        self._buckets: dict[int, dict[PeerId, _Known]] = {}
+        self._buckets: dict[int, dict[PeerId, _Entry]] = {}
 
     def __len__(self) -> int:
         return sum(map(len, self._buckets.values()))
@@ -64,12 +64,12 @@ class RoutingTable:
         where = place_of(contact.peer)
         if where == self._ours:
             return False
-        bucket = self._buckets.setdefault(self._distance_class(where), {})
+        bucket = self._buckets.setdefault(self._bucket_index(where), {})
         others = [known for peer, known in bucket.items() if peer != contact.peer]
         same = [known for known in others if network and known.network == network]
         if len(others) >= BUCKET or len(same) >= MAX_OF_NETWORK:
             return False
-        bucket[contact.peer] = _Known(contact, network, where)
+        bucket[contact.peer] = _Entry(contact, network, where)
         return True
 
     def remove(self, peer: PeerId) -> None:
@@ -81,9 +81,9 @@ class RoutingTable:
         every = [known for bucket in self._buckets.values() for known in bucket.values()]
         return [known.contact for known in sorted(every, key=lambda known: known.place ^ target)[:count]]
 
-    def _bucket_of(self, where: int) -> dict[PeerId, _Known]:
-        return self._buckets.get(self._distance_class(where), {})
+    def _bucket_of(self, where: int) -> dict[PeerId, _Entry]:
+        return self._buckets.get(self._bucket_index(where), {})
 
-    def _distance_class(self, where: int) -> int:
+    def _bucket_index(self, where: int) -> int:
         """Return the bucket index of a position, which is the number of leading bits that it shares with ours."""
         return _BITS - (where ^ self._ours).bit_length()

@@ -108,7 +108,7 @@ class Scores:
         """Start or resume scoring a peer at this IP address. If the table is full, disconnected peers are evicted."""
         known = self._peers.pop(peer, None) or _Peer(host, left_ns=0)
         if known.left_ns is None:  # it reconnected before its old connection closed
-            self._leave(known.host)
+            self._release_host(known.host)
         known.host, known.left_ns = host, None
         self._peers[peer] = known
         self._hosts[host] = self._hosts.get(host, 0) + 1
@@ -126,7 +126,7 @@ class Scores:
         known = self._peers.get(peer)
         if known is None:
             return
-        self._leave(known.host)
+        self._release_host(known.host)
         for topic in known.topics:
             self.pruned(peer, topic)
         if self.score(peer) > 0:
@@ -134,7 +134,7 @@ class Scores:
         else:
             known.left_ns = now_ns
 
-    def _leave(self, host: str) -> None:
+    def _release_host(self, host: str) -> None:
         """Decrement the number of connected peers at an IP address."""
         self._hosts[host] -= 1
         if not self._hosts[host]:
@@ -188,12 +188,12 @@ class Scores:
             if known.left_ns is not None and now_ns - known.left_ns > self.weights.retention_ns:
                 del self._peers[peer]
                 continue
-            known.broken = _decayed(known.broken, self.weights.behaviour_decay)
+            known.broken = _decay_counter(known.broken, self.weights.behaviour_decay)
             for stats in known.topics.values():
-                stats.first = _decayed(stats.first, weights.first_decay)
-                stats.delivered = _decayed(stats.delivered, weights.delivery_decay)
-                stats.failed = _decayed(stats.failed, weights.failure_decay)
-                stats.invalid = _decayed(stats.invalid, weights.invalid_decay)
+                stats.first = _decay_counter(stats.first, weights.first_decay)
+                stats.delivered = _decay_counter(stats.delivered, weights.delivery_decay)
+                stats.failed = _decay_counter(stats.failed, weights.failure_decay)
+                stats.invalid = _decay_counter(stats.invalid, weights.invalid_decay)
                 if stats.grafted_ns is not None:
                     stats.mesh_s = (now_ns - stats.grafted_ns) / seconds(1)
                     stats.is_active = now_ns - stats.grafted_ns >= weights.activation_ns
@@ -233,6 +233,6 @@ class Scores:
         return None if known is None else known.topics.setdefault(topic, _Topic())
 
 
-def _decayed(value: float, factor: float) -> float:
+def _decay_counter(value: float, factor: float) -> float:
     value *= factor
     return value if value > _ZERO else 0.0

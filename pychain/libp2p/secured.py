@@ -37,7 +37,7 @@ class SecuredStream:
         self.remote: PeerId | None = None
         self.remote_muxers: tuple[str, ...] = ()
         if dialled:
-            self._output += _framed(self._handshake.write())
+            self._output += _add_length_prefix(self._handshake.write())
 
     @property
     def established(self) -> bool:
@@ -56,12 +56,12 @@ class SecuredStream:
         """
         incoming, plaintexts = self._incoming, []
         with memoryview(data) as view:
-            position = self._complete(view)
+            position = self._fill_partial_message(view)
             if position is None:
                 return b""
             if incoming:
                 with memoryview(incoming) as framed, framed[LENGTH_BYTES:] as message:
-                    plaintexts.append(self._take(message))
+                    plaintexts.append(self._process_message(message))
                 incoming.clear()
             # Complete messages are decrypted straight from `data`. Only an incomplete tail is copied to the buffer.
             size = len(data)
@@ -70,12 +70,12 @@ class SecuredStream:
                 stop = start + (data[position] << 8 | data[position + 1])
                 if stop > size:
                     break
-                plaintexts.append(self._take(view[start:stop]))
+                plaintexts.append(self._process_message(view[start:stop]))
                 position = stop
             incoming += view[position:]
         return plaintexts[0] if len(plaintexts) == 1 else b"".join(plaintexts)
 
-    def _complete(self, data: memoryview) -> int | None:
+    def _fill_partial_message(self, data: memoryview) -> int | None:
         """Append only as many bytes as the buffered partial message still needs.
 
         Returns the number of bytes used, or None if the message is still incomplete.
@@ -91,11 +91,11 @@ class SecuredStream:
         incoming += data[position:stop]
         return stop if stop <= len(data) else None
 
-    def _take(self, message: memoryview) -> bytes:
+    def _process_message(self, message: memoryview) -> bytes:
         """Decrypt one message. A handshake message advances the handshake instead, and returns b""."""
         if self._open is not None:
             return self._open.open(message)
-        self._advance(bytes(message))
+        self._advance_handshake(bytes(message))
         return b""
 
     def seal(self, plaintext: bytes) -> bytes:
@@ -109,7 +109,7 @@ class SecuredStream:
                 parts += len(message).to_bytes(LENGTH_BYTES, "big"), message
         return b"".join(parts)
 
-    def _advance(self, message: bytes) -> None:
+    def _advance_handshake(self, message: bytes) -> None:
         """Process a handshake message, verify the peer's identity if it is included, and queue our reply."""
         handshake = self._handshake
         assert handshake is not None
@@ -117,11 +117,11 @@ class SecuredStream:
         if handshake.remote_static is not None:
             self.remote, self.remote_muxers = proved_identity(payload, handshake.remote_static)
         if handshake.writes_next:
-            self._output += _framed(handshake.write(self._proof))
+            self._output += _add_length_prefix(handshake.write(self._proof))
         if handshake.is_done:
             self._seal, self._open = handshake.ciphers()
             self._handshake = None
 
 
-def _framed(message: bytes) -> bytes:
+def _add_length_prefix(message: bytes) -> bytes:
     return len(message).to_bytes(LENGTH_BYTES, "big") + message

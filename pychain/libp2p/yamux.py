@@ -156,7 +156,7 @@ class Yamux:
         number = self._next
         self._next += 2
         self._add(number, is_ours=True)
-        self._frame(Kind.WINDOW_UPDATE, Flag.SYN, number, self._window - limits.INITIAL_WINDOW)
+        self._queue_frame(Kind.WINDOW_UPDATE, Flag.SYN, number, self._window - limits.INITIAL_WINDOW)
         return number
 
     def send(self, number: int, data: bytes) -> None:
@@ -179,7 +179,7 @@ class Yamux:
         """Abort a stream in both directions, discarding its queued data."""
         if number in self._streams:
             self._remove(number)
-            self._frame(Kind.WINDOW_UPDATE, Flag.RST, number, 0)
+            self._queue_frame(Kind.WINDOW_UPDATE, Flag.RST, number, 0)
 
     def consume(self, number: int, count: int) -> None:
         """Mark `count` received bytes of a stream as processed, so that the peer may send more."""
@@ -190,20 +190,20 @@ class Yamux:
         self.unread -= count
         stream.consumed += count
         if stream.ended:
-            self._remove_if_over(number, stream)
+            self._remove_if_finished(number, stream)
         elif 2 * stream.consumed >= stream.window:
             # Updates are sent only once half the window is consumed, to save frames.
-            self._frame(Kind.WINDOW_UPDATE, Flag.NONE, number, stream.consumed)
+            self._queue_frame(Kind.WINDOW_UPDATE, Flag.NONE, number, stream.consumed)
             stream.may_receive += stream.consumed
             stream.consumed = 0
 
     def ping(self, nonce: int) -> None:
         """Send a yamux ping. A `Pong` event with the same nonce follows."""
-        self._frame(Kind.PING, Flag.SYN, 0, nonce)
+        self._queue_frame(Kind.PING, Flag.SYN, 0, nonce)
 
     def leave(self, code: GoAway) -> None:
         """Send a go-away frame with this code."""
-        self._frame(Kind.GO_AWAY, Flag.NONE, 0, code)
+        self._queue_frame(Kind.GO_AWAY, Flag.NONE, 0, code)
 
     # --- incoming frames
 
@@ -222,7 +222,7 @@ class Yamux:
                 self._deliver(piece, events)
                 if self._ends and not self._left:
                     self._ends = False
-                    self._on_end(self._receiving, events)
+                    self._on_fin(self._receiving, events)
                 continue
             if end - position < _HEADER.size:
                 self._incoming = data[position:]
@@ -242,7 +242,7 @@ class Yamux:
             self.overhead += 1
         if kind == Kind.PING:
             if flags & Flag.SYN:
-                self._frame(Kind.PING, Flag.ACK, 0, length)
+                self._queue_frame(Kind.PING, Flag.ACK, 0, length)
             else:
                 events.append(Pong(length))
             return
@@ -250,7 +250,7 @@ class Yamux:
             self.farewell = length
             return
         if flags & Flag.SYN:
-            self._on_new(number, events)
+            self._on_syn(number, events)
         stream = self._streams.get(number)
         # Frames for a removed stream are tolerated, because they may have been in flight when we reset it.
         if stream is None and number % 2 == self._parity and number >= self._next:
@@ -269,18 +269,18 @@ class Yamux:
             if self._left:
                 self._ends = True
             else:
-                self._on_end(number, events)
+                self._on_fin(number, events)
 
-    def _on_new(self, number: int, events: list[Event]) -> None:
+    def _on_syn(self, number: int, events: list[Event]) -> None:
         """Accept a stream that the peer opens, or reset it if the peer has too many. Raises YamuxError for a bad id."""
         if number == 0 or number % 2 == self._parity or number in self._streams:
             raise YamuxError("a stream has a wrong number")
         self.overhead += 1
         if self._counts[False] >= self._max_streams:
-            self._frame(Kind.WINDOW_UPDATE, Flag.RST, number, 0)
+            self._queue_frame(Kind.WINDOW_UPDATE, Flag.RST, number, 0)
             return
         self._add(number, is_ours=False)
-        self._frame(Kind.WINDOW_UPDATE, Flag.ACK, number, self._window - limits.INITIAL_WINDOW)
+        self._queue_frame(Kind.WINDOW_UPDATE, Flag.ACK, number, self._window - limits.INITIAL_WINDOW)
         events.append(Opened(number))
 
     def _on_data(self, number: int, stream: _Stream | None, length: int) -> None:
@@ -311,12 +311,12 @@ class Yamux:
         else:
             events.append(Received(number, data))
 
-    def _on_end(self, number: int, events: list[Event]) -> None:
+    def _on_fin(self, number: int, events: list[Event]) -> None:
         stream = self._streams.get(number)
         if stream is not None and not stream.ended:
             stream.ended = True
             events.append(Ended(number))
-            self._remove_if_over(number, stream)
+            self._remove_if_finished(number, stream)
 
     # --- outgoing frames
 
@@ -330,21 +330,21 @@ class Yamux:
                 data = data[:size]
             stream.may_send -= size
             self.unsent -= size
-            self._frame(Kind.DATA, Flag.NONE, number, size)
+            self._queue_frame(Kind.DATA, Flag.NONE, number, size)
             self._output.append(data)
         if stream.closing and not stream.closed and not stream.unsent:
             stream.closed = True
-            self._frame(Kind.WINDOW_UPDATE, Flag.FIN, number, 0)
-            self._remove_if_over(number, stream)
+            self._queue_frame(Kind.WINDOW_UPDATE, Flag.FIN, number, 0)
+            self._remove_if_finished(number, stream)
 
-    def _frame(self, kind: Kind, flags: Flag, number: int, length: int) -> None:
+    def _queue_frame(self, kind: Kind, flags: Flag, number: int, length: int) -> None:
         self._output.append(_HEADER.pack(0, kind, flags, number, length))
 
     def _add(self, number: int, *, is_ours: bool) -> None:
         self._streams[number] = _Stream(is_ours, self._window, self._window)
         self._counts[is_ours] += 1
 
-    def _remove_if_over(self, number: int, stream: _Stream) -> None:
+    def _remove_if_finished(self, number: int, stream: _Stream) -> None:
         if stream.ended and stream.closed and not stream.unread:
             self._remove(number)
 

@@ -43,16 +43,16 @@ class Dht:
 
     async def find_peer(self, peer: PeerId) -> tuple[Contact, ...]:
         """Search the DHT for a peer's addresses. Returns its contact, or an empty tuple if it was not found."""
-        return await self._found(self.member.find_peer(peer))
+        return await self._await_search(self.member.find_peer(peer))
 
     async def find_providers(self, name: bytes) -> tuple[Contact, ...]:
         """Search the DHT for the peers that provide `name`, which may be a name or the content itself."""
-        return await self._found(self.member.find_providers(key_of(name), time.monotonic_ns()))
+        return await self._await_search(self.member.find_providers(key_of(name), time.monotonic_ns()))
 
     def provide(self, name: bytes) -> None:
         """Announce this host as a provider of `name`, and keep republishing that."""
         self.member.provide(key_of(name))
-        self._go_on()
+        self._advance()
 
     def take(self, link: Link, event: Event) -> None:
         """Handle an event of one of the host's connections. Called by the host."""
@@ -61,14 +61,14 @@ class Dht:
                 link.connection, self.member, self.protocols[0], "", time.monotonic_ns(), max_answer=self._max_answer
             )
         self._links[link].take(event, time.monotonic_ns())
-        self._go_on()
+        self._advance()
 
     def closed(self, link: Link) -> None:
         """Detach a closed connection. Called by the host."""
         kademlia = self._links.pop(link, None)
         if kademlia is not None:
             kademlia.closed()
-            self._go_on()
+            self._advance()
 
     def stop(self) -> None:
         """Cancel the timer and the pending dials. Called by the host when it closes."""
@@ -77,16 +77,16 @@ class Dht:
         for dial in self._dials:
             dial.cancel()
 
-    async def _found(self, search: int | None) -> tuple[Contact, ...]:
+    async def _await_search(self, search: int | None) -> tuple[Contact, ...]:
         """Wait for the result of a search. Raises ConnectionError if `search` is None because too many are running."""
         if search is None:
             raise ConnectionError("there are too many searches at a time")
         self._searches[search] = found = asyncio.get_running_loop().create_future()
-        self._go_on()
+        self._advance()
         contacts: tuple[Contact, ...] = await found
         return contacts
 
-    def _go_on(self) -> None:
+    def _advance(self) -> None:
         """Advance the DHT: run its timers, send its requests, resolve finished searches and schedule the next call."""
         if self._timer is not None:
             self._timer.cancel()
@@ -95,7 +95,7 @@ class Dht:
         self.member.poll(now_ns)
         loop = asyncio.get_running_loop()
         for question in self.member.output(now_ns):
-            dial = loop.create_task(self._ask(question))
+            dial = loop.create_task(self._send_request(question))
             self._dials[dial] = None
             dial.add_done_callback(self._dials.pop)
         for search, contacts in self.member.results():
@@ -104,15 +104,15 @@ class Dht:
                 future.set_result(contacts)
         due_ns = self.member.deadline()
         if due_ns is not None:
-            self._timer = loop.call_later(max(due_ns - now_ns, 0) / NS, self._go_on)
+            self._timer = loop.call_later(max(due_ns - now_ns, 0) / NS, self._advance)
 
-    async def _ask(self, question: Question) -> None:
+    async def _send_request(self, question: Question) -> None:
         """Send a DHT request, dialling the peer first if necessary. A failed dial is reported to the DHT."""
         try:
             link = await self._host.reach(question.receiver.peer, *question.receiver.addresses)
         except OSError:
             self.member.failed(question.number)
-            self._go_on()
+            self._advance()
             return
         self._links[link].ask(question)
         link.flush()

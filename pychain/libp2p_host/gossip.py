@@ -48,7 +48,7 @@ class Gossip:
         self._judge = judge
         self._links: dict[Link, GossipLink] = {}
         host.add(self)
-        self._beat()
+        self._run_heartbeat()
 
     def subscribe(self, topic: str) -> None:
         """Join a topic. Its messages are passed to the `judge` callback."""
@@ -69,9 +69,9 @@ class Gossip:
         """Handle an event of one of the host's connections, and validate any new messages. Called by the host."""
         if link not in self._links:
             self._links[link] = GossipLink(link.connection, self.router, link.remote_host, outbound=link.dialled)
-        for told in self._links[link].take(event, time.monotonic_ns()) or ():
-            if isinstance(told, Arrived):
-                self.router.judge(told.identifier, self._judge(told))
+        for result in self._links[link].take(event, time.monotonic_ns()) or ():
+            if isinstance(result, Arrived):
+                self.router.judge(result.identifier, self._judge(result))
         self._links[link].relieve()
         self._flush()
 
@@ -85,13 +85,13 @@ class Gossip:
     def stop(self) -> None:
         self._timer.cancel()
 
-    def _beat(self) -> None:
+    def _run_heartbeat(self) -> None:
         """Run the router's heartbeat, and schedule the next one."""
         now_ns = time.monotonic_ns()
         self.router.poll(now_ns)
         self._flush()
         due_ns = self.router.deadline() or now_ns
-        self._timer = asyncio.get_running_loop().call_later((due_ns - now_ns) / NS, self._beat)
+        self._timer = asyncio.get_running_loop().call_later((due_ns - now_ns) / NS, self._run_heartbeat)
 
     def _flush(self) -> None:
         """Write the router's pending output to the peers' connections."""

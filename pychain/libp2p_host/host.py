@@ -108,7 +108,7 @@ class Host:
             service.stop()
         for task in self._keeping:
             task.cancel()
-        links = [*self._inbound, *self._joined_links()]
+        links = [*self._inbound, *self._all_links()]
         for link in dict.fromkeys(links):
             link.part()
         ends = asyncio.gather(*[link.closed.wait() for link in links], *self._keeping, return_exceptions=True)
@@ -125,13 +125,13 @@ class Host:
         `writer.get_extra_info("peername")` returns the peer's id.
         """
         self._handlers[protocol] = serve
-        self._tell()
+        self._push_identify()
 
     def add(self, service: Service) -> None:
         """Register a service for the events of all connections, including the existing ones."""
         self._services.append(service)
-        self._tell()
-        for link in self._joined_links():
+        self._push_identify()
+        for link in self._all_links():
             service.take(link, Identified(link.connection.about))
             link.flush()
 
@@ -140,23 +140,23 @@ class Host:
 
         Port 0 picks a free port. The host 0.0.0.0 listens on all interfaces, but is not advertised to peers.
         """
-        host, port = _place(Multiaddr.parse(address))
-        server = await asyncio.get_running_loop().create_server(self._accepted, host, port)
+        host, port = _host_and_port(Multiaddr.parse(address))
+        server = await asyncio.get_running_loop().create_server(self._accept_link, host, port)
         self._servers.append(server)
         name = server.sockets[0].getsockname()
         bound = Multiaddr.parse(f"/{'ip6' if ':' in name[0] else 'ip4'}/{name[0]}/tcp/{name[1]}")
         if name[0] not in ("0.0.0.0", "::"):  # peers cannot dial a wildcard address
             self.addresses += (bound,)
-            self._tell()
+            self._push_identify()
         return str(bound.with_peer(self.peer_id))
 
     def _about(self) -> About:
         protocols = (*self._handlers, *[protocol for service in self._services for protocol in service.protocols])
         return About(agent=self._agent, protocols=protocols, addresses=self.addresses)
 
-    def _tell(self) -> None:
+    def _push_identify(self) -> None:
         """Send our current protocols and addresses to all peers with identify/push."""
-        for link in self._joined_links():
+        for link in self._all_links():
             link.connection.push(self._about())
             link.flush()
 
@@ -172,13 +172,13 @@ class Host:
 
         Raises OSError if it is unreachable, and DecodeError if the text is neither an address nor an id.
         """
-        return (await self._found(peer)).peer
+        return (await self._get_link(peer)).peer
 
     def keep(self, peer: str) -> None:
         """Stay connected with a peer: dial it now, and again whenever the connection is lost."""
         # Parse it now, so that a malformed address raises in the caller and not in the background task.
-        self._named(peer)
-        task = asyncio.get_running_loop().create_task(self._keep(peer))
+        self._parse_peer(peer)
+        task = asyncio.get_running_loop().create_task(self._keep_connected(peer))
         self._keeping[task] = None
 
     async def open(self, peer: str, *protocols: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -187,7 +187,7 @@ class Host:
         The peer is dialled if it is not connected or its connection turns out to be dead. Raises ConnectionRefusedError
         if it supports none of the protocols, and otherwise the errors of `connect`.
         """
-        link = await self._found(peer)
+        link = await self._get_link(peer)
         try:
             stream = await link.open(*protocols)
         except ConnectionRefusedError:
@@ -195,30 +195,30 @@ class Host:
         except OSError:  # the connection had died unnoticed, so redial once
             link.abort()
             await link.closed.wait()
-            stream = await (await self._found(peer)).open(*protocols)
+            stream = await (await self._get_link(peer)).open(*protocols)
         return stream.reader, stream.writer
 
     async def ping(self, peer: str) -> float:
         """Ping a peer, and return the round-trip time in seconds. Raises the errors of `connect`."""
-        link = await self._found(peer)
+        link = await self._get_link(peer)
         loop = asyncio.get_running_loop()
         begin = loop.time()
         await link.ping()
         return loop.time() - begin
 
-    def _named(self, peer: str) -> tuple[PeerId | None, tuple[Multiaddr, ...]]:
+    def _parse_peer(self, peer: str) -> tuple[PeerId | None, tuple[Multiaddr, ...]]:
         """Parse a peer id or a TCP multiaddr into (peer id or None, addresses). Raises DecodeError."""
         if not peer.startswith("/"):
             return read_peer_id(peer), ()
         address = Multiaddr.parse(peer)
         name = address.peer_id
         address = address if name is None else Multiaddr(address.parts[:-1])
-        _place(address)
+        _host_and_port(address)
         return name, (address,)
 
-    async def _found(self, peer: str) -> Link:
+    async def _get_link(self, peer: str) -> Link:
         """Return a connection to the peer with this id or multiaddr, dialling it if necessary."""
-        name, addresses = self._named(peer)
+        name, addresses = self._parse_peer(peer)
         return await (self._dial(addresses[0], None) if name is None else self.reach(name, *addresses))
 
     async def reach(self, peer: PeerId, *addresses: Multiaddr) -> Link:
@@ -242,9 +242,9 @@ class Host:
 
         Raises OSError on failure or if it is not `expected`.
         """
-        host, port = _place(address)
+        host, port = _host_and_port(address)
         async with asyncio.timeout(TIMEOUT_S):
-            _, link = await asyncio.get_running_loop().create_connection(lambda: self._link(True), host, port)
+            _, link = await asyncio.get_running_loop().create_connection(lambda: self._new_link(True), host, port)
             try:
                 name = await link.ready
             except BaseException:
@@ -253,22 +253,22 @@ class Host:
         if expected not in (None, name):
             link.part()
             raise ConnectionError(f"{name} answered")
-        self._know(name, address)
+        self._remember_addresses(name, address)
         return link
 
-    async def _keep(self, peer: str) -> None:
+    async def _keep_connected(self, peer: str) -> None:
         """Keep a connection to a peer forever, redialling with exponential backoff."""
         pause_s = FIRST_PAUSE_S
         while True:
             try:
-                link = await self._found(peer)
+                link = await self._get_link(peer)
                 pause_s = FIRST_PAUSE_S
                 await link.closed.wait()
             except OSError:
                 pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
             await asyncio.sleep(pause_s)
 
-    def _know(self, peer: PeerId, *addresses: Multiaddr) -> None:
+    def _remember_addresses(self, peer: PeerId, *addresses: Multiaddr) -> None:
         """Remember where a peer can be dialled, the latest first."""
         known = dict.fromkeys((*addresses, *self._known.pop(peer, ())))
         self._known[peer] = tuple(known)[:MAX_ADDRESSES_OF_CONTACT]
@@ -277,37 +277,39 @@ class Host:
 
     # --- connections
 
-    def _link(self, dialled: bool) -> Link:
+    def _new_link(self, dialled: bool) -> Link:
         about = self._about()
         connection = Connection(
             self.identity, dialled, SystemEntropy(), about, window=self._window, max_streams=self._max_streams
         )
-        owner = Owner(self._handlers.get, self._joined, self._happened, self._left)
+        owner = Owner(self._handlers.get, self._on_authenticated, self._on_event, self._on_closed)
         return Link(owner, connection, dialled=dialled)
 
-    def _accepted(self) -> Link:
-        link = self._link(False)
+    def _accept_link(self) -> Link:
+        link = self._new_link(False)
         self._inbound[link] = None
         return link
 
-    def _joined_links(self) -> list[Link]:
+    def _all_links(self) -> list[Link]:
         """The connections of all peers."""
         return [link for links in self._links.values() for link in links]
 
-    def _joined(self, link: Link) -> None:
+    def _on_authenticated(self, link: Link) -> None:
         """Register an authenticated connection. Raises ConnectionRefusedError if it exceeds the inbound limit."""
         if len(self._inbound) > self._max_connections and link in self._inbound:
             raise ConnectionRefusedError("all inbound connection slots are in use")
         self._links.setdefault(link.peer, []).append(link)
 
-    def _happened(self, link: Link, event: Event) -> None:
+    def _on_event(self, link: Link, event: Event) -> None:
         """Pass a connection's event to all services, and remember any addresses that the peer advertises."""
         if isinstance(event, Identified):
-            self._know(link.peer, *[address for address in event.about.addresses if _is_dialable(address)])
+            self._remember_addresses(
+                link.peer, *[address for address in event.about.addresses if _is_dialable(address)]
+            )
         for service in self._services:
             service.take(link, event)
 
-    def _left(self, link: Link) -> None:
+    def _on_closed(self, link: Link) -> None:
         """Unregister a closed connection, and notify the services."""
         self._inbound.pop(link, None)
         links = self._links.get(link.peer, [])
@@ -325,7 +327,7 @@ def _is_dialable(address: Multiaddr) -> bool:
     )
 
 
-def _place(address: Multiaddr) -> tuple[str, int]:
+def _host_and_port(address: Multiaddr) -> tuple[str, int]:
     """Return the host and port of a TCP multiaddr. Raises MultiaddrError for any other kind."""
     if not _is_dialable(address):
         raise MultiaddrError(f"{address} is not a TCP address, such as /ip4/127.0.0.1/tcp/4001")

@@ -56,7 +56,7 @@ class Link(asyncio.Protocol):
         self._streams: dict[int, Stream] = {}
         self._opening: dict[int, asyncio.Future[Stream]] = {}
         self._pings: deque[asyncio.Future[None]] = deque()
-        self._timer = loop.call_later(TIMEOUT_S, self._on_time)
+        self._timer = loop.call_later(TIMEOUT_S, self._on_timer)
 
     # --- what the host does
 
@@ -136,7 +136,7 @@ class Link(asyncio.Protocol):
             if not self._overhead.take(self.connection.take_overhead(), time.monotonic_ns()):
                 raise DecodeError("too many streams, pings or other small frames came")
         except (DecodeError, ConnectionError) as error:
-            self._fail(error)
+            self._fail_waiters(error)
             self.part(GoAway.PROTOCOL_ERROR if isinstance(error, DecodeError) else GoAway.NORMAL)
             return
         self.flush()
@@ -152,14 +152,14 @@ class Link(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self._timer.cancel()
         failure = error or ConnectionResetError(f"the connection with {self.peer or 'the peer'} has ended")
-        self._fail(failure)
+        self._fail_waiters(failure)
         for stream in self._streams.values():
             stream.lost(failure)
         self._streams.clear()
         self.closed.set()
         self._owner.left(self)
 
-    def _fail(self, error: Exception) -> None:
+    def _fail_waiters(self, error: Exception) -> None:
         """Fail all pending futures (handshake, stream opens and pings) with a ConnectionError."""
         futures: list[asyncio.Future[Any]] = [self.ready, *self._opening.values(), *self._pings]
         for waiting in futures:
@@ -167,18 +167,18 @@ class Link(asyncio.Protocol):
                 waiting.set_exception(ConnectionError(str(error)))
                 waiting.exception()  # marks it as retrieved, so asyncio logs nothing if nobody awaits it
 
-    def _on_time(self) -> None:
+    def _on_timer(self) -> None:
         """Run the keep-alive timer. Aborts the connection if the handshake is incomplete or the peer has timed out."""
         now_ns = time.monotonic_ns()
         if not self.connection.is_ready or not self.connection.poll(now_ns):
-            self._fail(TimeoutError("there was no answer"))
+            self._fail_waiters(TimeoutError("there was no answer"))
             self.abort()
             return
         self.flush()
         due_ns = self.connection.deadline() or now_ns
-        self._timer = asyncio.get_running_loop().call_later((due_ns - now_ns) / NS, self._on_time)
+        self._timer = asyncio.get_running_loop().call_later((due_ns - now_ns) / NS, self._on_timer)
 
-    def _waits_for(self, number: int) -> bool:
+    def _is_opening(self, number: int) -> bool:
         """Return True if an `open` call is still waiting for this stream's negotiation."""
         return number in self._opening and not self._opening[number].done()
 
@@ -194,14 +194,14 @@ class Link(asyncio.Protocol):
                 serve = self._owner.serving(protocol)
                 if serve is not None:
                     self._streams[number] = Stream(self, number, protocol, serve)
-            case StreamReady(number, protocol) if self._waits_for(number):
+            case StreamReady(number, protocol) if self._is_opening(number):
                 self._streams[number] = stream = Stream(self, number, protocol)
                 self._opening[number].set_result(stream)
             case Received(number, data) if number in self._streams:
                 self._streams[number].received(data)
             case Ended(number) if number in self._streams:
                 self._streams[number].ended()
-            case Reset(number) if self._waits_for(number):
+            case Reset(number) if self._is_opening(number):
                 refusal = ConnectionRefusedError(f"{self.peer} does not support that protocol")
                 self._opening[number].set_exception(refusal)
             case Reset(number) if number in self._streams:

@@ -49,7 +49,9 @@ class Stream(asyncio.Transport):
         self._has_ended = False
         loop = asyncio.get_running_loop()
         self.reader = asyncio.StreamReader(loop=loop)
-        self._protocol = asyncio.StreamReaderProtocol(self.reader, None if serve is None else _served(serve), loop=loop)
+        self._protocol = asyncio.StreamReaderProtocol(
+            self.reader, None if serve is None else _wrap_handler(serve), loop=loop
+        )
         self._protocol.connection_made(self)
         self.writer = asyncio.StreamWriter(self, self._protocol, self.reader, loop)
 
@@ -138,7 +140,7 @@ class Stream(asyncio.Transport):
             self._held = 0
 
 
-def _served(serve: Serve) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]:
+def _wrap_handler(serve: Serve) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]:
     """Wrap a stream handler so that its stream is closed when it returns, and aborted if the peer disconnects."""
 
     async def run(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -51,7 +51,7 @@ def check_content(spec: ChainSpec, proof: Proof, digest: bytes) -> Stamped:
         raise StampError(
             f"the proof is of another file: its SHA-256 is {proof.digest.hex()}, this one's {digest.hex()}"
         )
-    transfer = _transfer(spec, proof.transaction)
+    transfer = _verify_transfer(spec, proof.transaction)
     if decode_memo(transfer.memo) != stamp_of(proof):
         raise StampError(
             "the stamp in the transfer's memo does not match this file; a stamp of several files needs the same files "
@@ -87,7 +87,7 @@ def check_offline(
     return stamped, place_block(rulebook, proof.headers, proof.height, wall_s, progress)
 
 
-def _transfer(spec: ChainSpec, raw: bytes) -> Transfer:
+def _verify_transfer(spec: ChainSpec, raw: bytes) -> Transfer:
     """Decode the proof's transfer and verify its signature, which proves who made the stamp. Raises StampError."""
     try:
         transfer = parse_transfer(raw)

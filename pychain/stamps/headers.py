@@ -95,7 +95,7 @@ def place_block(
         progress(chain.height)
         piece = raw[start : start + _CHUNK * HEADER_BYTES]
         for header in decode_headers([piece[at : at + HEADER_BYTES] for at in range(0, len(piece), HEADER_BYTES)]):
-            _judge(rulebook, chain, header, wall_s)
+            _check_header(rulebook, chain, header, wall_s)
             chain.add(header)
             if chain.height == height:
                 block, below, median_time = header, work, median_time_past(chain)
@@ -109,7 +109,7 @@ def place_block(
     return Placed(block, height, median_time, count - height + 1, work, work - below)
 
 
-def _judge(rulebook: Rulebook, chain: _Chain, header: Header, wall_s: int) -> None:
+def _check_header(rulebook: Rulebook, chain: _Chain, header: Header, wall_s: int) -> None:
     """Raise StampError unless `header` validly extends `chain`."""
     height = chain.height + 1
     if header.prev_hash != chain.tip.hash:

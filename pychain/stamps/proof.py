@@ -103,11 +103,11 @@ def decode_proof(data: bytes) -> Proof:
         tuple(parse_hash_hex(sibling) for sibling in document.branch),
         document.height,
         bytes.fromhex(document.header),
-        None if document.headers is None else _headers(document.headers),
+        None if document.headers is None else _decode_headers(document.headers),
     )
 
 
-def _headers(text: str) -> bytes:
+def _decode_headers(text: str) -> bytes:
     """Decode concatenated headers from canonical base64. Raises StampError for anything else."""
     try:
         raw = base64.b64decode(text, validate=True)

@@ -49,7 +49,7 @@ def root_and_paths(digests: Sequence[bytes]) -> tuple[bytes, list[tuple[Step, ..
     """Build the hash tree over 1 to `MAX_FILES` digests. Returns its root, and each digest's path to the root."""
     assert 1 <= len(digests) <= MAX_FILES
     paths: list[list[Step]] = [[] for _ in digests]
-    root = _grow([leaf_hash(digest) for digest in digests], paths, 0, len(digests))
+    root = _build_subtree([leaf_hash(digest) for digest in digests], paths, 0, len(digests))
     return root, [tuple(path) for path in paths]
 
 
@@ -61,12 +61,12 @@ def fold(digest: bytes, path: Sequence[Step]) -> bytes:
     return node
 
 
-def _grow(leaves: Sequence[bytes], paths: Sequence[list[Step]], start: int, end: int) -> bytes:
+def _build_subtree(leaves: Sequence[bytes], paths: Sequence[list[Step]], start: int, end: int) -> bytes:
     """Return the hash of the subtree over `leaves[start:end]`, and append its steps to those leaves' `paths`."""
     if end - start == 1:
         return leaves[start]
     middle = start + (1 << (end - start - 1).bit_length() - 1)
-    left, right = _grow(leaves, paths, start, middle), _grow(leaves, paths, middle, end)
-    for place in range(start, end):
-        paths[place].append(Step(Side.RIGHT, right) if place < middle else Step(Side.LEFT, left))
+    left, right = _build_subtree(leaves, paths, start, middle), _build_subtree(leaves, paths, middle, end)
+    for index in range(start, end):
+        paths[index].append(Step(Side.RIGHT, right) if index < middle else Step(Side.LEFT, left))
     return node_hash(left, right)

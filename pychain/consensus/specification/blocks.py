@@ -82,7 +82,7 @@ def judge_block(network: Network, raw: bytes, height: int, check_signature: Sign
     check_proof_of_work(network, block.header)
     check_body(block)
     check_version(network, block, height)
-    check_coinbase_place(block)
+    check_coinbase_position(block)
     check_sizes(block.coinbase)
     require(is_marked(network, block.coinbase, height) or not network.needs_mark(height), "bad-cb-mark")
     for transfer in block.transfers:
@@ -110,10 +110,10 @@ def check_version(network: Network, block: Block, height: int) -> None:
     A newer version may change any rule that is checked after this one.
     """
     first = block.transactions[0]
-    is_strange = isinstance(first, Coinbase) and first.marks_new_rules and not is_marked(network, first, height)
+    has_unknown_mark = isinstance(first, Coinbase) and first.marks_new_rules and not is_marked(network, first, height)
     types = network.rules_at(height).transaction_types
     has_later = any(transaction.raw[0] not in types for transaction in block.transactions)
-    require(not (is_strange or has_later), "needs-newer-version")
+    require(not (has_unknown_mark or has_later), "needs-newer-version")
 
 
 def is_marked(network: Network, coinbase: Coinbase, height: int) -> bool:
@@ -122,7 +122,7 @@ def is_marked(network: Network, coinbase: Coinbase, height: int) -> bool:
     return bool(mark) and coinbase.marks_new_rules and coinbase.extra.startswith(mark)
 
 
-def check_coinbase_place(block: Block) -> None:
+def check_coinbase_position(block: Block) -> None:
     """Check that the first transaction is a coinbase, and that no other is."""
     first, *others = block.transactions
     require(isinstance(first, Coinbase), "bad-cb-missing")

@@ -60,7 +60,7 @@ class Node:
         return NEWER if self.needs_newer else self.failure or ("bad-prevblk" if self.is_invalid else None)
 
     @property
-    def may_lead(self) -> bool:
+    def is_tip_candidate(self) -> bool:
         """Whether this block can become the tip: it and all its ancestors have arrived, and none is invalid."""
         return self.arrival is not None and not self.is_invalid
 
@@ -83,7 +83,7 @@ class Chain:
     def submit(self, raw: bytes) -> str | None:
         """Process a raw block and update the tip. Returns the code of the violated rule, or None."""
         try:
-            node = self._admit(raw)
+            node = self._accept_block(raw)
         except BrokenRuleError as broken:
             code: str | None = broken.code
             if broken.blame == "nobody":
@@ -91,7 +91,7 @@ class Chain:
         else:
             self._choose_tip()
             code = node.refusal
-        self._try_waiting()
+        self._retry_waiting()
         return code
 
     def submit_transaction(self, raw: bytes) -> str | None:
@@ -105,7 +105,7 @@ class Chain:
     def set_clock(self, clock: int) -> None:
         """Set the current time, and retry the blocks that arrived too early."""
         self.clock = clock
-        self._try_waiting()
+        self._retry_waiting()
 
     def invalidate(self, block_hash: bytes) -> None:
         """Mark a block as invalid on the operator's request, and update the tip."""
@@ -126,7 +126,7 @@ class Chain:
 
     # --- the rules
 
-    def _admit(self, raw: bytes) -> Node:
+    def _accept_block(self, raw: bytes) -> Node:
         """Validate a raw block at levels 1 and 2, and return its tree entry, which is created if the header is new.
 
         The header is checked first, because it is cheap to check and expensive to forge. Raises BrokenRuleError. A
@@ -134,7 +134,7 @@ class Chain:
         """
         header = decode_header(raw)
         check_proof_of_work(self.network, header)
-        node = self.nodes.get(header.hash) or self._place(header)
+        node = self.nodes.get(header.hash) or self._add_header(header)
         if node.is_invalid:
             return node  # no body can make it valid
         try:
@@ -146,7 +146,7 @@ class Chain:
         self._count_arrivals()
         return node
 
-    def _place(self, header: Header) -> Node:
+    def _add_header(self, header: Header) -> Node:
         """Check a new header against its parent and the clock, and add it to the tree. Raises BrokenRuleError."""
         parent = self.nodes.get(header.prev_hash)
         if parent is None:
@@ -174,7 +174,7 @@ class Chain:
     def _choose_tip(self) -> None:
         """Move the tip to the heaviest valid branch, preferring the first seen. Marks blocks that fail to apply."""
         while True:
-            best = max((node for node in self.nodes.values() if node.may_lead), key=self._preference)
+            best = max((node for node in self.nodes.values() if node.is_tip_candidate), key=self._fork_choice_key)
             try:
                 self._state_after(best)
             except InvalidNodeError as found:
@@ -183,7 +183,7 @@ class Chain:
                 self.tip = best
                 return
 
-    def _preference(self, node: Node) -> tuple[int, int]:
+    def _fork_choice_key(self, node: Node) -> tuple[int, int]:
         """Return the fork-choice sort key: greater weight wins, then earlier arrival."""
         assert node.arrival is not None
         weight = {"most-work": node.work, "longest": len(node.branch())}[self.network.fork_choice]
@@ -201,17 +201,17 @@ class Chain:
                 raise InvalidNodeError(node, broken.code) from None
         return state
 
-    def _try_waiting(self) -> None:
+    def _retry_waiting(self) -> None:
         """Retry the waiting blocks until nothing changes, because one of them may be the parent of another."""
         before = None
         while self.waiting != before:
             before = self.waiting
-            self.waiting = [raw for raw in before if self._is_too_early(raw)]
+            self.waiting = [raw for raw in before if self._must_keep_waiting(raw)]
 
-    def _is_too_early(self, raw: bytes) -> bool:
+    def _must_keep_waiting(self, raw: bytes) -> bool:
         """Resubmit a waiting block. Returns True if it must keep waiting, and False if it was accepted or rejected."""
         try:
-            self._admit(raw)
+            self._accept_block(raw)
         except BrokenRuleError as broken:
             return broken.blame == "nobody"
         self._choose_tip()

@@ -14,13 +14,13 @@ Branch = Sequence[Header]
 
 def next_bits(network: Network, branch: Branch) -> int:
     """Return the bits that the next header on `branch` must have. Block 1 has the bits of genesis under every rule."""
-    network, branch = seen_by_rule(network, branch)
+    network, branch = view_for_active_rule(network, branch)
     if len(branch) == 1:
         return network.genesis_bits
     return RETARGET_RULES[network.retarget](network, branch)
 
 
-def seen_by_rule(network: Network, branch: Branch) -> tuple[Network, Branch]:
+def view_for_active_rule(network: Network, branch: Branch) -> tuple[Network, Branch]:
     """Return the network and the branch as the active retarget rule sees them.
 
     A rule that an upgrade activated sees the block before its activation as genesis. It starts from that block's bits,
@@ -59,7 +59,7 @@ def asert(network: Network, branch: Branch) -> int:
     parent, anchor = branch[-1], branch[1]
     time_delta = parent.time - (anchor.time - network.spacing_s)
     height_delta = len(branch) - 2
-    exponent = cut_division((time_delta - network.spacing_s * (height_delta + 1)) * 65536, network.half_life_s)
+    exponent = truncating_division((time_delta - network.spacing_s * (height_delta + 1)) * 65536, network.half_life_s)
     shifts, frac = exponent // 65536, exponent % 65536
     factor = ((195766423245049 * frac + 971821376 * frac**2 + 5127 * frac**3 + 2**47) >> 48) + 65536
     if shifts > 256:  # at least 2^256, without writing the number down
@@ -70,7 +70,7 @@ def asert(network: Network, branch: Branch) -> int:
     return encode_within_limit(network, target)
 
 
-def cut_division(dividend: int, divisor: int) -> int:
+def truncating_division(dividend: int, divisor: int) -> int:
     """The quotient rounded towards zero."""
     return dividend // divisor if dividend >= 0 else -(-dividend // divisor)
 
@@ -102,13 +102,13 @@ def lwma(network: Network, branch: Branch) -> int:
 
 def least_time(network: Network, branch: Branch) -> int:
     """Return the earliest timestamp that BIP 54 allows for the next header, or 0 if no limit applies."""
-    network, branch = seen_by_rule(network, branch)
+    network, branch = view_for_active_rule(network, branch)
     if network.retarget != "bip54":
         return 0
-    window, place = network.retarget_params.get("window", 2016), len(branch)
-    if place % window == 0:
+    window, height = network.retarget_params.get("window", 2016), len(branch)
+    if height % window == 0:
         return branch[-1].time - network.retarget_params.get("grace", 12) * network.spacing_s
-    return branch[1 - window].time if (place + 1) % window == 0 else 0
+    return branch[1 - window].time if (height + 1) % window == 0 else 0
 
 
 RETARGET_RULES: dict[str, Callable[[Network, Branch], int]] = {
