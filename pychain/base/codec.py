@@ -12,7 +12,6 @@ from pychain.base.errors import DecodeError
 
 _U16 = struct.Struct("<H")
 _U32 = struct.Struct("<I")
-_I32 = struct.Struct("<i")
 _U64 = struct.Struct("<Q")
 
 U32_MAX = 2**32 - 1
@@ -56,9 +55,6 @@ class Reader:
     def u32(self) -> int:
         return int.from_bytes(self.take(4), "little")
 
-    def i32(self) -> int:
-        return int.from_bytes(self.take(4), "little", signed=True)
-
     def u64(self) -> int:
         return int.from_bytes(self.take(8), "little")
 
@@ -88,10 +84,6 @@ def u16(value: int) -> bytes:
 
 def u32(value: int) -> bytes:
     return _U32.pack(value)
-
-
-def i32(value: int) -> bytes:
-    return _I32.pack(value)
 
 
 def u64(value: int) -> bytes:

@@ -17,17 +17,26 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from pychain import native
 from pychain.base.codec import U32_MAX
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import plainly, toml_of
 from pychain.base.registry import MAX_NAME, NAME_PATTERN
 from pychain.base.text import did_you_mean
 from pychain.chain.address import MAX_ADDRESS_CHARACTERS, decode_address, encode_address
-from pychain.chain.block import Block
-from pychain.chain.genesis import genesis_block
-from pychain.chain.header import LAST_TIME
+from pychain.chain.block import Block, new_block
+from pychain.chain.hashes import ZERO_HASH
+from pychain.chain.header import LAST_TIME, new_header
 from pychain.chain.target import bits_from_target, target_from_bits
-from pychain.chain.transaction import COINBASE_BYTES, COINBASE_TYPE, MAX_EXTRA_BYTES, SHARED_TYPE, TRANSFER_TYPE
+from pychain.chain.transaction import (
+    COINBASE_BYTES,
+    COINBASE_TYPE,
+    KEY_BYTES,
+    MAX_EXTRA_BYTES,
+    SHARED_TYPE,
+    TRANSFER_TYPE,
+    new_coinbase,
+)
 from pychain.chain.upgrades import MAX_UPGRADES, NO_UPGRADES, HeightRules, NewRetarget, Upgrade, Upgrades
 
 PACKAGED_NETWORKS = ("main", "test", "race", "dev")
@@ -278,6 +287,15 @@ class ChainSpec:
     @cached_property
     def genesis_hash(self) -> bytes:
         return self.genesis.hash
+
+
+def genesis_block(canonical_spec: bytes, time: int, bits: int) -> Block:
+    """Build a genesis block, which commits to the rules: its coinbase's extra is sha256d(canonical_spec).
+
+    The block has version 1, no parent and nonce 0. Its only transaction is that coinbase, which pays nothing.
+    """
+    coinbase = new_coinbase(0, bytes(KEY_BYTES), 0, native.sha256d(canonical_spec))
+    return new_block(new_header(1, ZERO_HASH, coinbase.txid, time, bits, 0), (coinbase,))
 
 
 def _check_bits(table: str, bits: int, pow_limit: int) -> None:

@@ -65,18 +65,16 @@ def test_compact_size_of_any_bytes(data: bytes) -> None:
     assert codec.compact_size(value) == data[: reader.position]
 
 
-@given(st.integers(0, 2**16 - 1), st.integers(0, 2**32 - 1), st.integers(-(2**31), 2**31 - 1), u64)
-def test_integers_round_trip(two: int, four: int, signed: int, eight: int) -> None:
-    data = codec.u16(two) + codec.u32(four) + codec.i32(signed) + codec.u64(eight)
-    assert data == struct.pack("<HIiQ", two, four, signed, eight)
+@given(st.integers(0, 2**16 - 1), st.integers(0, 2**32 - 1), u64)
+def test_integers_round_trip(two: int, four: int, eight: int) -> None:
+    data = codec.u16(two) + codec.u32(four) + codec.u64(eight)
+    assert data == struct.pack("<HIQ", two, four, eight)
     reader = Reader(data)
-    assert (reader.u16(), reader.u32(), reader.i32(), reader.u64()) == (two, four, signed, eight)
+    assert (reader.u16(), reader.u32(), reader.u64()) == (two, four, eight)
     reader.finish()
 
 
-@given(
-    st.binary(max_size=20), st.lists(st.sampled_from(["u8", "u16", "u32", "i32", "u64", "compact_size"]), max_size=8)
-)
+@given(st.binary(max_size=20), st.lists(st.sampled_from(["u8", "u16", "u32", "u64", "compact_size"]), max_size=8))
 def test_reading_past_the_end(data: bytes, calls: list[str]) -> None:
     """A failed read raises DecodeError and reads nothing; position and remaining always add up."""
     reader = Reader(data)
