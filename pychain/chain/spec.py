@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pkgutil import get_data
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -135,6 +136,40 @@ class _SpecFile(_Table):
     start_time: U32 | None = None
     node: _Node = msgspec.field(default_factory=_Node)
     upgrades: _Upgrades = msgspec.field(default_factory=_Upgrades)
+
+
+_NESTED_TABLES: dict[str, type[_Table]] = {
+    "retarget": _Rule,
+    "fork_choice": _Rule,
+    "genesis": _Genesis,
+    "genesis.allocations": _Allocation,
+    "upgrades": _Upgrades,
+    "upgrades.max_block_bytes": _NewBlockSize,
+    "upgrades.retarget": _NewRetarget,
+}
+"""The tables and lists of tables that contain required fields, by their path in the file."""
+_REQUIRED_FIELDS = {
+    "name": "the network's name",
+    "hrp": "the address prefix",
+    "spacing_s": "the seconds between blocks",
+    "half_life_s": "the half-life of difficulty adjustment",
+    "pow_limit": "the easiest target",
+    "initial_subsidy": "the first block reward",
+    "halving_interval": "the blocks between halvings",
+    "maturity": "the blocks until a reward is credited",
+    "max_block_bytes": "the block size limit",
+    "max_future_s": "the seconds that a block may be dated ahead",
+    "retarget.rule": "the difficulty adjustment rule",
+    "fork_choice.rule": "the fork-choice rule",
+    "genesis.time": "the Unix time of the first block",
+    "genesis.bits": "the initial difficulty",
+    "genesis.allocations.amount": "the base units to allocate",
+    "upgrades.max_block_bytes.height": "the activation height",
+    "upgrades.max_block_bytes.value": "the new block size limit",
+    "upgrades.retarget.height": "the activation height",
+    "upgrades.retarget.rule": "the new difficulty adjustment rule",
+}
+"""What each required field means, for the error that lists the missing ones."""
 
 
 @dataclass(frozen=True)
@@ -321,10 +356,7 @@ def parse_spec(text: str) -> ChainSpec:
     try:
         file = msgspec.convert(document, _SpecFile)
     except msgspec.ValidationError as error:
-        line = plainly(str(error))
-        for pattern, words in _IN_WORDS.items():
-            line = line.replace(f"`str` matching regex {pattern!r}", words)
-        raise ConfigError(f"the chain spec does not fit: {line}") from None
+        raise ConfigError(f"invalid chain spec: {_explain_invalid(document, str(error))}") from None
     return ChainSpec(
         hrp=file.hrp,
         spacing_s=file.spacing_s,
@@ -354,6 +386,50 @@ def parse_spec(text: str) -> ChainSpec:
         libp2p=file.node.libp2p,
         upgrades=_parse_upgrades(file),
     )
+
+
+def _explain_invalid(document: dict[str, Any], error: str) -> str:
+    """Describe why a parsed spec file is invalid, given the first `error` that msgspec found in it.
+
+    All missing fields are listed, so that the user does not have to discover them one run at a time.
+    """
+    error = plainly(error)
+    for pattern, words in _IN_WORDS.items():
+        error = error.replace(f"`str` matching regex {pattern!r}", words)
+    entries: dict[str, list[int]] = {}
+    for path, entry in _find_missing_fields(document, _SpecFile):
+        entries.setdefault(path, []).append(entry)
+    if not entries:
+        return error
+    names = []
+    for path, (first, *others) in entries.items():
+        # A list may have thousands of entries, so only the first faulty one is named.
+        where = f" in entry {first}" if first else ""
+        more = f" (and {len(others)} more)" if others else ""
+        names.append(f"`{path}` ({_REQUIRED_FIELDS[path]}){where}{more}")
+    missing = f"{names[0]} is missing" if len(names) == 1 else f"{len(names)} fields are missing: {', '.join(names)}"
+    # Another kind of error is kept, because it may be the cause: a misspelt key is both unknown and missing.
+    return missing if error.startswith("Object missing required field") else f"{error}; also, {missing}"
+
+
+def _find_missing_fields(
+    table: object, schema: type[_Table], prefix: str = "", entry: int = 0
+) -> Iterator[tuple[str, int]]:
+    """Yield (path, entry) for each required field that a TOML table, or a table nested in it, lacks.
+
+    entry: the table's position in its list, counted from 1, or 0 if it is not in a list.
+    """
+    if not isinstance(table, dict):  # msgspec reports the wrong type
+        return
+    for field in msgspec.structs.fields(schema):
+        path = prefix + field.name
+        if path not in _NESTED_TABLES:
+            if field.required and field.name not in table:
+                yield path, entry
+        elif field.required or field.name in table:
+            value = table.get(field.name, {})
+            for number, nested in enumerate(value, 1) if isinstance(value, list) else [(0, value)]:
+                yield from _find_missing_fields(nested, _NESTED_TABLES[path], f"{path}.", number)
 
 
 def _parse_allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:

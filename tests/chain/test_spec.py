@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 from dataclasses import replace
 from hashlib import sha256
@@ -219,7 +220,7 @@ def test_start_time_is_genesis_time_where_it_is_not_said() -> None:
 
 REFUSED: list[tuple[str, Any, str]] = [
     # path in the file, value (None removes it), what the line says
-    ("name", None, "missing required field `name`"),
+    ("name", None, "`name` (the network's name) is missing"),
     ("name", "Main", "Expected 1 to 32 of a-z, 0-9, '_' and '-' - at `$.name`"),
     ("name", "", "at `$.name`"),
     ("name", "main\n", "at `$.name`"),
@@ -252,7 +253,7 @@ REFUSED: list[tuple[str, Any, str]] = [
     ("max_block_bytes", 228, "at `$.max_block_bytes`"),
     ("max_block_bytes", 64_000_001, "at `$.max_block_bytes`"),
     ("max_future_s", 0, "at `$.max_future_s`"),
-    ("retarget.rule", None, "missing required field `rule` - at `$.retarget`"),
+    ("retarget.rule", None, "`retarget.rule`"),
     ("retarget.rule", "", "at `$.retarget.rule`"),
     ("retarget.rule", "asert\n", "at `$.retarget.rule`"),
     ("retarget.rule", "a" * 65, "at `$.retarget.rule`"),
@@ -260,9 +261,9 @@ REFUSED: list[tuple[str, Any, str]] = [
     ("retarget.params", {"window": "2016"}, "at `$.retarget.params[...]`"),
     ("retarget.params", {"Window": 2016}, "at `key` in `$.retarget.params`"),
     ("retarget.window", 2016, "unknown field `window` - at `$.retarget`"),
-    ("fork_choice", None, "missing required field `fork_choice`"),
+    ("fork_choice", None, "`fork_choice.rule`"),
     ("fork_choice.rule", 5, "at `$.fork_choice.rule`"),
-    ("genesis", None, "missing required field `genesis`"),
+    ("genesis", None, "2 fields are missing: `genesis.time`"),
     ("genesis.time", -1, "at `$.genesis.time`"),
     ("genesis.time", 2**32 - 1, f"genesis.time and start_time must be {LAST_TIME} at most"),
     ("genesis.bits", 0, "genesis.bits 0x00000000 encode a zero target"),
@@ -283,7 +284,7 @@ REFUSED: list[tuple[str, Any, str]] = [
     ("genesis.allocations", [{"key": "01" * 32, "address": "x", "amount": 1}], "and has both"),
     ("genesis.allocations", [{"address": encode_address("tpyc", bytes(32)), "amount": 1}], "of another network"),
     ("genesis.allocations", [{"address": "01" * 32, "amount": 1}], "this is not an address"),
-    ("genesis.allocations", [{"key": "01" * 32}], "missing required field `amount`"),
+    ("genesis.allocations", [{"key": "01" * 32}], "in entry 1 is missing"),
     ("genesis.allocations", [{"key": "01" * 32, "amount": 1, "label": "x"}], "unknown field `label`"),
     ("spacing", 10, "unknown field `spacing`"),
     ("line\nbreak", 10, "unknown field `line\\nbreak`"),
@@ -315,7 +316,45 @@ def test_refusals(path: str, value: Any, line: str) -> None:
         parse_spec(edited(path, value))
     assert line in str(refused.value)
     assert str(refused.value).isprintable()
-    assert str(refused.value).startswith("chain spec 'story': " if "$" not in line and "field" not in line else "the ")
+    assert str(refused.value).startswith(("chain spec 'story': ", "invalid chain spec: "))
+
+
+def refusal_of(file: dict[str, Any]) -> str:
+    with pytest.raises(ConfigError) as refused:
+        parse_spec(toml_text(file))
+    return str(refused.value)
+
+
+def test_all_missing_fields_are_named_at_once() -> None:
+    file = tomllib.loads(PLAIN.toml())
+    del file["hrp"], file["maturity"], file["genesis"]["bits"]
+    file["upgrades"] = {"max_block_bytes": {}, "retarget": [{"height": 5, "rule": "lwma"}, {}]}
+    line = refusal_of(file)
+    assert "`hrp` (the address prefix)" in line
+    assert line.count("in entry 2") == 2
+    assert set(re.findall("`(.*?)`", line)) == {
+        "hrp",
+        "maturity",
+        "genesis.bits",
+        "upgrades.max_block_bytes.height",
+        "upgrades.max_block_bytes.value",
+        "upgrades.retarget.height",
+        "upgrades.retarget.rule",
+    }
+
+
+def test_a_misspelt_field_is_named_with_the_missing_one() -> None:
+    file = tomllib.loads(PLAIN.toml())
+    file["spacing"] = file.pop("spacing_s")
+    assert re.findall("`(.*?)`", refusal_of(file)) == ["spacing", "spacing_s"]
+
+
+def test_a_field_that_many_entries_lack_is_named_once() -> None:
+    file = tomllib.loads(PLAIN.toml())
+    file["genesis"]["allocations"] += [{"key": "02" * 32}] * 100
+    line = refusal_of(file)
+    assert line.count("`genesis.allocations.amount`") == 1
+    assert "entry 2 (and 99 more)" in line
 
 
 def test_asert_bounds_the_future_by_its_half_life() -> None:
@@ -328,7 +367,7 @@ def test_asert_bounds_the_future_by_its_half_life() -> None:
 @pytest.mark.parametrize(
     ("text", "line"),
     [
-        ("", "missing required field"),
+        ("", "14 fields are missing"),
         ("spacing_s = ", "is not TOML: Invalid value"),
         ("spacing_s = 1\nspacing_s = 2", "is not TOML: Cannot overwrite a value"),
         ("spacing_s = " + "9" * 5000, "is not TOML"),
