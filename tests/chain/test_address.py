@@ -165,15 +165,15 @@ PASTED = {
         "dpyc1", "tpyc1"
     ): "an address of another network, 'test': addresses of this network begin with 'dpyc1'",
     encode_address("pyc", bytes(32)): "an address of another network, 'main'",
-    encode_address("school", bytes(32)): "an address of another network: those",
+    encode_address("school", bytes(32)): "an address of another network: addresses",
     "1BoatSLRHtKNngkdXEeobR76b53LETtpyT": "not an address: addresses of this network begin with 'dpyc1'",
     "": "not an address",
     f"bitcoin:{ADDRESS}?amount=1": "a payment link, not the address in it",
     ADDRESS.capitalize(): "in lower case or in upper case, not mixed",
     ADDRESS[:-1]: "has 62 characters, but addresses of this network have 63",
     ADDRESS + ADDRESS: "has 126 characters",
-    f"{ADDRESS[:30]}\n{ADDRESS[30:]}": "a blank or a line break in it",
-    f" {ADDRESS}": "a blank or a line break in it",
+    f"{ADDRESS[:30]}\n{ADDRESS[30:]}": "a blank or a line break",
+    f" {ADDRESS}": "a blank or a line break",
     ADDRESS[:20] + "b" + ADDRESS[21:]: "do not use 'b', character 21",
 }
 
