@@ -1,8 +1,10 @@
-"""Sim: a network of many real nodes in one process, in virtual time, deterministic for a seed.
+"""A deterministic simulator that runs many real nodes in one process, in virtual time.
 
-The nodes are the daemon's, unmodified, and exchange real bytes. The world simulates their environment: links that delay
-and cut bytes, disks that take time and crash, miners that draw their solving times. Tests use `world`. Scenarios build
-on it: `play` one with a seed and parameters to get a report.
+The nodes run the daemon's code and exchange real bytes. A `World` simulates their environment: links that delay and
+fragment data, disks that take time and fail, and miners whose block times are drawn at random.
+
+Tests use `World` directly. A `Scenario` builds on it, and `pychain.sim.play.play` runs one with a seed and parameters
+and returns a `Report`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Access links: the bandwidth of a host, which all its connections share, and what lost packets cost a connection.
+"""Access links: a host's bandwidth, which all its connections share, and the effect of packet loss.
 
-A host's uplink serves the connections that have something to send in turn, piece by piece, so a large block does not
-hold up a small message for another peer. Its downlink takes what comes in the order of arrival. With loss, a connection
-stalls as TCP does: for a round trip where later packets show the gap, and for a growing time-out where nothing follows.
+The uplink serves its connections round-robin, one piece at a time, so a large block does not delay a small message to
+another peer. The downlink is first in, first out. A lost packet stalls its connection as in TCP: for one round trip if
+later packets trigger a fast retransmit, and otherwise for a timeout that doubles with each retry.
 """
 
 from __future__ import annotations
@@ -19,34 +19,35 @@ from pychain.sim.events import EventHeap
 from pychain.sim.network import MAX_PIECE_BYTES, Network, Piece, Stream
 
 Bandwidth = Callable[[str], tuple[int, int]]
-"""The bytes a second that a host can send and receive."""
+"""Maps a host name to its upload and download bandwidth in bytes per second."""
 DUPLICATE_ACKS = 3
-"""Packets behind a lost one that make TCP send it again at once (RFC 5681)."""
+"""The number of packets after a lost one that trigger TCP's fast retransmit (RFC 5681)."""
 MAX_RETRIES = 15
-"""As in Linux; the nodes' own time-outs end a connection long before."""
+"""The retransmission limit of Linux. The nodes' own timeouts close a connection long before it is reached."""
 MATHIS = 1.22
 """The constant of Mathis, Semke, Mahdavi and Ott, "The Macroscopic Behavior of the TCP Congestion Avoidance Algorithm"
 (1997): with the share p of packets lost, a connection carries at most 1.22 / sqrt(p) packets a round trip."""
 
 
 class Uplink:
-    """The way out of a host: its connections send in turn."""
+    """The outgoing link of a host, which sends one piece from each waiting connection in turn."""
 
     def __init__(self, heap: EventHeap, bytes_per_s: int) -> None:
         self._heap = heap
         self._bytes_per_s = bytes_per_s
         self._free_ns = 0
         self._ready: dict[SharedStream, None] = {}
-        """Connections with something to send; the next one first."""
+        """The connections with data to send, in round-robin order."""
         self._is_planned = False
 
     def ready(self, stream: SharedStream) -> None:
-        """A connection has something to send."""
+        """Add a connection that has data to send to the round-robin queue."""
         self._ready[stream] = None
         if not self._is_planned:
             self._serve()
 
     def _serve(self) -> None:
+        """Send pieces while the link is idle, and schedule the next call for when it is idle again."""
         self._is_planned = False
         while self._ready and self._free_ns <= self._heap.now_ns:
             stream = next(iter(self._ready))
@@ -62,7 +63,7 @@ class Uplink:
 
 
 class Downlink:
-    """The way into a host: in the order of arrival."""
+    """The incoming link of a host, which delivers pieces in order of arrival at a limited rate."""
 
     def __init__(self, heap: EventHeap, bytes_per_s: int) -> None:
         self._heap = heap
@@ -70,9 +71,10 @@ class Downlink:
         self._free_ns = -1
 
     def receive(self, piece: Piece) -> None:
-        """The last byte of a piece has come to the link; those before it were taken in while they came."""
+        """Deliver a piece whose last byte has reached the link, as soon as the link's bandwidth allows."""
         arrived, argument, size = piece
         now_ns, was_free = self._heap.now_ns, self._free_ns < self._heap.now_ns
+        # The earlier bytes of the piece were received as they arrived, so a link that was idle adds no delay.
         self._free_ns = max(now_ns, self._free_ns + size * NS // self._bytes_per_s)
         if was_free and self._free_ns == now_ns:
             arrived(argument)
@@ -81,20 +83,21 @@ class Downlink:
 
 
 class AccessLinks:
-    """The access links of all hosts of a network. `install` makes new connections use them."""
+    """The access links of all hosts of a network."""
 
     def __init__(self, network: Network, bandwidth: Bandwidth, loss: float = 0.0) -> None:
-        """loss: the share of packets that are lost on each connection."""
+        """loss: the fraction of packets that are lost on each connection."""
         self.network = network
         self.loss = loss
         self._bandwidth = bandwidth
         self._links: dict[str, tuple[Uplink, Downlink]] = {}
 
     def install(self) -> None:
+        """Make all new connections of the network use these access links."""
         self.network.new_stream = lambda source, target: SharedStream(self, source, target)
 
     def of(self, host: str) -> tuple[Uplink, Downlink]:
-        """The uplink and the downlink of a host."""
+        """Return the uplink and the downlink of a host, creating them on first use."""
         links = self._links.get(host)
         if links is None:
             up, down = self._bandwidth(host)
@@ -112,9 +115,10 @@ class SharedStream(Stream):
         self._uplink, self._downlink = links.of(source)[0], links.of(target)[1]
         self._unsent: deque[Piece] = deque()
         self._last_ns = 0
-        """When the last byte so far comes to the downlink."""
+        """The time at which the last byte sent so far reaches the downlink."""
 
     def send(self, data: bytes, arrived: Callable[[bytes], None]) -> None:
+        """Split `data` into pieces of random size and queue them on the uplink. `arrived` is called with each piece."""
         position = 0
         while position < len(data):
             piece = data[position : position + 1 + self._network.random.below(MAX_PIECE_BYTES)]
@@ -122,18 +126,19 @@ class SharedStream(Stream):
             self._pass(arrived, piece, len(piece))
 
     def release(self) -> None:
+        """Resume sending after a partition has healed."""
         if self._unsent:
             self._uplink.ready(self)
 
     def next_size(self) -> int | None:
-        """The bytes of the next piece; None while the hosts are cut off from each other, and then the piece waits."""
+        """Return the size of the next piece. During a partition, hold the stream and return None."""
         if self._network.is_cut(*self._ends):
             self._network.hold(self)
             return None
         return self._unsent[0][2]
 
     def depart(self, departure_ns: int) -> bool:
-        """The next piece has left the host at this moment. Returns whether there are more."""
+        """Schedule the arrival of the next piece, which leaves at `departure_ns`. Returns True if more are queued."""
         piece = self._unsent.popleft()
         link, random, size = self._network.link_between(*self._ends), self._network.random, piece[2]
         arrival_ns = departure_ns + link.delay_ns(random, size)
@@ -142,18 +147,20 @@ class SharedStream(Stream):
             round_trip_ns = 2 * link.mean_ns
             arrival_ns += stall_ns(random, self._loss, size, round_trip_ns)
             bytes_per_s = min(bytes_per_s, lossy_bytes_per_s(self._loss, round_trip_ns))
+        # TCP delivers in order, so a piece cannot overtake the one before it.
         self._last_ns = max(self._last_ns, arrival_ns) + size * NS // bytes_per_s
         self._network.events.call_at(self._last_ns, self._downlink.receive, piece)
         return bool(self._unsent)
 
     def _pass(self, arrived: Callable[[Any], None], piece: object, size: int) -> None:
+        """Queue a piece on the uplink. `arrived(piece)` is called when it reaches the other host."""
         self._unsent.append((arrived, piece, size))
         if len(self._unsent) == 1:
             self._uplink.ready(self)
 
 
 def stall_ns(random: Random, loss: float, size: int, round_trip_ns: int) -> int:
-    """How long the receiver waits for lost packets among these bytes."""
+    """Draw the extra delay that TCP retransmissions cause for `size` bytes. It is 0 if no packet is lost."""
     packets = -(-size // PACKET_BYTES)
     if random.unit() < (1 - loss) ** packets:
         return 0
@@ -169,5 +176,5 @@ def stall_ns(random: Random, loss: float, size: int, round_trip_ns: int) -> int:
 
 
 def lossy_bytes_per_s(loss: float, round_trip_ns: int) -> int:
-    """The most that one connection carries where this share of packets is lost."""
+    """Return the maximum TCP throughput at this loss rate and round-trip time, by the Mathis formula."""
     return max(1, int(PACKET_BYTES * MATHIS / sqrt(loss) * NS / max(1, round_trip_ns)))

@@ -6,8 +6,8 @@ host.api.request("GET", "/metrics").body
 for event in host.api.events("tip", timeout_s=600): ...
 pending = host.api.begin("waitforblockheight", 10)
 
-The caller is the host's operator, on the host itself: there is no password, and only the node's work takes time. A call
-runs the world until its answer is there; `begin` leaves that to the test.
+The caller acts as the operator on the host itself, so there is no password and no network delay. `call` runs the
+world until the answer is ready. `begin` returns at once, and leaves running the world to the caller.
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 LIMIT_S = 3600.0
-"""Default limit of a call's virtual time."""
+"""The default limit on the virtual time of one call."""
 EVENTS_S = 60.0
-"""Default virtual time without an event after which a listener ends."""
+"""The default virtual time that an `EventSource` waits for the next event."""
 
 
 class HostDownError(PychainError):
@@ -53,11 +53,11 @@ class HostDownError(PychainError):
 
 
 class UnansweredError(PychainError):
-    """No answer came within the time limit, or none can ever come."""
+    """No answer arrived within the time limit, or nothing is scheduled that could produce one."""
 
 
 class Reply(NamedTuple):
-    """An HTTP response; header names in lower case."""
+    """An HTTP response. Header names are in lower case."""
 
     status: int
     headers: dict[str, str]
@@ -80,22 +80,27 @@ class ApiEvent(NamedTuple):
 
 
 class Pending(Generic[T]):
-    """A call under way."""
+    """An API call that has been started and may not be answered yet."""
 
     def __init__(self, api: HostApi, what: str, answer: Future[T], cancel: Callable[[], None]) -> None:
         self._api = api
         self._what = what
         self._answer = answer
         self.cancel = cancel
-        """Disconnect: the method's work on the host is cancelled."""
+        """Cancels the call, as if the client had disconnected."""
 
     @property
     def done(self) -> bool:
+        """True once the call has an answer or an error."""
         return self._answer.done
 
     @property
     def result(self) -> T:
-        """The answer, or its error raised. UnansweredError while there is none; HostDownError if the host crashed."""
+        """The result of the call. If the call failed, its error is raised.
+
+        Raises UnansweredError if there is no answer yet, and HostDownError if the call was cancelled or the host
+        crashed.
+        """
         if not self.done:
             raise UnansweredError(f"{self._what} is not answered yet")
         try:
@@ -104,16 +109,18 @@ class Pending(Generic[T]):
             raise HostDownError(f"{self._what} was cut off before it was answered") from None
 
     def wait(self) -> T:
-        """Run the world until the answer is there."""
+        """Run the world until the call is answered, and return its result."""
         self._api.run_until(lambda: self.done, self._what)
         return self.result
 
 
 class HostApi:
-    """One host's API, across restarts. As with a daemon, state between calls (snapshots, the last events) is lost with
-    the process. A watcher, which is called while a node works, may begin calls but must not wait for them.
+    """A client for the API of one simulated host (`Host.api`). It stays valid when the node restarts.
 
-    limit_s: virtual time that a call may take.
+    As in a daemon, server-side state such as snapshots and recent events is lost on a restart. A watcher runs inside a
+    node's turn, so it may `begin` calls but must not wait for them.
+
+    limit_s: the virtual time that one call may take.
     """
 
     def __init__(self, host: Host, world: World) -> None:
@@ -127,46 +134,64 @@ class HostApi:
     # --- calls
 
     def call(self, method: str, *params: Any, **named: Any) -> Any:
-        """The result of a JSON-RPC method; raises RpcError. Parameters by position or by name."""
+        """Call a JSON-RPC method, run the world until it is answered, and return the result.
+
+        Raises RpcError if the method fails, HostDownError if the host is down, and UnansweredError after `limit_s`.
+        """
         return self.begin(method, *params, **named).wait()
 
     def begin(self, method: str, *params: Any, **named: Any) -> Pending[Any]:
-        """Begin a call, which is answered while the world runs."""
+        """Start a JSON-RPC call without waiting for it. It is answered while the world runs."""
         body = msgspec.json.encode({"jsonrpc": "2.0", "id": 1, "method": method, "params": named or params})
         return self._begin(_request("POST", "/rpc", body, {"content-type": "application/json"}), method, _result)
 
     def get(self, path: str) -> JsonReply:
-        """A REST resource, by its path below /api/v1 and its query."""
+        """GET a REST resource and decode its JSON body. `path` is relative to /api/v1 and may include a query."""
         reply = self.request("GET", ROOT + path)
         return JsonReply(reply.status, msgspec.json.decode(reply.body))
 
     def request(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None) -> Reply:
-        """Any HTTP request to the node."""
+        """Send any HTTP request to the node, run the world until it is answered, and return the response."""
         request = _request(method, path, body, headers or {})
         return self._begin(request, f"{method} {path}", lambda response: _reply(request, response)).wait()
 
     def events(self, *types: str, timeout_s: float = EVENTS_S, last_event_id: str | None = None) -> EventSource:
-        """The events from now on (or after an id), of these types if any are given. RpcError for unknown types."""
+        """Subscribe to the node's events, and return an iterator that runs the world until the next one.
+
+        Raises RpcError for an unknown type.
+
+        types: the event types to receive. The default is all types.
+        timeout_s: the iterator ends after this much virtual time without an event.
+        last_event_id: resume after this event instead of starting now.
+        """
         query = f"?types={','.join(types)}" if types else ""
         headers = {} if last_event_id is None else {"last-event-id": last_event_id}
         request = _request("GET", f"{ROOT}/events{query}", b"", headers)
         return EventSource(self, self._serving(request), request, timeout_s)
 
     def forward(self, request: Request) -> Pending[Response]:
-        """Begin a request that came over a real connection. HostDownError if the host does not run."""
+        """Start serving a request that arrived on a real socket. Raises HostDownError if the host is down."""
         return self._begin(request, b" ".join(_line(request)[:2]).decode("ascii", "replace"), lambda response: response)
 
     def stream(self, request: Request) -> tuple[Server, EventStream | Response]:
-        """The same for a stream of events, which the server then connects to a sink."""
+        """Open an event stream for a request that arrived on a real socket.
+
+        Returns the server and the stream, which the caller passes to `Server.connect`, or the server and an error
+        response.
+        """
         server = self._serving(request)
         return server, server.stream(request)
 
     def _begin(self, request: Request, what: str, shape: Callable[[Response], T]) -> Pending[T]:
+        """Start serving a request. `shape` converts the response into the result of the returned call."""
         answer, cancel = self._serving(request).serve(request, shape)
         return Pending(self, f"{what} to {self._host.name}", answer, cancel)
 
     def _serving(self, request: Request) -> Server:
-        """The server of a request that comes now."""
+        """Record a request in the trace, and return the server for it, which is created on first use after a start.
+
+        Raises HostDownError if the host is down.
+        """
         heap = self._world.heap
         self._world.trace.note(heap.now_ns, self._host.name, "Request", b" ".join(_line(request)))
         if not self._host.is_running:
@@ -181,14 +206,17 @@ class HostApi:
     # --- called by the world
 
     def run_until(self, condition: Callable[[], bool], what: str) -> None:
-        """Run the world until a condition holds. UnansweredError with the seed if it never can, or not in time."""
+        """Run the world until `condition` holds.
+
+        Raises UnansweredError, which names `what`, if that takes more than `limit_s` or nothing is left to run.
+        """
         if not self.run_for(condition, self.limit_s):
             limit = f"it took longer than {self.limit_s:g} s of virtual time"
             why = "nothing is left to happen" if self._world.heap.is_empty else limit
-            raise UnansweredError(f"seed {self._world.seed}: no answer of {what}: {why}")
+            raise UnansweredError(f"seed {self._world.seed}: no answer to {what}: {why}")
 
     def run_for(self, condition: Callable[[], bool], span_s: float) -> bool:
-        """Run the world until a condition holds; False if it does not within the span, or never can."""
+        """Run the world until `condition` holds, for at most `span_s` of virtual time. Returns whether it holds."""
         heap = self._world.heap
         until_ns = heap.now_ns + seconds(span_s)
         while not condition():
@@ -197,26 +225,28 @@ class HostApi:
         return True
 
     def publish(self, event: Event) -> None:
-        """The node publishes an event to its listeners."""
+        """Forward an event of the node to the API's subscribers. The host calls this."""
         if self._server is not None:
             self._server.backend.hub.publish(event)
 
     def end(self) -> None:
-        """The node has stopped cleanly."""
+        """Shut the server down after the node has stopped. The host calls this."""
         server, self._server = self._server, None
         if server is not None:
             server.end()
 
     def crash(self) -> None:
-        """The process has crashed."""
+        """Discard the server and cancel its pending calls after a crash. The host calls this."""
         server, self._server = self._server, None
         if server is not None:
             server.crash()
 
 
 class EventSource:
-    """A listener: an iterator over events that runs the world until the next one, and ends after a time without any or
-    when the host is down. As a context manager it disconnects at the end."""
+    """An iterator over a node's events, which runs the world until the next event arrives.
+
+    It ends after a timeout without events, or when the host goes down. As a context manager it disconnects on exit.
+    """
 
     def __init__(self, api: HostApi, server: Server, request: Request, timeout_s: float) -> None:
         self._api = api
@@ -244,7 +274,7 @@ class EventSource:
         self.close()
 
     def write(self, data: bytes) -> None:
-        """Called by the stream with bytes of events."""
+        """Parse bytes of the server-sent event stream, and queue each complete event."""
         *whole, self._unread = (self._unread + data).split(b"\n\n")
         for text in whole:
             fields = dict(line.split(": ", 1) for line in text.decode().split("\n") if ": " in line)
@@ -252,7 +282,7 @@ class EventSource:
                 self._events.append(ApiEvent(fields["id"], fields["event"], msgspec.json.decode(fields["data"])))
 
     def close(self) -> None:
-        """Disconnect; received events can still be read."""
+        """Disconnect. Events that were already received can still be read."""
         self._closed = True
         self._server.disconnect(self)
 
@@ -261,17 +291,18 @@ class EventSource:
 
 @cache
 def _files() -> tuple[RouteDef, ...]:
-    """The explorer's files, read once for all hosts."""
+    """Return the routes of the explorer's static files, which are loaded once for all hosts."""
     return tuple(load_files(FILES, files))
 
 
 def _request(method: str, path: str, body: bytes, headers: Mapping[str, str]) -> Request:
+    """Build an HTTP request that comes from the node's operator."""
     sent = {OPERATOR: __version__.encode()} | {name.lower().encode(): value.encode() for name, value in headers.items()}
     return Request(method.encode(), path.encode(), sent, "", Operator(), body=body)
 
 
 def _line(request: Request) -> tuple[bytes, ...]:
-    """The part of a request that goes into the trace."""
+    """Return the parts of a request that are recorded in the trace."""
     return request.method, request.target, request.body
 
 
@@ -281,6 +312,7 @@ def _reply(request: Request, response: Response) -> Reply:
 
 
 def _result(response: Response) -> Any:
+    """Return the result in a JSON-RPC response. Raises RpcError if it contains an error."""
     answer = msgspec.json.decode(response.body)
     if "error" in answer:
         raise RpcError(Code(answer["error"]["code"]), answer["error"]["message"])

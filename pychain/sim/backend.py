@@ -1,4 +1,4 @@
-"""A simulated host as the backend of the API: virtual time, no threads, a machine without sockets and disk."""
+"""The API's `Backend` for a simulated host. It uses virtual time, and no threads, sockets or files."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 ASIDE_NS = 1_000_000
-"""Simulated duration of any work aside."""
+"""The simulated duration of any work that a daemon would run in a thread."""
 MS = 1_000_000
 """Nanoseconds in a millisecond."""
 
 
 class HostClock:
-    """A host's clock."""
+    """The API's clock, backed by a host's virtual time."""
 
     def __init__(self, host: Host, timers: Timers) -> None:
         self._host = host
@@ -48,7 +48,10 @@ class HostClock:
 
 
 class HostMiner:
-    """A host's miner: one thread if it has a hash rate. No hashes are really computed."""
+    """The API's view of a host's miner.
+
+    It reports one thread if the host has a hash rate, and estimates the hash count.
+    """
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -70,7 +73,7 @@ class HostMiner:
 
 
 class HostMachine:
-    """The machine of a simulated node. Its name is its id, and it serves no miners."""
+    """The API's view of a simulated machine. Its node id is the host name, and it has no Stratum server."""
 
     stratum = None
     refused_connections = 0
@@ -91,14 +94,14 @@ class HostMachine:
         return self._host.store.pruned_below or None
 
     def block_file_bytes(self) -> int:
-        """A simulated node keeps its blocks in memory."""
+        """Return 0, because a simulated node keeps its blocks in memory."""
         return 0
 
     async def prune(self, below: int, /) -> None:
         self._host.store.prune(below, 0)
 
     def process_metrics(self) -> Iterable[Metric]:
-        """The process is the simulation's."""
+        """Return no metrics, because the process belongs to the simulation and not to this node."""
         return ()
 
     def stop(self) -> None:
@@ -106,7 +109,7 @@ class HostMachine:
 
 
 class HostBackend:
-    """The backend of one host between a start and the next stop or crash."""
+    """The API backend of one host, from a start of its node until the next stop or crash."""
 
     def __init__(self, host: Host, timers: Timers, entropy: SeededEntropy) -> None:
         self.queries = host.node.queries
@@ -128,6 +131,7 @@ class HostBackend:
         return self._host.mocked_s
 
     def mock_time(self, wall_s: int | None) -> None:
+        """Freeze the node's wall clock at a Unix time, or let it run again with None."""
         self._host.mocked_s = wall_s
         self._look_at_clock()
 
@@ -136,19 +140,23 @@ class HostBackend:
         return self._host.clock_offset_s
 
     def shift_time(self, offset_s: int) -> None:
+        """Set the seconds by which the host's wall clock is ahead."""
         self._host.clock_offset_s = offset_s
         self._look_at_clock()
 
     def _look_at_clock(self) -> None:
+        """Feed the node a `Tick`, so that it notices that its wall clock has changed."""
         self._timers.soon(lambda: None if self._ended else self._host.feed(Tick()))
 
     def ask(self, request: Request) -> Future[Answer]:
+        """Send a request to the node and return its future answer, or NodeEndedError if the node stops."""
         answer: Future[Answer] = Future()
         if self._ended:
             answer.fail(NodeEndedError("the node has stopped"))
             return answer
         self._asked[answer] = None
         answer.then(lambda: self._asked.pop(answer, None))
+        # Deferred, because the caller may be running inside the node's current turn.
         self._timers.soon(lambda: None if self._ended else self._put(request, answer))
         return answer
 
@@ -156,16 +164,18 @@ class HostBackend:
         self._host.ask(request, answer.resolve)
 
     def body(self, block_hash: bytes) -> Future[bytes | None]:
+        """Read a raw block, taking the disk's virtual read time."""
         return self._after(self._host.read_ns, lambda: self.read_body(block_hash))
 
     def read_body(self, block_hash: bytes) -> bytes | None:
         return self._host.body(block_hash)
 
     def aside(self, work: Callable[[], T]) -> Future[T]:
+        """Simulate running `work` in a thread: it runs after a fixed span of virtual time."""
         return self._after(ASIDE_NS, work)
 
     def _after(self, span_ns: int, work: Callable[[], T]) -> Future[T]:
-        """The result of some work, after a span of virtual time."""
+        """Run `work` after `span_ns` of virtual time, and return a future of its result or exception."""
         done: Future[T] = Future()
 
         def end() -> None:
@@ -181,26 +191,26 @@ class HostBackend:
         return Signal(self._timers)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> Task[None]:
-        """Start a task that nobody awaits: an exception in it is a bug, and ends the run."""
+        """Start a background task that nobody awaits. An exception in it is a bug, and aborts the simulation."""
         task = self.run(coroutine)
         task.ended.then(lambda: None if task.cancelled else task.ended.result())
         return task
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> Task[T]:
-        """Start a task, which ends in a crash."""
+        """Start a task that is cancelled if the host crashes."""
         task = Task(self._timers, coroutine)
         self._tasks[task] = None
         task.ended.then(lambda: self._tasks.pop(task, None))
         return task
 
     def crash(self) -> None:
-        """The process has crashed."""
+        """Cancel all tasks, because the process has crashed."""
         self._ended = True
         for task in list(self._tasks):
             task.cancel()
 
     def end(self) -> None:
-        """The node has stopped."""
+        """Fail all unanswered requests and close the event hub, because the node has stopped."""
         self._ended = True
         for answer in list(self._asked):
             answer.fail(NodeEndedError("the node stopped before it answered"))

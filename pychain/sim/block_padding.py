@@ -1,12 +1,12 @@
-"""Bulk: blocks weigh as much as blocks of some size would, without a transfer for each of their bytes.
+"""Block padding simulates large blocks without creating their transfers.
 
-The nodes exchange real messages about small blocks. On the way, bytes that nobody reads go before each message that
-would be larger: the whole block, its compact form, or the transactions that a node lacked. So links and queues are as
-busy as with real ones, and a host needs as much time for a block whose transfers it has verified before.
+The nodes exchange real messages about small blocks. Padding bytes, which no node reads, are sent before each message
+that would be larger in reality: a full block, a compact block, or missing transactions. Links are then as busy as with
+large blocks. A host also spends as much time on a block as if it held that many already verified transfers.
 
-A node that lacks transactions of a new block (`missing`) gets the compact form without the one transaction that it
-cannot have, the coinbase. So it asks for what is missing by its own code, and waits a round trip. A node without any
-pending transfers would ask for a new block whole; here it has them, so it asks for the compact form.
+To simulate missing transactions, a compact block is rewritten so that its coinbase is not prefilled. No node can have
+the coinbase, so the receiver requests it with its normal code, which costs a round trip. A node with an empty mempool
+would request a new block in full, so that request is rewritten into one for the compact block.
 """
 
 from __future__ import annotations
@@ -28,25 +28,25 @@ if TYPE_CHECKING:
     from pychain.sim.host import Host
 
 KNOWN_TRANSFER_NS = 12_000
-"""For a transfer whose signature a node remembers: 24 ms for a block of 2,000, as on a fast core."""
+"""The time to process a transfer whose signature is cached. A block of 2,000 takes 24 ms, as on a fast core."""
 MISSING_PERCENT = 1
-"""What a node lacks of a block of which it lacks anything: the median that SimBlock draws from, in percent."""
+"""The percentage of a block that a node fetches if it lacks any transactions. This is the median that SimBlock uses."""
 MAX_ASKED = 100_000
-"""More than a network of the largest size requests while a block is new."""
+"""The number of block requests to remember. It is more than the largest network makes while a block is new."""
 _KIND = LENGTH_BYTES
-"""Where a frame has the type of its message."""
+"""The offset of the message type in a frame."""
 
 
 class Bulk:
-    """The weight of the blocks of a run."""
+    """Computes the padding and the extra CPU time that make the blocks of a run behave like blocks of `block_bytes`."""
 
     def __init__(self, seed: int, block_bytes: int, missing: float) -> None:
-        """missing: the share of new blocks of which a node lacks transactions."""
+        """missing: the fraction of compact blocks for which a node has to fetch transactions."""
         transfers = block_bytes // TRANSFER_BYTES
         self.cost_ns = transfers * KNOWN_TRANSFER_NS
-        """How much longer a host takes for a block."""
+        """The extra CPU time for verifying one block."""
         self._asked: RollingSet[bytes] = RollingSet(MAX_ASKED)
-        """The blocks that were requested, with the hosts that did."""
+        """The blocks already requested, each as its hash followed by the requesting host's name."""
         self._salt = seed.to_bytes(8, "big")
         self._bound = int(missing * NS)
         self._besides: dict[int, int] = {
@@ -56,7 +56,7 @@ class Bulk:
         }
 
     def load(self, data: bytes, source: Host, target: Host) -> tuple[bytes, int]:
-        """The bytes that really go from host to host in place of these frames, and how many go before them."""
+        """Return the bytes to send in place of these frames, and the number of padding bytes to send before them."""
         kinds, start = list[int](), 0
         while start + _KIND < len(data):
             kinds.append(data[start + _KIND])
@@ -71,8 +71,10 @@ class Bulk:
         return data, besides
 
     def _is_for_next(self, want: Want, host: Host) -> bool:
-        """Whether a node asks for a whole block that follows those it has, for the first time. Participants get what
-        they ask for."""
+        """Return True if `want` is a host's first request for one full block whose parent it has, and remember it.
+
+        Always returns False for a participant's host, whose requests are not rewritten.
+        """
         entry = host.node.queries.entry(want.hashes[0]) if want.kind is Kind.BLOCK and len(want.hashes) == 1 else None
         if entry is None or entry.parent is None or not entry.parent.has_body or hasattr(host, "participant"):
             return False
@@ -82,13 +84,16 @@ class Bulk:
         return is_first
 
     def _is_missing(self, header: bytes, target: str) -> bool:
-        """Whether a host lacks transactions of this block, whoever sends it."""
+        """Decide whether `target` lacks transactions of a block.
+
+        The result is random, but the same for every sender.
+        """
         drawn = native.sha256d(self._salt + header + target.encode())
         return int.from_bytes(drawn[:8], "big") % NS < self._bound
 
 
 def _without_coinbase(message: CompactBlock) -> CompactBlock:
-    """A compact block whose coinbase has a short id like the transactions that the receiver may have."""
+    """Return a compact block whose coinbase is replaced by a short id, so that the receiver has to request it."""
     (first, *others), key = message.prefilled, sip_key(message.header, message.nonce)
     short_id = native.short_ids(key, transaction_ids([first.raw])[0])
     return msgspec.structs.replace(message, short_ids=short_id + message.short_ids, prefilled=tuple(others))

@@ -1,4 +1,4 @@
-"""The chronicle of a world: which blocks were found, how they spread, which were reorganised; and the figures."""
+"""Statistics of a run: which blocks were found, how fast they propagated, and which were reorganised away."""
 
 from __future__ import annotations
 
@@ -15,16 +15,20 @@ from pychain.sim.host import Host
 MS = 1_000_000
 
 Progress = Callable[[int, int, int, int], None]
-"""Called with the progress of a run: virtual time in ns, events, the height reached, the target height."""
+"""A progress callback. Its arguments are the virtual time in ns, the event count, the height and the target height."""
 
 
 class Figures(Struct, kw_only=True):
-    """The figures that every scenario reports. Times are virtual.
+    """The metrics that every scenario reports. Times are virtual.
 
-    found: blocks that miners found; height: of the chain that all agree on at the end; stale: blocks found that are not
-    in it. reorganisations: of all nodes together; deepest: blocks that the largest of them took back. spread: time from
-    a block's finding until it is another node's durable tip, over all blocks and nodes; where a node had to reorganise
-    for it, how it waited for more work is left out.
+    height: the height of the chain on which the nodes agree at the end.
+    found: the number of blocks that were mined.
+    stale, stale_rate: the number and the fraction of mined blocks that are not in that chain.
+    interval_s: the mean block interval.
+    reorganisations: the number of reorganisations, summed over all nodes.
+    deepest: the most blocks that one reorganisation disconnected.
+    spread_ms_median, spread_ms_p90, spread_ms_p99: percentiles of the propagation delay, from mining a block until it
+    is another node's committed tip. Blocks that a node connected in a reorganisation are excluded.
     """
 
     height: int
@@ -40,21 +44,25 @@ class Figures(Struct, kw_only=True):
 
 
 class Chronicle:
-    """A watcher that records. For hosts in `unheard` only the blocks that they find are recorded, not their tips."""
+    """A watcher that records mined blocks, propagation delays and reorganisations."""
 
     def __init__(self, heap: EventHeap, trace: Trace, progress: Progress) -> None:
         self._heap = heap
         self._trace = trace
         self._progress = progress
         self.unheard: Container[str] = ()
+        """The names of hosts whose tip changes are ignored, such as attackers.
+
+        Their mined blocks are still recorded.
+        """
         self.goal = 0
-        """The target height of the run, for progress."""
+        """The target height of the run, for progress reports."""
         self.height = 0
         """The highest tip of any node."""
         self.finder: dict[bytes, str] = {}
-        """The finder of each block, by hash, in the order of finding."""
+        """Maps each block hash to the name of the host that mined it, in mining order."""
         self.delays_ns: list[int] = []
-        """Time from finding a block until it is another node's tip, without reorganisations."""
+        """For each block and node, the time from mining until the node connected it. Reorganisations are excluded."""
         self.reorganisations = 0
         self.deepest = 0
         self._found_ns: dict[bytes, int] = {}
@@ -65,6 +73,7 @@ class Chronicle:
         self._found_ns[block.hash] = self._heap.now_ns
 
     def published(self, host: Host, event: Event) -> None:
+        """Update the statistics and report progress when a node has a new tip."""
         if not isinstance(event, NewTip) or host.name in self.unheard:
             return
         if event.disconnected:
@@ -77,6 +86,7 @@ class Chronicle:
         self._progress(self._heap.now_ns, self._trace.events, self.height, self.goal)
 
     def _arrived(self, block_hash: bytes, host: Host) -> None:
+        """Record the propagation delay of a block that a host other than its miner connects for the first time."""
         finder = self.finder.get(block_hash)
         if finder is None or finder == host.name or (block_hash, host.name) in self._reached:
             return
@@ -84,15 +94,15 @@ class Chronicle:
         self.delays_ns.append(self._heap.now_ns - self._found_ns[block_hash])
 
     def chain(self, host: Host) -> list[bytes]:
-        """The hashes of a host's chain above genesis, lowest first."""
+        """Return the block hashes of a host's active chain, from height 1 to the tip."""
         entries = [host.node.queries.at(height) for height in range(1, host.node.queries.tip.height + 1)]
         return [entry.hash for entry in entries if entry is not None]
 
     def figures(self, host: Host) -> Figures:
-        """The figures of a world that has ended on the chain of this host."""
+        """Compute the metrics of the run, taking this host's chain as the final one."""
         chain = self.chain(host)
         found, height = len(self.finder), len(chain)
-        # Blocks that were submitted ready-made have no time.
+        # Blocks that were submitted rather than mined have no recorded time.
         found_ns = [self._found_ns[each] for each in chain if each in self._found_ns]
         in_order = sorted(self.delays_ns)
         return Figures(
@@ -110,12 +120,12 @@ class Chronicle:
 
 
 def ratio(part: float, whole: float) -> float:
-    """The ratio to six digits; 0 if `whole` is 0."""
+    """Return `part / whole` rounded to six decimals, or 0 if `whole` is 0."""
     return round(part / whole, 6) if whole else 0.0
 
 
 def percentile_ms(in_order: Sequence[int], percent: int) -> float:
-    """A percentile by nearest rank, of times in ns; 0 if there are none."""
+    """Return the nearest-rank percentile of sorted durations, converted from ns to ms. Returns 0 for no durations."""
     if not in_order:
         return 0.0
     return in_order[max(0, -(-len(in_order) * percent // 100) - 1)] / MS

@@ -1,8 +1,7 @@
-"""The conditions under which the nodes of a run live: latencies by region, shared bandwidth, loss, clocks, processors,
-NATs and hash rates. Each has a default that leaves it out.
+"""Network and machine conditions of a run: regions, bandwidth, packet loss, clocks, CPUs, NATs and hash rates.
 
-A scenario's parameters derive from `Conditions`. It calls `set_conditions` when it has opened its world, `links` if it
-decides who dials whom, and `set_hash_rates` when it has its miners.
+Each condition is off by default. To support them, a scenario derives its parameters from `Conditions` and calls
+`set_conditions` after opening its world, `links` to decide who dials whom, and `set_hash_rates` after adding miners.
 """
 
 from __future__ import annotations
@@ -31,43 +30,45 @@ from pychain.sim.topologies import TOPOLOGIES
 from pychain.sim.world import World
 
 UNLIMITED_BYTES_PER_S = 10**12
-"""A terabyte a second: an access link that holds nothing up."""
+"""One terabyte per second, which is effectively unlimited."""
 RESETS_EVERY_S = 60
-"""Connections that are reset within a minute are drawn together."""
+"""The interval at which connections are chosen to be reset."""
 HOUR_S = 3600
 
 
 class Conditions(Parameters, frozen=True, kw_only=True):
-    """Parameters that scenarios share."""
+    """Scenario parameters for the network and the machines. `pychain sim list` describes each of them."""
 
     regions: Where = "none"
     upload: Annotated[
-        float, Meta(ge=0, le=1e6, description="Mbit/s that a host sends to all together; 0: by region")
+        float, Meta(ge=0, le=1e6, description="total upload bandwidth of a host, Mbit/s; 0: by region")
     ] = 0.0
-    download: Annotated[float, Meta(ge=0, le=1e6, description="Mbit/s that a host receives in all; 0: by region")] = 0.0
-    loss: Annotated[float, Meta(ge=0, le=0.5, description="share of packets lost; TCP stalls until they come")] = 0.0
-    resets: Annotated[float, Meta(ge=0, le=60, description="times an hour that a connection is reset")] = 0.0
-    skew: Annotated[int, Meta(ge=0, le=100_000, description="seconds by which clocks may be wrong, at most")] = 0
-    drift: Annotated[float, Meta(ge=0, le=100_000, description="most that a clock gains or loses, ppm")] = 0.0
-    cores: Annotated[int, Meta(ge=0, le=1024, description="cores that verify on each host; 0: no job waits")] = 0
+    download: Annotated[float, Meta(ge=0, le=1e6, description="download bandwidth of a host, Mbit/s; 0: by region")] = (
+        0.0
+    )
+    loss: Annotated[float, Meta(ge=0, le=0.5, description="fraction of packets lost; TCP retransmits them")] = 0.0
+    resets: Annotated[float, Meta(ge=0, le=60, description="resets of each connection per hour")] = 0.0
+    skew: Annotated[int, Meta(ge=0, le=100_000, description="maximum clock offset of a host, seconds")] = 0
+    drift: Annotated[float, Meta(ge=0, le=100_000, description="maximum clock drift of a host, ppm")] = 0.0
+    cores: Annotated[int, Meta(ge=0, le=1024, description="verification cores per host; 0: unlimited")] = 0
     slowdown: Annotated[float, Meta(ge=0.01, le=1000, description="factor by which verification takes longer")] = 1.0
-    nat: Annotated[float, Meta(ge=0, le=1, description="share of hosts that others cannot dial")] = 0.0
+    nat: Annotated[float, Meta(ge=0, le=1, description="fraction of hosts behind a NAT, which cannot be dialled")] = 0.0
     pings: Annotated[
-        int, Meta(ge=0, le=1, description="0: no pings to silent peers, where no link dies unnoticed; saves CPU")
+        int, Meta(ge=0, le=1, description="0: do not ping idle peers; saves CPU if no link dies silently")
     ] = 1
     block_bytes: Annotated[
         int,
-        Meta(ge=0, le=100_000_000, description="bytes that a block weighs without having that many transfers"),
+        Meta(ge=0, le=100_000_000, description="simulated block size in bytes, reached by padding"),
     ] = 0
     missing: Annotated[
-        float, Meta(ge=0, le=1, description="share of compact blocks of which a node lacks transactions, and asks")
+        float, Meta(ge=0, le=1, description="fraction of compact blocks with transactions that must be fetched")
     ] = 0.0
     hash_power: HashPower = "equal"
     hash_rates: HashRates = "steady"
 
 
 def set_conditions(stage: Stage, conditions: Conditions) -> None:
-    """Put the world of a stage under these conditions, before it has hosts."""
+    """Apply the conditions to the world of a stage. Call this before adding hosts."""
     world = stage.world
     world.keeps_alive = bool(conditions.pings)
     if conditions.block_bytes or conditions.missing:
@@ -87,17 +88,23 @@ def set_conditions(stage: Stage, conditions: Conditions) -> None:
 
 
 def links(stage: Stage, topology: str, count: int) -> list[list[int]]:
-    """The hosts that each of n0, n1, ... dials. Those behind a NAT dial the others, and never each other."""
+    """Return, for each of the hosts n0, n1, ..., the indexes of the hosts that it dials in the named topology.
+
+    No host behind a NAT is dialled. Raises ConfigError if a host would have to dial more peers than a node can.
+    """
     rows = _reachable(stage, TOPOLOGIES.named(topology, stage.plugins).links(count, stage.random))
     busiest = max(range(count), key=lambda node: len(rows[node]))
     if len(rows[busiest]) > MAX_MANUAL:
-        dials = f"n{busiest} dials {len(rows[busiest])} others, and a node can dial {MAX_MANUAL}"
+        dials = f"n{busiest} dials {len(rows[busiest])} others, but a node can dial at most {MAX_MANUAL}"
         raise ConfigError(f"topology '{topology}' with {count} nodes: {dials}")
     return rows
 
 
 def _reachable(stage: Stage, rows: list[list[int]]) -> list[list[int]]:
-    """The same links, but dialled from behind each NAT."""
+    """Rewrite a topology so that no host behind a NAT is dialled.
+
+    A link to such a host is reversed. If both ends are behind a NAT, both dial a random public host instead.
+    """
     count = len(rows)
     hidden = [f"n{node}" in stage.world.network.hidden for node in range(count)]
     if not any(hidden):
@@ -119,7 +126,7 @@ def _reachable(stage: Stage, rows: list[list[int]]) -> list[list[int]]:
 
 
 def set_hash_rates(stage: Stage, conditions: Conditions, miners: Sequence[Host]) -> None:
-    """Share the miners' hash rate among them, and let it change in the course of the run."""
+    """Divide the miners' total hash rate according to `hash_power`, and schedule the changes of `hash_rates`."""
     if conditions.hash_power != "equal":
         shares = POOLS.named(conditions.hash_power, stage.plugins).shares(len(miners))
         total, whole = sum([host.hash_rate for host in miners]), sum(shares)
@@ -131,7 +138,7 @@ def set_hash_rates(stage: Stage, conditions: Conditions, miners: Sequence[Host])
 
 
 class Hidden:
-    """Contains the hosts that cannot be dialled, drawn by name."""
+    """The set of hosts that are behind a NAT. Membership is derived from the seed and the host name."""
 
     def __init__(self, seed: int, share: float) -> None:
         self._seed = seed
@@ -142,7 +149,10 @@ class Hidden:
 
 
 def _bandwidth(world: World, conditions: Conditions, regions: Regions) -> Bandwidth | None:
-    """The bandwidths of hosts; None where connections share nothing. Sets the latencies by region."""
+    """Install the regional latencies, and return a function that gives each host's bandwidth.
+
+    Returns None if the conditions need no access links.
+    """
     of_region = None
     if regions.names:
         geography = Geography(regions, world.seed)
@@ -160,10 +170,11 @@ def _bandwidth(world: World, conditions: Conditions, regions: Regions) -> Bandwi
 
 
 def _furnish(world: World, conditions: Conditions, slowdown: float, host: Host) -> None:
-    """Set the clock and the processor of a new host."""
+    """Give a new host its random clock offset and drift, and its CPU model."""
     random = _drawn(world.seed, "clock", host.name)
     host.clock_offset_s = random.below(2 * conditions.skew + 1) - conditions.skew
     gain_ppb = random.below(int(2000 * conditions.drift) + 1) - int(1000 * conditions.drift)
+    # Wall clocks have whole seconds, so drift is applied as a step of one second at regular intervals.
     if gain_ppb:
         _each(world, NS * NS // abs(gain_ppb), partial(_advance, host, 1 if gain_ppb > 0 else -1))
     if conditions.cores or slowdown != 1:
@@ -180,7 +191,7 @@ def _set_rates(miners: Sequence[Host], rates: Sequence[float]) -> None:
 
 
 def _each(world: World, period_ns: int, action: Callable[[], None]) -> None:
-    """Do something at regular intervals until the world ends."""
+    """Run an action every `period_ns` of virtual time, for the rest of the run."""
 
     def again() -> None:
         action()
@@ -190,5 +201,5 @@ def _each(world: World, period_ns: int, action: Callable[[], None]) -> None:
 
 
 def _drawn(seed: int, what: str, host: str) -> Random:
-    """For what is drawn for a host: the same whatever else happens in the run."""
+    """Return a random generator for one property of one host, independent of all other random choices in the run."""
     return Random(int.from_bytes(native.sha256d(f"{seed}/{what}/{host}".encode())[:8], "big"))

@@ -1,7 +1,6 @@
-"""Coroutines in virtual time: a trampoline that needs no event loop, so it runs inside one too.
+"""Coroutines in virtual time. They need no asyncio event loop, so they also work inside one.
 
-Every step of a coroutine is an action of the world's heap, in the order of scheduling, so the interleaving is the same
-in every run of a seed.
+Each step of a coroutine is an action in the world's event queue, so they interleave identically in every run of a seed.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ class CancelledError(Exception):
 
 
 class Future(Generic[T]):
-    """A result that comes later. Coroutines of the trampoline may await it."""
+    """A result that will be available later. A `Task` can await it."""
 
     def __init__(self) -> None:
         self.done = False
@@ -29,14 +28,15 @@ class Future(Generic[T]):
         self._then: list[Callable[[], None]] = []
 
     def resolve(self, value: T) -> None:
-        """Set the result; does nothing if there is one already."""
+        """Set the result, unless the future is already done."""
         self._end(value, None)
 
     def fail(self, error: Exception) -> None:
-        """Set an error in place of the result."""
+        """Set an exception as the outcome, unless the future is already done."""
         self._end(None, error)
 
     def _end(self, value: T | None, error: Exception | None) -> None:
+        """Store the outcome and run the callbacks. Only the first call has an effect."""
         if self.done:
             return
         self.done, self._value, self._error = True, value, error
@@ -52,7 +52,7 @@ class Future(Generic[T]):
             self._then.append(action)
 
     def result(self) -> T:
-        """The result, or its error raised."""
+        """Return the result of a finished future, or raise its exception."""
         assert self.done
         if self._error is not None:
             raise self._error
@@ -65,8 +65,10 @@ class Future(Generic[T]):
 
 
 class Task(Generic[T]):
-    """A running coroutine: it runs at once up to its first wait, and each later step is an action of the heap. `ended`
-    is its result."""
+    """A running coroutine, whose outcome is in `ended`.
+
+    It runs immediately up to its first wait. Each later step is an action in the event queue.
+    """
 
     def __init__(self, timers: Timers, coroutine: Coroutine[Any, Any, T]) -> None:
         self._timers = timers
@@ -76,6 +78,7 @@ class Task(Generic[T]):
         self._step()
 
     def _step(self) -> None:
+        """Run the coroutine until it finishes or awaits a future, and schedule the next step for when that is done."""
         if self.ended.done:
             return
         try:
@@ -86,11 +89,11 @@ class Task(Generic[T]):
             self.ended.fail(error)
         else:
             if not isinstance(awaited, Future):
-                raise TypeError(f"a coroutine in virtual time awaits {awaited!r}, which is not of the simulation")
+                raise TypeError(f"a coroutine in virtual time awaits {awaited!r}, which is not a simulation Future")
             awaited.then(lambda: self._timers.soon(self._step))
 
     def cancel(self) -> None:
-        """Cancel it where it waits; its `finally` clauses run."""
+        """Cancel the coroutine at its current wait. Its `finally` clauses run."""
         if not self.ended.done:
             self.cancelled = True
             self._coroutine.close()
@@ -98,7 +101,7 @@ class Task(Generic[T]):
 
 
 class Timers:
-    """The heap as coroutines use it."""
+    """Schedules callbacks and sleeps for coroutines in the world's event queue."""
 
     def __init__(self, heap: EventHeap) -> None:
         self._heap = heap
@@ -115,14 +118,14 @@ class Timers:
         self._heap.after(delay_ns, action)
 
     def sleep(self, span_s: float) -> Future[None]:
-        """Done after a span of virtual time."""
+        """Return a future that is done after `span_s` of virtual time."""
         over: Future[None] = Future()
         self.later(seconds(span_s), lambda: over.resolve(None))
         return over
 
 
 class Signal:
-    """A flag that coroutines can wait for."""
+    """A flag that coroutines can wait for, like `asyncio.Event`."""
 
     def __init__(self, timers: Timers) -> None:
         self._timers = timers
@@ -139,7 +142,7 @@ class Signal:
         self._is_set = False
 
     def wait(self, timeout_s: float | None = None) -> Future[bool]:
-        """True once it is set, False if the timeout comes first."""
+        """Return a future that is True once the flag is set, or False if the timeout expires first."""
         future: Future[bool] = Future()
         if self._is_set:
             future.resolve(True)

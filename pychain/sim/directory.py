@@ -20,8 +20,10 @@ class Directory:
         self._names: dict[str, tuple[NetAddress, ...] | None] = {}
 
     def address_of(self, host: str) -> NetAddress:
-        """A unique public IPv4 address, drawn from the host's name. So hosts are spread over network groups as on the
-        Internet, and another host changes no address. If two draw the same one, the later one draws again.
+        """Return a host's unique public IPv4 address, assigning it on first use.
+
+        The address is a hash of the name, so hosts are spread over network groups, and adding a host changes no other
+        address. On a collision, the later host draws again.
         """
         address = self._addresses.get(host)
         if address is None:
@@ -31,12 +33,12 @@ class Directory:
         return address
 
     def move(self, host: str) -> NetAddress:
-        """Another address for a host; nobody gets the old one."""
+        """Assign a new address to a host and return it. The old address is never reused."""
         del self._addresses[host]
         return self.address_of(host)
 
     def _draws(self, host: str) -> Iterator[NetAddress]:
-        """An endless series of public addresses from the host's name."""
+        """Yield an endless sequence of public addresses that are derived from the host's name."""
         for draw in count():
             digest = native.sha256d(f"{host}/{draw}".encode())
             address = NetAddress(".".join(map(str, digest[:4])), self._port)
@@ -44,12 +46,12 @@ class Directory:
                 yield address
 
     def name(self, name: str, hosts: Iterable[str] | None) -> None:
-        """Let a DNS name resolve to these hosts from now on; None: its name servers do not answer."""
+        """Make a DNS name resolve to these hosts from now on. With `hosts=None`, its lookups time out."""
         addresses = None if hosts is None else tuple(self.address_of(host) for host in hosts)
         self._names[NetAddress(name, self._port).host] = addresses
 
     def resolve(self, name: str, port: int) -> tuple[NetAddress, ...] | None:
-        """The addresses of a name: none if it is unknown, None if no server answers. An IP address is itself."""
+        """Return the addresses of a DNS name or IP literal: () for an unknown name, and None for a timeout."""
         asked = NetAddress(name, port)
         if asked.ip is not None:
             return (asked,)

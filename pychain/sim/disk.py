@@ -1,6 +1,7 @@
-"""The disk of a simulated machine: a memory store that can be slow, full, torn or damaged, on demand or by a schedule.
+"""The disk of a simulated machine: an in-memory store that can be slow, full or corrupt, and can tear writes.
 
-Its random numbers come from a stream of their own, so disk faults do not change other random choices of a world.
+Faults are injected on demand or by a schedule. Each disk has its own random generator, so its faults do not change the
+other random choices of a world.
 """
 
 from __future__ import annotations
@@ -17,17 +18,23 @@ from pychain.sim.events import EventHeap
 READ_NS = 200_000
 COMMIT_NS = 2_000_000
 SLOW_FACTOR = 100
-"""The factor by which a slow disk is slower, as one that is shared or failing."""
+"""The factor by which operations take longer while a disk is slow."""
 
 _SEED_BYTES = 8
 
 
 @dataclass(frozen=True, slots=True)
 class DiskFaults:
-    """The rates of disk faults: the mean time between two faults of a kind in seconds, 0 for never.
+    """A schedule of random disk faults, for `host.disk.schedule`.
 
-    damage_s: a random stored body is damaged. tear_s: the next crash tears the commit under way. fill_s: the disk is
-    full for `full_for_s`. slow_s: it is slow, by `SLOW_FACTOR`, for `slow_for_s`.
+    Each rate is the mean time between two faults in seconds, or 0 for never.
+
+    damage_s: the rate at which a random stored block is corrupted.
+    tear_s: the rate at which the disk is set to tear the commit in progress at the next crash.
+    fill_s: the rate at which the disk becomes full.
+    full_for_s: how long it stays full.
+    slow_s: the rate at which the disk becomes `SLOW_FACTOR` times slower.
+    slow_for_s: how long it stays slow.
     """
 
     damage_s: float = 0
@@ -39,10 +46,14 @@ class DiskFaults:
 
 
 class Disk:
-    """One host's disk. `store`: read by its node; read_ns, commit_ns: durations of a read and a commit."""
+    """The disk of one host.
+
+    store: the data, which the node reads directly.
+    read_ns, commit_ns: the normal durations of a block read and of a commit.
+    """
 
     def __init__(self, heap: EventHeap, seed: int, name: str) -> None:
-        """`name`: the host's, which has its own random stream in the world of this seed."""
+        """`seed` and the host's `name` determine the disk's random generator."""
         self.store = MemoryStore()
         self.read_ns = READ_NS
         self.commit_ns = COMMIT_NS
@@ -53,28 +64,28 @@ class Disk:
         self._full_until_ns = 0
         self._slow_until_ns = 0
         self._schedules = 0
-        """Counts schedules, so that faults of an earlier one do not happen in the next."""
+        """Identifies the current schedule, so that pending faults of a replaced schedule are ignored."""
 
     def takes_ns(self, duration_ns: int) -> int:
-        """The present duration of an operation that takes `duration_ns` on a disk that is not slow."""
+        """Return how long an operation takes now, given its normal duration."""
         return duration_ns * SLOW_FACTOR if self._heap.now_ns < self._slow_until_ns else duration_ns
 
     # --- on demand
 
     def fill(self) -> None:
-        """Fill the disk: the commit under way fails, and the node stops with its durable tip intact."""
+        """Make the disk full. The next commit to finish fails, and the node stops with its committed tip intact."""
         self.store.full = True
 
     def free(self) -> None:
-        """Make room again, for the node's next start: the failed store has to be reopened."""
+        """Make space on a full disk. A node that has stopped because of it must be started again."""
         self.store.full = False
 
     def damage(self, block_hash: bytes) -> None:
-        """Damage a stored body until it is stored again. KeyError if it is not stored."""
+        """Corrupt a stored block until it is written again. Raises KeyError if it is not stored."""
         self.store.damage(block_hash)
 
     def damage_any(self) -> bytes | None:
-        """Damage a random body. Returns its hash, None if nothing is stored."""
+        """Corrupt a random stored block and return its hash. Returns None if no block is stored."""
         stored = self.store.stored()
         if not stored:
             return None
@@ -83,17 +94,17 @@ class Disk:
         return block_hash
 
     def tear_next_crash(self) -> None:
-        """If the next crash comes during a commit, a part of it will have reached the disk.
+        """Make the next crash tear the commit that is in progress, if there is one.
 
-        Chosen at random: some of its bodies and nothing else, all of it, or all of it except one body, as on a disk
-        that reports writes as done too early.
+        The outcome is random. Either only some of its blocks are written, or the whole commit, or the whole commit with
+        one corrupt block, as on a disk that acknowledges writes too early.
         """
         self._tears = True
 
     # --- by a schedule
 
     def schedule(self, faults: DiskFaults) -> None:
-        """Let faults happen at random times from now on, in place of any earlier schedule."""
+        """Inject faults at random times from now on. This replaces any earlier schedule."""
         self.calm()
         self._plan(faults.damage_s, self.damage_any)
         self._plan(faults.tear_s, self.tear_next_crash)
@@ -101,13 +112,14 @@ class Disk:
         self._plan(faults.slow_s, lambda: self._slow_for(faults.slow_for_s))
 
     def calm(self) -> None:
-        """End the schedule: the disk has room and normal speed. Damaged bodies stay damaged."""
+        """Cancel the fault schedule, and restore free space and normal speed. Corrupt blocks stay corrupt."""
         self._schedules += 1
         self._slow_until_ns = self._heap.now_ns
         self._tears = False
         self.free()
 
     def _plan(self, mean_s: float, fault: Callable[[], object]) -> None:
+        """Run `fault` at random intervals with a mean of `mean_s` (0 for never), until the schedule is replaced."""
         if not mean_s:
             return
         schedule = self._schedules
@@ -120,6 +132,7 @@ class Disk:
         self._heap.after(exponential(self._random, seconds(mean_s)), happen)
 
     def _fill_for(self, duration_s: float) -> None:
+        """Make the disk full for `duration_s`. A later call extends that time."""
         self.fill()
         until_ns = self._full_until_ns = self._heap.now_ns + seconds(duration_s)
         self._heap.at(until_ns, lambda: self.free() if until_ns == self._full_until_ns else None)
@@ -130,17 +143,20 @@ class Disk:
     # --- called by the host
 
     def mount(self) -> None:
-        """Open the store for a node's next start, however it ended before."""
+        """Reopen the store for a start of the node, discarding anything uncommitted."""
         self.store.crash()
 
     def crash(self) -> None:
-        """The power goes."""
+        """Simulate a power failure: the commit in progress is lost, or torn after `tear_next_crash`."""
         torn = self._torn() if self._tears and self.store.under_way else ()
         self._tears = False
         self.store.crash(torn)
 
     def _torn(self) -> tuple[bytes, ...]:
-        """The bodies of the commit under way that are stored without it; none if all of it has been made durable."""
+        """Tear the commit in progress at random, and return the hashes of the blocks that are written without it.
+
+        Returns nothing if the whole commit is written, in which case one of its blocks may be corrupted.
+        """
         bodies = tuple(self.store.under_way[0].bodies)
         reached = bodies[: self._random.below(len(bodies) + 1)]
         whole, loses_one = self._random.below(2), self._random.below(2)

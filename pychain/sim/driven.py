@@ -1,4 +1,7 @@
-"""A host driven by a participant, which intercepts between the node and the world. Other hosts have no overhead."""
+"""A host on which a `Participant` intercepts the node's messages and mining.
+
+The node itself is unmodified. This is a subclass so that ordinary hosts do not pay for the hooks.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ if TYPE_CHECKING:
 
 
 class _Line:
-    """A connection as the participant sees it: the messages of both directions."""
+    """One connection of a driven host: the peer's name, and a frame decoder for each direction."""
 
     def __init__(self, name: str, limit: int) -> None:
         self.name = name
@@ -40,14 +43,17 @@ class _Line:
 
 
 class _Dated(BlockTemplate):
-    """A template whose block has its time, whatever the clock shows."""
+    """A block template with a fixed timestamp, which ignores the clock."""
 
     def time_at(self, wall_s: int) -> int:
         return self.time
 
 
 class DrivenHost(Host):
-    """A machine with a participant. The methods are for the participant; they take effect after the present action."""
+    """A host that is controlled by a participant.
+
+    The participant calls its methods. Those that feed the node take effect after the current action.
+    """
 
     def __init__(
         self,
@@ -60,10 +66,10 @@ class DrivenHost(Host):
     ) -> None:
         super().__init__(world, name, address, config, hash_rate)
         if hasattr(participant, "host"):
-            raise ValueError(f"the participant of '{name}' drives '{participant.host.name}' already")
+            raise ValueError(f"the participant of '{name}' already drives '{participant.host.name}'")
         self.participant = participant
         self.random = Random(world.seed ^ int.from_bytes(native.sha256d(name.encode())[:8], "big"))
-        """For the participant's choices."""
+        """The random generator for the participant's choices."""
         self._lines: dict[int, _Line] = {}
         self._offered: StartMining | None = None
         self._work: Work | None = None
@@ -71,35 +77,36 @@ class DrivenHost(Host):
         participant.host = self
         self._questions = Questions()
         self.is_answering = False
-        """Whether the message that the participant is shown answers a question of the peer."""
+        """True while the message passed to `Participant.outgoing` is a response to a request of the peer."""
         self._heard_of: dict[bytes, None] = {}
         self._awaited: dict[bytes, list[Callable[[Entry], None]]] = {}
-        """What is to happen with blocks that the node does not have yet."""
+        """The callbacks of `once_here` that still wait, by block hash."""
 
     # --- for the participant
 
     @property
     def peers(self) -> list[str]:
-        """The names of the connected hosts, in the order of connecting."""
+        """The names of the connected hosts, in the order in which they connected."""
         return list(dict.fromkeys(line.name for line in self._lines.values()))
 
     def after(self, delay_s: float, action: Callable[[], None]) -> None:
-        """Schedule an action, unless the machine crashes or stops before."""
+        """Run an action after `delay_s` of virtual time, unless the node crashes or stops first."""
         self.later(seconds(delay_s), action)
 
     def once_here(self, block_hash: bytes, action: Callable[[Entry], None]) -> None:
-        """Do something with a block as soon as the node has it, which may be now; never, if it does not come."""
+        """Call `action` with a block's index entry as soon as the node has the block's body, which may be now."""
         self._awaited.setdefault(block_hash, []).append(action)
         self._look_for(block_hash)
 
     def _look_for(self, block_hash: bytes) -> None:
+        """Run the `once_here` callbacks of a block if the node has its body."""
         entry = self.node.queries.entry(block_hash)
         if entry is not None and entry.has_body:
             for action in self._awaited.pop(block_hash, ()):
                 action(entry)
 
     def submit(self, block: Block) -> None:
-        """Submit a block of this machine's miner to the node."""
+        """Submit a block to the node as if this host had just mined it."""
         self.after(0, lambda: self.feed(BlockMined(block.raw)))
 
     def request(self, request: Request) -> None:
@@ -107,20 +114,23 @@ class DrivenHost(Host):
         self.after(0, lambda: self._asked(request))
 
     def send(self, peer: str, message: Fields) -> None:
-        """Send a peer a message that is not the node's; does nothing if it is not connected."""
+        """Send an extra message to a peer, bypassing the node. Does nothing if the peer is not connected."""
         for peer_id, line in self._lines.items():
             if line.name == peer:
                 self._world.send(peer_id, frame(encode(message)), counted=False)
                 return
 
     def mine(self) -> None:
-        """Ask the participant again which work to mine on."""
+        """Call `Participant.work` again to choose what to mine on. Does nothing if the node is not mining."""
         offered = self._offered
         if offered is not None:
             self.after(0, lambda: self._start_mining(offered) if offered is self._offered else None)
 
     def work_on(self, parent: Entry, recipient: bytes, transfers: tuple[Transfer, ...] = ()) -> Work:
-        """Work for a block on any known block, with these transfers, which must be valid there."""
+        """Return mining work for a block on top of `parent`, which need not be the tip.
+
+        The transfers must be valid there.
+        """
         fees = sum([transfer.fee for transfer in transfers])
         return Work(template_on(self.node.queries.rulebook, parent, self.now.wall_s, transfers, fees), recipient)
 
@@ -130,6 +140,7 @@ class DrivenHost(Host):
     # --- between the node and the world
 
     def start(self) -> None:
+        """Reset the state of the previous run, start the node, and notify the participant."""
         self._lines.clear()
         self._questions = Questions()
         self._heard_of.clear()
@@ -139,6 +150,7 @@ class DrivenHost(Host):
         self.participant.started()
 
     def feed(self, incoming: Input) -> None:
+        """Show incoming messages to the participant, and then pass the input to the node."""
         match incoming:
             case PeerOpened():
                 limit = frame_limit(self._config.rulebook.spec.largest_block_bytes)
@@ -157,7 +169,7 @@ class DrivenHost(Host):
                 self._look_for(block_hash)
 
     def _hear(self, block_hash: bytes | None) -> None:
-        """Tell the participant of a block that is new, once the node knows it."""
+        """Call `Participant.hears_of` once for an announced block, after the node has processed the announcement."""
         if block_hash is None or block_hash in self._heard_of:
             return
 
@@ -170,8 +182,7 @@ class DrivenHost(Host):
         self.after(0, tell)
 
     def _intercept(self, peer: int, data: bytes) -> None:
-        """Unchanged bytes are sent as they are. If something is changed, the node is told at once that its bytes were
-        sent."""
+        """Send the node's outgoing bytes, after letting the participant replace, delay or drop each message."""
         line = self._lines.get(peer)
         payloads = [] if line is None else _payloads(line.sent, data)
         decisions = [(payload, *self._decide(line.name, payload)) for payload in payloads if line is not None]
@@ -185,10 +196,15 @@ class DrivenHost(Host):
                 self._send_later(peer, decision)
             elif decision is not None:
                 self._world.send(peer, frame(encode(decision)), counted=False)
+        # The node waits for its bytes to be acknowledged. They were not sent as it wrote them, so do that here.
         self.later(0, lambda: self.feed(BytesDrained(peer, len(data))))
 
     def _decide(self, peer: str, payload: bytes) -> tuple[Fields | None, Fields | Delayed | None]:
-        """The message, and what the participant makes of it; None twice for an unknown type, which passes."""
+        """Decode an outgoing message, and return it together with the participant's decision.
+
+        The decision is a message to send, a `Delayed` message, or None to drop it. An unknown message type gives (None,
+        None), which the caller treats as unchanged.
+        """
         message = decode(payload)
         if message is None:
             return None, None
@@ -206,6 +222,7 @@ class DrivenHost(Host):
         self.after(delayed.delay_s, lambda: self._world.send(peer, data, counted=False))
 
     def _start_mining(self, effect: StartMining) -> None:
+        """Mine on the work that the participant chooses in place of the node's template, or idle if it chooses none."""
         self._offered = effect
         self._work = self.participant.work(Work(effect.template, effect.recipient))
         if self._work is None:
@@ -226,11 +243,13 @@ class DrivenHost(Host):
         super()._stop_mining(effect)
 
     def _coinbase(self, effect: StartMining) -> Coinbase:
+        """Build the coinbase, with the participant's extra bytes if its work has any."""
         if self._work is None or self._work.extra is None:
             return super()._coinbase(effect)
         return effect.template.coinbase(effect.recipient, self._work.extra)
 
     def _hand_in(self, block: Block) -> None:
+        """Submit a mined block unless the participant withholds it, and make sure that mining continues."""
         offered = self._offered
         if self.participant.found(block):
             super()._hand_in(block)
@@ -244,7 +263,7 @@ class DrivenHost(Host):
 
 
 def _payloads(reader: FrameReader, data: bytes) -> list[bytes]:
-    """The payloads that `data` completes; none if the stream is not a sequence of frames."""
+    """Feed bytes to a frame decoder and return the completed payloads. Returns none if the framing is invalid."""
     try:
         return list(reader.feed(data))
     except DecodeError:

@@ -4,4 +4,4 @@ from __future__ import annotations
 
 
 class NotReachedError(AssertionError):
-    """A condition did not hold in time. The message names the seed."""
+    """A condition did not become true within its limit of virtual time. The message names the seed."""

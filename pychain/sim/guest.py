@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 class Guest(Host):
-    """It never runs a node; `hear` gets the inputs that one would get."""
+    """A host without a node, on which code outside the simulation acts as a peer.
+
+    Its inputs go to the callback `hear`.
+    """
 
     def __init__(
         self,

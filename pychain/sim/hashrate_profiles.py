@@ -1,4 +1,4 @@
-"""Traces of the hash rate: how the miners' total changes during a run. Runs choose one by name, or by a file."""
+"""Profiles of how the total hash rate changes during a run. A run chooses one by name or from a file."""
 
 from __future__ import annotations
 
@@ -8,26 +8,29 @@ from pychain.base.errors import ConfigError
 from pychain.base.registry import Registry, Table
 
 MAX_SECOND = 10**9
-"""About 32 years. Unix times have been larger since 2001."""
+"""About 32 years. A larger value is probably a Unix time."""
 
 
 class HashTrace:
-    """A trace has a `name`, and says from which second on the hash rate is how many times that of the start."""
+    """A named hash-rate profile. Each step (second, factor) sets the hash rate to a multiple of the initial rate."""
 
     columns = ("second", "factor")
 
     def __init__(self, name: str, rows: Iterable[Sequence[float]] = ()) -> None:
+        """Raises ConfigError if the seconds are negative, decrease or look like Unix times, or a factor is negative."""
         self.name = name
         self.steps = [(second, factor) for second, factor in rows]
         before = 0.0
         for second, factor in self.steps:
             if second < before:
                 order = f"{second:.12g} comes after {before:.12g}"
-                raise ConfigError(f"the seconds of a trace are not negative, and do not decrease: {order}")
+                raise ConfigError(f"the seconds of a trace must not be negative or decrease: {order}")
             if second >= MAX_SECOND:
                 raise ConfigError(f"second {second:.12g} looks like a Unix time: count from the start of the run")
             if factor < 0:
-                raise ConfigError(f"a hash rate is not negative, but the factor at second {second:.12g} is {factor:g}")
+                raise ConfigError(
+                    f"a hash rate cannot be negative, but the factor at second {second:.12g} is {factor:g}"
+                )
             before = second
 
     @property

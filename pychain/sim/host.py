@@ -1,4 +1,14 @@
-"""A simulated host: one node, its disk and its miner; it carries out the node's effects in virtual time."""
+"""A simulated machine with one node, its disk and its miner.
+
+A host does in virtual time what the daemon does with sockets and threads: it feeds inputs to the node, and executes the
+effects that the node returns. Slow effects are completed by a scheduled action, never during `feed`.
+
+A "life" is the time from one start of the node to its next stop or crash. Actions that were scheduled with `later`
+belong to a life, and do not run in the next one.
+
+The miner does not hash while time passes. It draws the time of its next block from an exponential distribution, and
+searches for a real nonce only when that time has come.
+"""
 
 from __future__ import annotations
 
@@ -70,67 +80,76 @@ if TYPE_CHECKING:
 
 VERIFY_BLOCK_NS = 1_000_000
 VERIFY_TRANSFER_NS = 40_000
-"""Modelled time of a signature check (libsodium does 25,000 a second)."""
+"""The simulated duration of one signature check (libsodium does 25,000 per second)."""
 EXTRA_BYTES = 32
 MAX_EVENTS = 256
-"""Events of a node that are kept, and at most as many again; so are answers."""
+"""A host keeps between this many and twice as many of its node's events, and this many unclaimed answers."""
 _TICK: Final = Tick()
 
 
 @dataclass(frozen=True)
 class Odds:
-    """Those of one search. Not a tuple, which would lose its identity in a compiled build."""
+    """The target and hash rate of one nonce search.
+
+    Searches are compared by identity, so this is not a tuple, which would lose its identity in a compiled build.
+    """
 
     target: int
     hash_rate: float
 
 
 class Host:
-    """A machine in the simulation. It can crash and start again; its disk survives its node."""
+    """A machine in a simulation, created by `World.add`. Its node can crash and restart, and its disk survives that."""
 
     def __init__(self, world: World, name: str, address: NetAddress, config: NodeConfig, hash_rate: float) -> None:
-        """`hash_rate` in hashes a second of virtual time, 0 for none."""
+        """hash_rate: hashes per second of virtual time, or 0 for a host that cannot mine."""
         # Fewer than 30 attributes: Python gives an object with more a dictionary of its own, which is slower.
         self.name = name
         self.address = address
         self.hash_rate = hash_rate
+        """Hashes per second of virtual time. Use `set_hash_rate` to change it during a search."""
         self.disk = Disk(world.heap, world.seed, name)
+        """The simulated disk, with methods to inject faults."""
         self.events: list[Event] = []
-        """The last events that the node published, oldest first: at least `MAX_EVENTS` if there were so many. A watcher
-        of the world hears all."""
+        """The latest events that the node published, oldest first, across restarts.
+
+        At least `MAX_EVENTS` are kept. To see every event, add a watcher to the world.
+        """
         self.answers: dict[int, Answer] = {}
-        """The last answers to requests for which nobody waited (see `ask`)."""
+        """The latest answers to `ask` calls without a callback, by request id."""
         self.fault: str | None = None
+        """The error with which the node stopped itself, or None. It is cleared by `start`."""
         self.mined = 0
+        """The number of blocks that this host has found."""
         self._clock = WallClock(lambda: world.start_wall_s)
         self.started_ns = 0
-        """When the present life began."""
+        """The virtual time of the node's last start."""
         self.processor: Processor | None = None
-        """What verifies; None verifies everything at once."""
+        """The CPU model for verification. With None, jobs run in parallel and never queue."""
         self.template: BlockTemplate | None = None
-        """What is being mined, None while nothing is."""
+        """The block template that is being mined, or None."""
         self._events_before = 0
         self._mined_ns = 0
-        """How long this life has been mining; while it is, less the present time."""
+        """The time spent mining since the last start. While mining, the time at which mining began is subtracted."""
         self._api: HostApi | None = None
         self._replies: dict[int, Callable[[Answer], None]] = {}
         self._world = world
         self._config = config
         self._node: Node | None = None
         self._life = 0
-        """Counts starts: what was planned for an earlier life does not reach the next."""
+        """The number of starts. `later` uses it to discard actions that were scheduled before a restart."""
         self._searched: StartMining | None = None
         self._odds: Odds | None = None
-        """Those for which the next block's time is drawn. A time that was drawn for another object does not count."""
+        """The search whose block time is scheduled. Actions scheduled for any other object are stale."""
         self._requests = 0
         self._tick_ns = NEVER
-        """When the next tick is planned."""
+        """The time of the next scheduled tick."""
         self._deadline: int | None = None
-        """The node's, after its last input."""
+        """The node's next deadline, as of its last input."""
         self.drains = Drains(self.later, lambda peer, count: self.feed(BytesDrained(peer, count)))
-        """The bytes that have left, of which the node has yet to hear."""
+        """Batches the acknowledgements (`BytesDrained`) of bytes that the node has sent."""
         self._held: list[Callable[[], None]] | None = None
-        """What has happened to this machine since it was paused; None while it is not."""
+        """The actions that are deferred while the host is paused, or None if it is not paused."""
         self._send: Callable[[int, bytes], None] = world.send
         self._carriers: dict[type[Effect], Callable[[Any], None]] = {
             Dial: self._dial,
@@ -149,46 +168,51 @@ class Host:
 
     @property
     def node(self) -> Node:
+        """The running node. Raises AssertionError if the host is down."""
         assert self._node is not None, f"{self.name} is not running"
         return self._node
 
     @property
     def store(self) -> MemoryStore:
-        """The content of the disk."""
+        """The block and account store on this host's disk. It is also available while the node is down."""
         return self.disk.store
 
     @property
     def rulebook(self) -> Rulebook:
-        """The rules by which it judges."""
+        """The consensus rules that this host's node is configured with."""
         return self._config.rulebook
 
     @property
     def has_todays_rules(self) -> bool:
-        """Whether it judges by the rules of the world."""
+        """True if this host uses the world's rulebook, and False if it has other rules, as before an upgrade."""
         return self._config.rulebook is self._world.rulebook
 
     def go_by(self, rulebook: Rulebook) -> None:
-        """Judge by these rules from the next start on."""
+        """Switch to other consensus rules, as in a software upgrade. The node uses them from its next start."""
         self._config = replace(self._config, rulebook=rulebook)
 
     @property
     def is_running(self) -> bool:
+        """True from `start` until the node stops or crashes. A paused node counts as running."""
         return self._node is not None
 
     @property
     def now(self) -> Now:
-        """The node's clock."""
+        """The current monotonic and wall-clock time as the node sees it."""
         now_ns = self._world.heap.now_ns
         return Now(now_ns, self._clock.read(now_ns))
 
     @property
     def machine_s(self) -> int:
-        """The machine's wall clock, whatever the node's is."""
+        """The machine's Unix time in seconds. It includes `clock_offset_s` and ignores `mocked_s`."""
         return self._clock.machine_s(self._world.heap.now_ns)
 
     @property
     def clock_offset_s(self) -> int:
-        """How far this machine's wall clock is ahead of the world's."""
+        """The seconds by which this machine's wall clock is ahead of the world's.
+
+        It can be set, and may be negative.
+        """
         return self._clock.offset_s
 
     @clock_offset_s.setter
@@ -197,7 +221,7 @@ class Host:
 
     @property
     def mocked_s(self) -> int | None:
-        """Where the node's wall clock stands still, until its next life."""
+        """The Unix time at which the node's wall clock is frozen (as by `setmocktime`), or None. `start` clears it."""
         return self._clock.mocked_s
 
     @mocked_s.setter
@@ -206,34 +230,37 @@ class Host:
 
     @property
     def mining_ns(self) -> int:
-        """How long this life has been mining."""
+        """The virtual time that the node has spent mining since its last start."""
         return self._mined_ns + (0 if self.template is None else self._world.heap.now_ns)
 
     @property
     def events_of_life(self) -> list[Event]:
-        """Those of `events` that the node published in its present life."""
+        """The entries of `events` that were published since the node's last start."""
         return self.events[self._events_before :]
 
     @property
     def api(self) -> HostApi:
-        """The API of the node, as a daemon serves it. It serves from its first use on."""
+        """The node's JSON-RPC, REST and event API, as a daemon serves it. It is created on first use."""
         if self._api is None:
-            from pychain.sim.api import HostApi  # a world that never asks starts sooner without
+            from pychain.sim.api import HostApi  # imported late, because it is slow and many runs need no API
 
             self._api = HostApi(self, self._world)
         return self._api
 
     def _dial(self, dial: Dial) -> None:
-        """Where both sides dial, the packets of one only open a way for the other's: here all are open."""
+        """Execute a `Dial` effect.
+
+        A hole-punching dial in the listener's role fails, because the other side's dial is enough here.
+        """
         if dial.as_listener:
             self.later(0, lambda: self.feed(DialFailed(dial.endpoint, "the other side dials")))
         else:
             self._world.dial(self, dial.endpoint)
 
-    # --- life
+    # --- start and stop
 
     def start(self) -> None:
-        """Start the node on what the disk holds."""
+        """Start the node from the data on this host's disk."""
         self._life += 1
         self.started_ns = self._world.heap.now_ns
         self._events_before = len(self.events)
@@ -246,9 +273,10 @@ class Host:
         self.disk.mount()
         entropy = SeededEntropy(self._world.seed, f"{self.name}/{self._life}")
         shared = self._world.shared
-        # Where verification takes a processor's time, every host does its own.
+        # With a CPU model, each host must pay for its own signature checks, so it does not get the shared cache.
         verified = shared.verified if self.processor is None else ()
-        # The time of the next block is known here, so the one template that counts is asked for shortly before.
+        # The time of the next block is known in advance, so the node need not refresh its template all the time.
+        # `_refresh_template` asks for it once, shortly before the block is found.
         config = replace(
             self._config,
             verified=verified,
@@ -262,11 +290,11 @@ class Host:
             self.feed(BodyDamaged(damage.block_hash))
 
     def stop(self) -> None:
-        """Ask the node to end in order."""
+        """Ask the node to shut down cleanly. It may need some virtual time to finish."""
         self.feed(Stop())
 
     def crash(self) -> None:
-        """Cut the power: data that was not durable is lost, and connections break."""
+        """Simulate a power failure. Uncommitted data is lost, and all connections are reset."""
         self._node = None
         self._end_search()
         self._mine(None)
@@ -278,23 +306,27 @@ class Host:
 
     @property
     def is_paused(self) -> bool:
+        """True between `pause` and `resume`."""
         return self._held is not None
 
     def pause(self) -> None:
-        """Stop the process where it is, as SIGSTOP does: its connections stay open, and what comes waits."""
+        """Freeze the process, as SIGSTOP does. Its connections stay open, and its inputs are queued until `resume`."""
         if self._held is None and self.is_running:
             self._held = []
 
     def resume(self) -> None:
-        """Let a paused process go on with what has come. Its miner did not search meanwhile."""
+        """Unfreeze a paused process and deliver its queued inputs."""
         held, self._held = self._held or [], None
+        # The miner did not search during the pause, so its block time is drawn again.
         self.set_hash_rate(self.hash_rate)
         for action in held:
             self.later(0, action)
 
     def ask(self, request: Request, then: Callable[[Answer], None] | None = None) -> int:
-        """Put a request to the node; `then` is called with the answer. Without it the answer goes to `answers`, under
-        the id returned."""
+        """Send a request to the node, and return the request id.
+
+        then: called with the answer. If it is None, the answer is stored in `answers` under the request id.
+        """
         self._requests += 1
         if then is not None:
             self._replies[self._requests] = then
@@ -303,11 +335,14 @@ class Host:
 
     @property
     def read_ns(self) -> int:
-        """How long a read from the disk takes now."""
+        """The current duration of one disk read. It is longer while the disk is slow."""
         return self.disk.takes_ns(self.disk.read_ns)
 
     def body(self, block_hash: bytes) -> bytes | None:
-        """A stored block. DamagedBlockError if it is damaged, and then the node is told."""
+        """Read a raw block from the disk. Returns None if it is not stored.
+
+        Raises DamagedBlockError if it is corrupt, and then also reports the damage to the node.
+        """
         try:
             return self.store.body(block_hash)
         except DamagedBlockError:
@@ -315,8 +350,10 @@ class Host:
             raise
 
     def came(self, peer_id: int, count: int) -> None:
-        """Bytes have come that the node does not read. It counts them all the same: a peer that is sending a large
-        block is not late."""
+        """Add `count` bytes of block padding to the receive statistics of a peer.
+
+        The node never reads padding. It must still count it, or it would time out a peer that is sending a large block.
+        """
         for peer in self._node.queries.peers() if self._node is not None else ():
             if peer.peer_id == peer_id:
                 peer.received.bytes += count
@@ -325,7 +362,10 @@ class Host:
     # --- the loop
 
     def feed(self, incoming: Input) -> None:
-        """Hand the node one input, carry out its effects, and plan its next deadline."""
+        """Pass one input to the node, execute the resulting effects, and schedule a tick for the node's next deadline.
+
+        The input is dropped if the host is down, and queued if it is paused.
+        """
         node = self._node
         if node is None:
             return
@@ -333,30 +373,33 @@ class Host:
             self._held.append(partial(self.feed, incoming))
             return
         world, name, clock = self._world, self.name, self._clock
+        # This is the hottest path of a simulation, so `Trace.record` and `self.now` are inlined.
         log, now_ns = world.trace.log, world.heap.now_ns
         what, detail = TRACED[type(incoming)]
         log += (now_ns, name, what, incoming if detail is None else detail(incoming))
         now = Now(now_ns, clock.wall_s if now_ns < clock.until_ns else clock.read(now_ns))
         for effect in node.handle(incoming, now):
-            if type(effect) is Send:  # as most are
+            if type(effect) is Send:  # the most common effect
                 log += (now_ns, name, "Send", effect)
                 self._send(effect.peer, effect.data)
             else:
                 what, detail = TRACED[type(effect)]
                 log += (now_ns, name, what, effect if detail is None else detail(effect))
                 self._carriers[type(effect)](effect)
+        # An effect may have stopped the node.
         if self._node is node:
             self._deadline = deadline = node.deadline()
             if deadline is not None and deadline < self._tick_ns:
                 self._tick_ns = tick_ns = deadline if deadline > now_ns else now_ns
-                world.heap.call_at(tick_ns, Host._tick, self)  # one that is planned for later is left over
+                world.heap.call_at(tick_ns, Host._tick, self)  # `_tick` ignores a tick that was scheduled for later
         if len(log) > FULL_LOG:
             world.trace.take_in()
 
     def _tick(self) -> None:
+        """Feed a `Tick` if the node's deadline has come, and reschedule the tick if the deadline has moved."""
         heap, deadline = self._world.heap, self._deadline
         if self._tick_ns != heap.now_ns or self._node is None:
-            return  # another one was planned for an earlier time, or the machine went down
+            return  # an earlier tick has superseded this one, or the host is down
         self._tick_ns = NEVER
         if self._held is not None or (deadline is not None and deadline <= heap.now_ns):
             self.feed(_TICK)
@@ -365,11 +408,15 @@ class Host:
             heap.call_at(deadline, Host._tick, self)
 
     def later(self, delay_ns: int, action: Callable[[], None]) -> None:
-        """Run an action after a delay, unless the host goes down before."""
+        """Run an action after `delay_ns` of virtual time.
+
+        It is dropped if the node stops first, and deferred by a pause.
+        """
         heap = self._world.heap
         heap.call_at(heap.now_ns + delay_ns, self._happen, (self._life, action))
 
     def _happen(self, planned: tuple[int, Callable[[], None]]) -> None:
+        """Run an action that `later` scheduled, unless the node has stopped or restarted since."""
         life, action = planned
         if life == self._life and self._node is not None:
             if self._held is None:
@@ -380,10 +427,12 @@ class Host:
     # --- effects
 
     def _commit(self, effect: Commit) -> None:
+        """Begin writing a batch, and schedule its completion. A crash in between loses or tears the batch."""
         self.store.start(effect.batch)
         self.later(self.disk.takes_ns(self.disk.commit_ns), lambda: self._committed(effect.job))
 
     def _committed(self, job: int) -> None:
+        """Make the pending batch durable, and feed the node `CommitDone` or `CommitFailed`."""
         try:
             self.store.finish()
         except StoreError as error:
@@ -393,6 +442,7 @@ class Host:
         self.feed(CommitDone(job))
 
     def _verify_blocks(self, effect: VerifyBlocks) -> None:
+        """Verify blocks, and feed the node the results after the simulated CPU time."""
         blocks = zip(effect.raws, effect.heights, strict=True)
         results = tuple([self._world.shared.verified_block(raw, height, self.rulebook.spec) for raw, height in blocks])
         count = sum([result.count if isinstance(result, Block) else 1 for result in results])
@@ -402,19 +452,23 @@ class Host:
         self._verify(cost_ns, lambda: self.feed(BlocksVerified(effect.job, results)))
 
     def _verify_transfers(self, effect: VerifyTransfers) -> None:
+        """Check the signatures of transfers, and feed the node the results after the simulated CPU time."""
         valid = tuple(self._world.shared.is_signed(transfer) for transfer in effect.transfers)
         self._verify(len(valid) * VERIFY_TRANSFER_NS, lambda: self.feed(TransfersVerified(effect.job, valid)))
 
     def _verify(self, cost_ns: int, done: Callable[[], None]) -> None:
+        """Call `done` when a job of `cost_ns` CPU time has finished, including its wait for a free core."""
         now_ns = self._world.heap.now_ns
         self.later(cost_ns if self.processor is None else self.processor.takes_ns(now_ns, cost_ns), done)
 
     def _read_blocks(self, effect: ReadBlocks) -> None:
+        """Read blocks, and feed them to the node after the simulated disk time."""
         blocks = effect.blocks(self._block_read)
         duration_ns = self.disk.takes_ns(len(blocks) * self.disk.read_ns)
         self.later(duration_ns, lambda: self.feed(BlocksRead(effect.job, blocks)))
 
     def _block_read(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
+        """Return a stored block, decoded or raw. Returns None if it is missing or corrupt."""
         try:
             raw = self.body(block_hash)
         except DamagedBlockError:
@@ -422,15 +476,19 @@ class Host:
         return decode_block(raw) if raw is not None and decoded else raw
 
     def set_hash_rate(self, hash_rate: float) -> None:
-        """Change the hash rate at once. The time to the next block is drawn again, which is right, as a search has no
-        memory."""
+        """Change the hash rate immediately, in hashes per second.
+
+        The time of the next block is drawn again. That does not bias it, because mining is memoryless.
+        """
         self.hash_rate = hash_rate
         self._odds = None
         if self.template is not None and self._searched is not None:
+            # Not `self._start_mining`, because a `DrivenHost` would ask its participant to change the work a second
+            # time.
             Host._start_mining(self, self._searched)
 
     def find_block(self) -> Block | None:
-        """Let the miner find its block now, whatever its hash rate; None while it does not mine."""
+        """Mine a block immediately, whatever the hash rate, and submit it. Returns None if the node is not mining."""
         if self._searched is None or self.template is None:
             return None
         self._odds = None
@@ -438,8 +496,10 @@ class Host:
         return self._solve(self._searched)
 
     def _start_mining(self, effect: StartMining) -> None:
-        """Search on this template. A search has no memory: where it is as hard as the one before, and as fast, the time
-        drawn for that still holds."""
+        """Mine on a template, and draw the time at which the block is found.
+
+        Mining is memoryless, so the time already drawn stays valid if the target and the hash rate are unchanged.
+        """
         self._mine(effect.template)
         self._searched = effect
         target, rate = effect.template.target, self.hash_rate
@@ -454,23 +514,26 @@ class Host:
             self.later(wait_ns, partial(self._found, odds))
 
     def _refresh(self, odds: Odds) -> None:
-        """Ask for the template on which the block of this search will be found: up to `REFRESH_NS` earlier, as if
-        the node had refreshed it all the time."""
+        """Fetch the template for the block that is about to be found, unless the search is stale.
+
+        This runs up to `REFRESH_NS` before the block, so the template is as old as it would be in a daemon.
+        """
         if odds is self._odds:
             self.ask(GetTemplate(), self._take_template)
 
     def _take_template(self, answer: Answer) -> None:
+        """Switch the running search to the template in an answer to `GetTemplate`."""
         if self._searched is not None and isinstance(answer, BlockTemplate):
             self._start_mining(StartMining(answer, self._searched.recipient))
 
     def _found(self, odds: Odds) -> None:
-        """The time drawn for a search is over."""
+        """Produce the block of a search whose drawn time has come, unless the search is stale."""
         if odds is self._odds and self._searched is not None:
             self._odds = None
             self._solve(self._searched)
 
     def _solve(self, effect: StartMining) -> Block:
-        """Find a real nonce, as the block must convince real nodes."""
+        """Find a real nonce for the template, notify the watchers, submit the block to the node, and return it."""
         template = effect.template
         time = template.time_at(self.now.wall_s)
         coinbase = self._coinbase(effect)
@@ -483,7 +546,7 @@ class Host:
         return block
 
     def _coinbase(self, effect: StartMining) -> Coinbase:
-        """Its extra makes every block of every host another one."""
+        """Build a coinbase whose extra bytes are unique to this host and block, so that no two blocks are identical."""
         extra = self.mined.to_bytes(8, "little") + native.sha256d(self.name.encode())[: EXTRA_BYTES - 8]
         return effect.template.coinbase(effect.recipient, extra)
 
@@ -498,11 +561,12 @@ class Host:
         self._searched = self._odds = None
 
     def _mine(self, template: BlockTemplate | None) -> None:
-        """This is being mined from now on."""
+        """Set the template that is being mined (None for none), and keep `mining_ns` up to date."""
         self._mined_ns = self.mining_ns - (0 if template is None else self._world.heap.now_ns)
         self.template = template
 
     def _take_reply(self, effect: Reply) -> None:
+        """Pass an answer to the callback of its request, or store it in `answers` if there is no callback."""
         if then := self._replies.pop(effect.request_id, None):
             then(effect.answer)
         else:
@@ -511,6 +575,7 @@ class Host:
                 del self.answers[next(iter(self.answers))]
 
     def _publish(self, effect: Publish) -> None:
+        """Store an event in `events`, and pass it to the world's watchers and the API's subscribers."""
         self.events.append(effect.event)
         if len(self.events) > 2 * MAX_EVENTS:
             del self.events[:MAX_EVENTS]
@@ -520,6 +585,7 @@ class Host:
             self._api.publish(effect.event)
 
     def _ended(self, effect: Stopped) -> None:
+        """Clean up after the node has stopped itself, cleanly or with a fault."""
         self.fault = effect.fault
         self._node = None
         self._mine(None)

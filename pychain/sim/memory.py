@@ -1,8 +1,8 @@
-"""The memory of the process while a simulation runs: thousands of nodes keep millions of objects.
+"""Tuning of the process's memory for simulations, in which thousands of nodes hold millions of objects.
 
-Hardly any of them end in a cycle, which is all that a garbage collection could free, so collections are rarer. And
-events touch them in no order, so with pages of 4 KB the processor often waits for the address of the next one: Linux
-joins them to pages of 2 MB on request, which saves a world of a thousand nodes about a seventh of the time.
+Few of these objects become cyclic garbage, so the garbage collector is run less often. They are also accessed in random
+order, which causes many TLB misses with 4 KB pages. Linux can collapse those into 2 MB huge pages, which saves about a
+seventh of the run time with a thousand nodes.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 THRESHOLDS = (50_000, 20, 20)
-"""For `gc.set_threshold`. At most so many new objects wait for a collection, some 10 MB of them."""
+"""The arguments of `gc.set_threshold`. 50,000 new objects are about 10 MB."""
 
 _MAPS: Final = Path("/proc/self/maps")
 _LARGE_PAGE: Final = 2 << 20
@@ -25,7 +25,10 @@ MADV_COLLAPSE: Final = 25
 
 @contextmanager
 def tuned_memory() -> Iterator[None]:
-    """Collect more rarely in this context, unless the caller does so already or not at all, and use large pages."""
+    """Use huge pages and less frequent garbage collection inside this context.
+
+    The thresholds are left unchanged if they are already higher, or if collection is disabled.
+    """
     before = gc.get_threshold()
     if 0 < before[0] < THRESHOLDS[0]:
         gc.set_threshold(*THRESHOLDS)
@@ -38,13 +41,13 @@ def tuned_memory() -> Iterator[None]:
 
 
 def _collected(phase: str, info: dict[str, Any]) -> None:
-    """Join pages after each collection: the new objects fill several large ones."""
+    """Request huge pages after each garbage collection, since the new objects fill several of them."""
     if phase == "stop":
         join_pages()
 
 
 def join_pages() -> None:
-    """Ask for large pages where this process keeps its objects. Where the system has none, nothing changes."""
+    """Ask Linux to back this process's heap with huge pages. Does nothing on systems that do not support it."""
     if not _MAPS.exists():
         return
     madvise = ctypes.CDLL(None).madvise

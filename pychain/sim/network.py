@@ -1,8 +1,7 @@
-"""The network model: streams of bytes between hosts that arrive late, cut at random places, and not at all across a
-partition.
+"""The network model: byte streams between hosts, which are delayed and fragmented at random.
 
-A partition acts as on TCP: bytes wait on its edge and go on when it heals, unless an end gives the connection up
-before.
+A partition behaves as in TCP. Bytes are held while it lasts and delivered when it heals, unless one end has closed the
+connection by then.
 """
 
 from __future__ import annotations
@@ -21,21 +20,26 @@ from pychain.sim.events import EventHeap
 
 DIAL_TIMEOUT_NS = 5 * NS
 RESOLVE_NS = 40_000_000
-"""Mean time of a DNS lookup: a round trip to a name server as far away as other hosts."""
+"""The mean duration of a DNS lookup, which is one round trip on the default link."""
 RESOLVE_TIMEOUT_NS = 10 * NS
 """Time after which an unanswered lookup has failed, as in the daemon."""
 MAX_PIECE_BYTES = 16 * 1024
 """Writes are delivered in pieces of 1 to this many bytes, so that no decoder can rely on where they end."""
 _CUT_MASK = 2**32 - 1
 _CUT_SHIFT = 18
-"""Of the 32 bits of a cut's random number the first 14 count: up to `MAX_PIECE_BYTES`."""
+"""The length of a piece comes from the top 14 bits of a 32-bit random number, so it is at most `MAX_PIECE_BYTES`."""
 
 
 @dataclass(frozen=True, slots=True)
 class LinkModel:
-    """A link in one direction: its mean latency (each is drawn from half to one and a half of it), and its bytes per
-    second. lag_ns: a fixed delay besides; jitter_ns: the most random extra delay; loss: the share of packets that TCP
-    sends again."""
+    """The properties of a link in one direction.
+
+    latency_ns: the mean latency. Each delay is drawn from 0.5 to 1.5 times this value.
+    bytes_per_s: the bandwidth of each connection.
+    lag_ns: a fixed extra delay.
+    jitter_ns: the maximum random extra delay.
+    loss: the fraction of packets that TCP has to retransmit.
+    """
 
     latency_ns: int = 20_000_000
     bytes_per_s: int = 10_000_000
@@ -49,8 +53,8 @@ class LinkModel:
         return self.latency_ns + self.lag_ns + self.jitter_ns // 2
 
     def delay_ns(self, random: Random, size: int) -> int:
-        """How long some bytes take, besides the bandwidth."""
-        # As `base.entropy.spread`, to within 2^-64, which costs half as much.
+        """Draw the delay of a piece of `size` bytes, excluding the time that the bandwidth limit adds."""
+        # This has the distribution of `base.entropy.spread` to within 2^-64, at half the cost.
         delay_ns = (self.latency_ns >> 1) + (random.u64() * (self.latency_ns + 1) >> 64)
         if self.lag_ns or self.jitter_ns or self.loss:
             delay_ns += slowed_ns(size, self.lag_ns, self.jitter_ns, self.loss, random.below)
@@ -58,7 +62,7 @@ class LinkModel:
 
 
 Piece = tuple[Callable[[Any], None], object, int]
-"""What is called when something has arrived, its argument, and how many bytes it is."""
+"""Data in flight: the callback for its arrival, the argument of that callback, and its size in bytes."""
 
 
 class Stream:
@@ -72,11 +76,14 @@ class Stream:
         self._free_ns = 0
         self._held: list[Piece] = []
         self._cuts = network.random.below(_CUT_MASK)
-        """State of the generator of the pieces' lengths. They vary so that decoders are tested, which needs no better
-        one than the cheapest, that of "Numerical Recipes"."""
+        """The state of the generator of piece lengths.
+
+        They only have to vary to test decoders, so the cheap linear congruential generator of "Numerical Recipes" is
+        enough.
+        """
 
     def send(self, data: bytes, arrived: Callable[[bytes], None]) -> None:
-        """Send bytes; `arrived` is called with each piece of them at the far end."""
+        """Send bytes in pieces of random size. `arrived` is called with each piece when it reaches the other end."""
         start, left = 0, len(data)
         while left:
             self._cuts = cuts = (1_664_525 * self._cuts + 1_013_904_223) & _CUT_MASK
@@ -88,7 +95,7 @@ class Stream:
             start, left = start + size, left - size
 
     def fill(self, size: int, arrived: Callable[[int], None]) -> None:
-        """Keep the connection busy with bytes that nobody reads; `arrived` is called with how many have come."""
+        """Occupy the connection with `size` bytes of padding. `arrived` is called with the size of each piece."""
         for start in range(0, size, MAX_PIECE_BYTES):
             piece = min(MAX_PIECE_BYTES, size - start)
             self._pass(arrived, piece, piece)
@@ -98,6 +105,7 @@ class Stream:
         self._pass(call, action, 0)
 
     def _pass(self, arrived: Callable[[Any], None], piece: object, size: int) -> None:
+        """Schedule `arrived(piece)` after the link's delay and transmission time, or hold it during a partition."""
         network = self._network
         if network.has_cuts and network.is_cut(*self._ends):
             self._held.append((arrived, piece, size))
@@ -105,27 +113,28 @@ class Stream:
             return
         link = network.link_between(*self._ends) if network.links or network.usual_link else network.link
         arrival_ns = network.events.now_ns + link.delay_ns(network.random, size)
+        # TCP delivers in order, so a piece cannot overtake the one before it.
         if arrival_ns < self._free_ns:
             arrival_ns = self._free_ns
         self._free_ns = arrival_ns = arrival_ns + size * NS // link.bytes_per_s
         network.events.call_at(arrival_ns, arrived, piece)
 
     def release(self) -> None:
-        """The partition has healed: send the bytes that waited."""
+        """Send the pieces that were held during a partition."""
         held, self._held = self._held, []
         for piece in held:
             self._pass(*piece)
 
 
 class Nowhere(Stream):
-    """A direction in which nothing arrives any more. What is sent waits at the sender for ever."""
+    """A stream that silently discards everything sent on it."""
 
     def _pass(self, arrived: Callable[[Any], None], piece: object, size: int) -> None:
         pass
 
 
 class Network:
-    """Which hosts can reach which, and the streams between them."""
+    """The links between hosts: their latency and bandwidth, and which of them are cut by a partition."""
 
     def __init__(self, events: EventHeap, random: Random, link: LinkModel) -> None:
         self.events = events
@@ -140,40 +149,42 @@ class Network:
         self.changed: Callable[[], None] = lambda: None
         """Called when links were cut or healed."""
         self.usual_link: Callable[[str, str], LinkModel] | None = None
-        """The link of two hosts for which none was set, where that depends on the hosts."""
+        """If set, returns the link of two hosts that have no entry in `links`, for example by their regions."""
         self.hidden: Container[str] = ()
-        """Hosts that nobody can dial, such as those behind a NAT; they dial others."""
+        """The hosts that can dial out but cannot be dialled, such as those behind a NAT."""
         self.new_stream: Callable[[str, str], Stream] = partial(Stream, self)
 
     def link_between(self, source: str, target: str) -> LinkModel:
+        """Return the link from `source` to `target`: its override if there is one, and otherwise the default."""
         if self.links and (source, target) in self.links:
             return self.links[source, target]
         return self.link if self.usual_link is None else self.usual_link(source, target)
 
     def set_link(self, one: str, other: str, link: LinkModel) -> None:
-        """Set the link of two hosts in both directions, for what they send from now on."""
+        """Set the link between two hosts in both directions. It applies to bytes sent from now on."""
         self.links[one, other] = self.links[other, one] = link
 
     def set_way(self, source: str, target: str, link: LinkModel) -> None:
-        """The same for what one of them sends to the other."""
+        """Set the link from `source` to `target` only. It applies to bytes sent from now on."""
         self.links[source, target] = link
 
     def forget_links(self) -> None:
-        """All links are as the default again."""
+        """Remove all link overrides."""
         self.links.clear()
 
     def can_dial(self, source: str, target: str) -> bool:
-        """Whether a connection from one host to another can be made now."""
+        """Return True if `target` is neither behind a NAT nor partitioned from `source`."""
         return target not in self.hidden and not self.is_cut(source, target)
 
     def is_cut(self, one: str, other: str) -> bool:
         return self.has_cuts and frozenset((one, other)) in self._cuts
 
     def hold(self, stream: Stream) -> None:
+        """Register a stream that is blocked by a partition, so that it is released when the partitions change."""
         self._holding[stream] = None
 
     def cut(self, one: Iterable[str], other: Iterable[str]) -> None:
-        """No bytes pass between the two groups until `heal`."""
+        """Cut all links between two groups of hosts until `heal`. Existing cuts remain."""
         others = list(other)
         for a in one:
             for b in others:
@@ -182,14 +193,14 @@ class Network:
         self.changed()
 
     def partition(self, groups: Iterable[Iterable[str]]) -> None:
-        """Let bytes pass only within each of these groups; all other links work again."""
+        """Replace all cuts by a partition into these groups. Hosts that are in no group can reach everybody."""
         self._forget_cuts()
         for one, other in combinations([list(group) for group in groups], 2):
             self.cut(one, other)
         self._release()
 
     def heal(self) -> None:
-        """All links work again."""
+        """Remove all cuts, and deliver the bytes that were held."""
         self._forget_cuts()
         self._release()
 
@@ -198,6 +209,7 @@ class Network:
         self.has_cuts = False
 
     def _release(self) -> None:
+        """Let all held streams send again. A stream that is still cut holds itself again."""
         self.changed()
         holding, self._holding = self._holding, {}
         for stream in holding:

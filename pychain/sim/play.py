@@ -1,4 +1,4 @@
-"""Plays a scenario: one run from a seed and parameters to a report and the marks of its trace."""
+"""Runs a scenario with a seed and parameters, and produces its report."""
 
 from __future__ import annotations
 
@@ -28,8 +28,13 @@ Value = int | float | str
 
 
 class Report(Struct, kw_only=True):
-    """The result of a run. failures: a line for each violation; figures: None if the run was aborted. The rest
-    identifies the run and its plug-ins, and has its virtual time and a digest of its events.
+    """The result of one run of a scenario.
+
+    scenario, seed, parameters, plugins, version: what is needed to repeat the run.
+    failures: one line for each violated invariant or exception. It is empty if the run passed.
+    virtual_s: the virtual duration of the run.
+    events, digest: the number of traced events and their hash. Identical runs have the same digest.
+    figures: the scenario's metrics, or None if the run was aborted.
     """
 
     scenario: str
@@ -45,7 +50,7 @@ class Report(Struct, kw_only=True):
 
 
 class Run(NamedTuple):
-    """A run that has ended."""
+    """A finished run: its report, and the checkpoints of its trace."""
 
     report: Report
     marks: list[Mark]
@@ -62,9 +67,18 @@ def play(
     *,
     tell: Callable[[int, int, int], None] | None = None,
 ) -> Run:
-    """Play a scenario to its end. Exceptions in it are not raised but reported as failures of the run. `plugins`: what
-    parameters name and is neither built in nor installed. `watch` and `distance_s`: as in `Stage`. tell: the `progress`
-    of version 0.1, without the events."""
+    """Run a scenario to its end, and return the report and the trace checkpoints.
+
+    Raises ConfigError for an invalid seed or parameter. Any other exception in the scenario becomes a failure in the
+    report.
+
+    given: the parameters that differ from their defaults.
+    progress: called at each new tip with the virtual time in ns, the event count, the height and the target height.
+    plugins: plug-ins that the parameters name and that are neither built in nor installed.
+    watch: called with the world before it has hosts.
+    distance_s: the virtual time between two runs of the invariant checkers, or 0 to run them after every event.
+    tell: the progress callback of version 0.1, which does not get the event count.
+    """
     if tell is not None or not _accepts_events(progress):
         progress = partial(_tell, tell or progress)
     if not 0 <= seed <= MAX_SEED:
@@ -82,7 +96,7 @@ def play(
         raise
     except Exception as error:  # finding bugs of nodes is the simulator's purpose: report them with the seed
         if stage.is_open:
-            stage.examine()  # a run gets stuck because of something: that comes first
+            stage.examine()  # a violated invariant is the likely cause, so it is listed first
         stage.fail(told(error))
     virtual_ns, trace = (stage.world.heap.now_ns, stage.world.trace) if stage.is_open else (0, Trace())
     return Run(
@@ -114,16 +128,17 @@ def _accepts_events(progress: Progress) -> bool:
 
 
 def _tell(tell: Callable[..., None], now_ns: int, events: int, height: int, goal: int) -> None:
+    """Call a progress callback of version 0.1, which takes no event count."""
     tell(now_ns, height, goal)
 
 
 def values(parameters: Parameters) -> dict[str, Value]:
-    """Parameters by name."""
+    """Return the values of parameters as a dictionary by name."""
     return {name: getattr(parameters, name) for name in parameters.names()}
 
 
 def told(error: Exception) -> str:
-    """An exception in one line, with the place where it was raised, and the host whose node raised it."""
+    """Describe an exception in one line: the host that raised it (if any), its type, file and line, and its message."""
     if isinstance(error, ImpureError):
         return str(error)
     frames = [*traceback.walk_tb(error.__traceback__)]

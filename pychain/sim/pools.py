@@ -1,4 +1,4 @@
-"""Pools: how the hash rate is shared among the miners. Runs choose one by name, or by a file."""
+"""Distributions of the hash rate among miners. A run chooses one by name or from a file."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pychain.base.registry import Registry, Table
 
 
 class Pools:
-    """Pools have a `name`, and say how much of the hash rate the first, second, ... of some miners has."""
+    """A named hash-rate distribution. `shares(count)` returns the relative hash rate of each of `count` miners."""
 
     columns = ("hash_share",)
 
@@ -20,16 +20,16 @@ class Pools:
 
 
 def listed(name: str, rows: Sequence[Sequence[float]]) -> Pools:
-    """The pools of a file: a row for each miner."""
+    """Build a distribution from a table with one row per miner. Raises ConfigError unless all shares are positive."""
     given = [share for (share,) in rows]
     if not given or min(given) <= 0:
-        raise ConfigError(f"each miner has a share of more than 0, not {min(given, default=0):g}")
+        raise ConfigError(f"each miner must have a share of more than 0, not {min(given, default=0):g}")
     if not isfinite(sum(given)):
         raise ConfigError("the shares are too large to be added up")
 
     def shares(count: int) -> list[float]:
         if count != len(given):
-            raise ConfigError(f"pools '{name}' are {len(given)} miners, not {count}")
+            raise ConfigError(f"pools '{name}' list {len(given)} miners, not {count}")
         return given
 
     return Pools(name, shares)

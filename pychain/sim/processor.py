@@ -1,19 +1,19 @@
-"""The processor of a simulated host: verification queues for its cores, as it does on a machine that is too slow."""
+"""The CPU model of a simulated host, in which verification jobs queue for a limited number of cores."""
 
 from __future__ import annotations
 
 
 class Processor:
-    """Some cores, each of which does one job at a time."""
+    """A set of cores, each of which runs one job at a time."""
 
     def __init__(self, cores: int, slowdown: float = 1.0) -> None:
-        """cores: 0 for so many that no job waits. slowdown: how many times as long as by default a job takes."""
+        """`cores` is 0 for unlimited cores. `slowdown` multiplies the duration of every job."""
         self._slowdown = slowdown
         self._free_ns = [0] * cores
-        """When each core will have done what it has been given."""
+        """The time at which each core finishes its queued jobs."""
 
     def takes_ns(self, now_ns: int, cost_ns: int) -> int:
-        """Give a job to the core that is free first; returns the time until it is done."""
+        """Queue a job on the core that is free first, and return the time from now until the job is finished."""
         cost_ns = int(cost_ns * self._slowdown)
         if not self._free_ns:
             return cost_ns

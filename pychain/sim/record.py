@@ -1,6 +1,7 @@
-"""The record of a run, for replay: which run it was, and marks of its trace; JSON lines, bounded.
+"""The trace file that `pychain sim replay` checks a run against.
 
-The first line is the head, each further one a mark, the last one the end.
+It is in JSON Lines format. The first line identifies the run, each further line is a checkpoint of its trace, and the
+last checkpoint is the end of the run.
 """
 
 from __future__ import annotations
@@ -20,15 +21,15 @@ from pychain.sim.play import Report, Run, Value
 
 FORMAT = "pychain-sim-trace"
 MAX_RECORD_BYTES = 1_000_000
-"""Limit for a record that is read: a mark has about 90 bytes."""
+"""The size limit of a trace file. One checkpoint takes about 90 bytes."""
 
 
 class RecordError(PychainError):
-    """The text is not a record of a run."""
+    """A trace file is malformed."""
 
 
 class Head(Struct, frozen=True, kw_only=True):
-    """The first line."""
+    """The first line of a trace file, which identifies the run."""
 
     format: str = FORMAT
     version: Literal[1] = 1
@@ -39,18 +40,18 @@ class Head(Struct, frozen=True, kw_only=True):
     sources: str = ""
     """A digest of the program's sources; empty in records of earlier versions."""
     plugins: list[Origin] = []
-    """The plug-ins from users' files: name, and digest of the source with which the run was made."""
+    """The plug-ins from users' files, each with its name and the digest of the source that was used."""
 
 
 class Record(Struct, frozen=True, kw_only=True):
-    """A recorded run. The last mark is that of its end."""
+    """The contents of a trace file. The last mark is the end of the run."""
 
     head: Head
     marks: list[Mark]
 
 
 def record_of(run: Run, sources: str = "") -> Record:
-    """The record of a run by a program with these sources."""
+    """Build the record of a finished run. `sources` is the digest of the program's source files."""
     report = run.report
     head = Head(
         pychain=report.version,
@@ -68,12 +69,12 @@ def _end(report: Report) -> Mark:
 
 
 def encode_record(record: Record) -> bytes:
-    """The lines of a record."""
+    """Encode a record as JSON Lines."""
     return msgspec.json.Encoder().encode_lines([record.head, *record.marks])
 
 
 def decode_record(raw: bytes) -> Record:
-    """The record in these lines. RecordError if they are not a record."""
+    """Parse a trace file. Raises RecordError if it is malformed or too large."""
     lines = raw.splitlines()
     if len(raw) > MAX_RECORD_BYTES or not 2 <= len(lines) <= MAX_MARKS + 2:
         raise RecordError("not a record of a run")
@@ -88,7 +89,7 @@ def decode_record(raw: bytes) -> Record:
 
 
 def difference(record: Record, again: Record) -> str | None:
-    """None if two runs are identical; else the virtual time at which they first diverged."""
+    """Describe when two runs first diverged, in virtual time and event numbers. Returns None if they are identical."""
     agreed, apart = _parted(record.marks, again.marks)
     if apart is not None:
         return f"{_span(agreed, apart)}, {_events_between(agreed, apart)}"
@@ -96,7 +97,7 @@ def difference(record: Record, again: Record) -> str | None:
 
 
 def parting(marks: Sequence[Mark], others: Sequence[Mark]) -> range | None:
-    """The events, counted from 1, one of which is the first that differs between two runs; None if they are one."""
+    """Return a range of event numbers (from 1) that contains the first difference of two runs, or None."""
     agreed, apart = _parted(marks, others)
     if apart is None and marks[-1] == others[-1]:
         return None
@@ -104,7 +105,7 @@ def parting(marks: Sequence[Mark], others: Sequence[Mark]) -> range | None:
 
 
 def _parted(marks: Sequence[Mark], others: Sequence[Mark]) -> tuple[Mark, Mark | None]:
-    """The last mark that two runs have in common, and the first that differs."""
+    """Return the last checkpoint on which two runs agree, and the first on which they differ (None if none does)."""
     known = {mark.events: mark for mark in others}
     agreed = Mark(events=0, virtual_ns=0, digest="")
     for mark in marks:
@@ -118,11 +119,12 @@ def _parted(marks: Sequence[Mark], others: Sequence[Mark]) -> tuple[Mark, Mark |
 
 
 def _digest(mark: Mark, beside: Mark) -> str:
-    """A mark's digest, cut to the length of another's: that of an end is not shortened."""
+    """Return a checkpoint's digest, cut to the length of another's, because only the final one has a full digest."""
     return mark.digest[: len(beside.digest)]
 
 
 def _difference_of_ends(end: Mark, other: Mark, agreed: Mark) -> str | None:
+    """Describe how the ends of two runs differ after the checkpoint `agreed`. Returns None if they are equal."""
     if end == other:
         return None
     earlier, later = sorted([end, other], key=_events)

@@ -1,6 +1,6 @@
 """Regions of the world: where hosts are, how long packets take between them, and the bandwidth of their access links.
 
-The figures of 2019 are those of Nagayama, Banno and Shudo, "Identifying Impacts of Protocol and Internet Development on
+The data for 2019 is from Nagayama, Banno and Shudo, "Identifying Impacts of Protocol and Internet Development on
 the Bitcoin Network" (IEEE ISCC 2020), as published with SimBlock (github.com/dsg-titech/simblock): latencies by Verizon
 and WonderNetwork, bandwidths by testmy.net, shares of nodes by Bitnodes. The sources publish round trips, so half of
 each is the latency of one way here; SimBlock takes the whole.
@@ -20,15 +20,19 @@ from pychain.sim.network import LinkModel
 MS = 1_000_000
 MBIT_BYTES = 125_000
 VARIANTS = 16
-"""Pairs of hosts in the same two regions have one of this many latencies, from half to one and a half of the mean."""
+"""Each pair of hosts gets one of this many latencies, from 0.5 to 1.5 times the mean for their two regions."""
 JITTER = 10
-"""A tenth of a latency varies from packet to packet, as in `LinkModel`; the rest is the way."""
+"""One tenth of a latency varies from packet to packet, and the rest is fixed."""
 
 
 class Regions(Struct, frozen=True, kw_only=True):
-    """Regions with their measurements. share: of all nodes, per ten thousand; round_trip_ms: mean, between hosts of two
-    regions; up_mbit, down_mbit: mean bandwidth of a host, in megabits a second; slowdown: of verification, by which
-    blocks spread as fast as measured."""
+    """A named set of regions with their measurements. Each tuple has one entry per region.
+
+    share: the region's share of all nodes, in parts per ten thousand.
+    round_trip_ms: the mean round-trip time to each region.
+    up_mbit, down_mbit: the mean bandwidth of a host in Mbit/s.
+    slowdown: a factor on verification times, fitted so that blocks propagate as fast as measured.
+    """
 
     name: str
     names: tuple[str, ...]
@@ -44,19 +48,22 @@ ROUND_TRIP = "ms_to_"
 
 
 def listed(name: str, rows: Sequence[Sequence[float]]) -> Regions:
-    """The regions of a file: a row for each, with its share of nodes, bandwidths, and round trips to all."""
+    """Build regions from a table. Each row has a region's share of nodes, bandwidths, and round trips.
+
+    Raises ConfigError if the table is incomplete, asymmetric or has values out of range.
+    """
     count = len(rows)
     share, up, down, *round_trips = zip(*rows, strict=True) if rows else ((), (), ())
     if not count or len(round_trips) != count:
         raise ConfigError(
-            f"{count} regions have {count} columns {ROUND_TRIP}0, {ROUND_TRIP}1, ..., not {len(round_trips)}"
+            f"{count} regions need {count} columns {ROUND_TRIP}0, {ROUND_TRIP}1, ..., not {len(round_trips)}"
         )
     if min(min(row) for row in rows) < 0 or not sum(share) or min(*up, *down) * MBIT_BYTES < 1:
-        raise ConfigError("shares and times are not negative, and bandwidths are more than 0")
+        raise ConfigError("shares and times must not be negative, and bandwidths must be more than 0")
     for one in range(count):
         for other in range(one):
             if round_trips[one][other] != round_trips[other][one]:
-                raise ConfigError(f"regions {other} and {one} have two round trips: they are the same both ways")
+                raise ConfigError(f"regions {other} and {one} have two round trips, but both directions must be equal")
     whole = sum(share)
     return Regions(
         name=name,
@@ -87,10 +94,13 @@ INTERNET_2019 = Regions(
 )
 
 BITCOIN_2021 = structs.replace(INTERNET_2019, name="bitcoin-2021", slowdown=160.0)
-"""The same, where half of the nodes have a block after 0.45 s, as Fechner, Chandrasekaran and Makkes measured in 2021
-("Calibrating the Performance and Security of Blockchains via Information Propagation Delays", ACM SAC 2022; the median
-as bitcoinstats.io/block-race quotes it). The slowdown was fitted to this median, with 200 nodes that all mine. It
-stands for all that a node does between hearing of a block and passing it on, with its transactions."""
+"""`INTERNET_2019` with verification slowed down so that half of the nodes have a block after 0.45 s.
+
+Fechner, Chandrasekaran and Makkes measured that median in 2021 ("Calibrating the Performance and Security of
+Blockchains via Information Propagation Delays", ACM SAC 2022, as quoted by bitcoinstats.io/block-race). The slowdown
+was fitted to it with 200 nodes that all mine. It represents all that a node does between receiving a block and relaying
+it.
+"""
 
 REGIONS: Registry[Regions] = Registry(
     "regions",
@@ -102,18 +112,18 @@ REGIONS: Registry[Regions] = Registry(
 
 
 class Geography:
-    """Puts each host into a region, by its name and the seed, and knows the link between any two."""
+    """Assigns each host to a region, based on its name and the seed, and provides the link between any two hosts."""
 
     def __init__(self, regions: Regions, seed: int) -> None:
         self.regions = regions
         self._salt = seed.to_bytes(8, "big")
         self._places: dict[str, tuple[int, int]] = {}
-        """The region of each host, and a number that tells its pairs apart."""
+        """By host, its region and a random byte that selects the latency variants of its links."""
         self._links: dict[tuple[float, int], LinkModel] = {}
         """The links that hosts have used, by mean round trip and variant."""
 
     def link(self, source: str, target: str) -> LinkModel:
-        """The link between two hosts, the same both ways."""
+        """Return the link between two hosts. It is the same in both directions."""
         one, other = self._place(source), self._place(target)
         kind = self.regions.round_trip_ms[one[0]][other[0]], (one[1] ^ other[1]) % VARIANTS
         link = self._links.get(kind)
@@ -122,11 +132,11 @@ class Geography:
         return link
 
     def region(self, host: str) -> str:
-        """The region in which a host is."""
+        """Return the name of a host's region."""
         return self.regions.names[self._place(host)[0]]
 
     def bandwidth(self, host: str) -> tuple[int, int]:
-        """The bytes a second that a host can send and receive."""
+        """Return a host's upload and download bandwidth in bytes per second."""
         region = self._place(host)[0]
         return (
             int(self.regions.up_mbit[region] * MBIT_BYTES),
@@ -134,6 +144,7 @@ class Geography:
         )
 
     def _place(self, host: str) -> tuple[int, int]:
+        """Return a host's region index and its variant byte, deriving both from its name on first use."""
         place = self._places.get(host)
         if place is None:
             drawn = native.sha256d(self._salt + host.encode())
@@ -141,6 +152,7 @@ class Geography:
         return place
 
     def _drawn_region(self, number: int) -> int:
+        """Map a random number to a region index, weighted by the regions' shares of nodes."""
         number %= sum(self.regions.share)
         region = 0
         while number >= self.regions.share[region]:
@@ -150,5 +162,6 @@ class Geography:
 
 
 def _variant(round_trip_ms: float, variant: int) -> LinkModel:
+    """Return a link whose one-way delay is 0.5 to 1.5 times half the round trip, depending on `variant`."""
     way_ns = int(round_trip_ms * MS) // 2 * (2 * variant + 1 + VARIANTS) // (2 * VARIANTS)
     return LinkModel(latency_ns=way_ns // JITTER, lag_ns=way_ns - way_ns // JITTER)

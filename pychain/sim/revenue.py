@@ -4,9 +4,9 @@ The model is that of Sapirshtein, Sompolinsky and Zohar, "Optimal Selfish Mining
 Cryptography 2016): blocks travel in no time, the attacker finds the next one with probability alpha, and in a tie a
 share gamma of the honest miners works for the attacker. Revenue is the attacker's share of the chain's blocks.
 
-A race lasts until all miners work on one branch again. It brings the attacker some blocks and the honest miners some;
-the expected numbers follow by value iteration over the states in between. The best strategy has the highest
-`own - share * all` for the share that it earns itself, for which this is 0.
+A race lasts until all miners work on one branch again. The expected blocks that each side wins in a race are computed
+by value iteration. The optimal revenue is the `share` at which the maximum of `own - share * all` over all strategies
+is 0, where `own` is the attacker's expected blocks and `all` is the expected blocks of both sides.
 """
 
 from __future__ import annotations
@@ -17,19 +17,24 @@ from typing import NamedTuple
 from pychain.sim.participants.strategy import Action, Fork, Strategy
 
 MAX_BRANCH = 20
-"""Longer branches are not considered: the attacker then publishes its own if that wins, or gives up. At two fifths of
-the hash rate this costs it less than a hundredth of its revenue."""
+"""At this branch length the attacker must publish its branch if it is longer, and otherwise give up.
+
+With 40% of the hash rate, this cut-off costs less than 1% of its revenue.
+"""
 PRECISION = 3e-6
 MAX_ROUNDS = 2_000
 
 State = tuple[int, int, Fork]
-"""The lengths of the attacker's branch and of the public one, and their fork."""
+"""The lengths of the attacker's branch and of the public branch, and the fork state."""
 START = (0, 0, Fork.IRRELEVANT)
 
 
 class Outcome(NamedTuple):
-    """A possible result of an action: the blocks that are then in the chain for good, and the next state, None when the
-    race is over."""
+    """One possible result of an action.
+
+    own, honest: the blocks of each side that become final.
+    state: the next state, or None if the race is over.
+    """
 
     probability: float
     own: int
@@ -38,7 +43,7 @@ class Outcome(NamedTuple):
 
 
 def outcomes(state: State, action: Action, alpha: float, gamma: float) -> list[Outcome]:
-    """The possible results of an action in a state, once the next block has been found."""
+    """Return the possible results of taking an action in a state and then waiting for the next block."""
     own, public, fork = state
     if action is Action.ADOPT:
         return [Outcome(1, 0, public, None)]
@@ -63,7 +68,7 @@ def outcomes(state: State, action: Action, alpha: float, gamma: float) -> list[O
 
 
 def possible(state: State) -> list[Action]:
-    """The actions that a state allows."""
+    """Return the actions that the attacker may take in a state."""
     own, public, fork = state
     last = [Action.OVERRIDE] if own > public else [Action.ADOPT]
     if max(own, public) >= MAX_BRANCH:
@@ -72,7 +77,11 @@ def possible(state: State) -> list[Action]:
 
 
 def revenue(strategy: Strategy, alpha: float, gamma: float) -> float:
-    """The share of the chain's blocks that a strategy earns in the long run."""
+    """Return the fraction of the chain's blocks that a withholding strategy wins in the long run.
+
+    alpha: the attacker's share of the hash rate.
+    gamma: the share of the honest hash rate that mines on the attacker's branch in a tie.
+    """
 
     def chosen(state: State) -> list[Action]:
         options = possible(state)
@@ -84,9 +93,13 @@ def revenue(strategy: Strategy, alpha: float, gamma: float) -> float:
 
 
 def best_strategy(alpha: float, gamma: float) -> tuple[Strategy, float]:
-    """The strategy with the highest revenue, and that revenue."""
+    """Return the optimal withholding strategy and its long-run share of the chain's blocks.
+
+    alpha: the attacker's share of the hash rate.
+    gamma: the share of the honest hash rate that mines on the attacker's branch in a tie.
+    """
     race = _Race(possible, alpha, gamma)
-    before, share = alpha / (1 - alpha), alpha  # no strategy earns more than the first
+    before, share = alpha / (1 - alpha), alpha  # an upper and a lower bound on the optimal revenue
     gain_before, gain = race.play(1 - before, -before), race.play(1 - share, -share)
     while abs(gain) > 10 * PRECISION and share != before:  # the secant method
         following = share - gain * (share - before) / (gain - gain_before)
@@ -97,7 +110,7 @@ def best_strategy(alpha: float, gamma: float) -> tuple[Strategy, float]:
 
 
 class _Move(NamedTuple):
-    """An action in a state: the blocks that it is expected to bring, and the states that may follow, by number."""
+    """An action in a state, with each side's expected final blocks and each next state's (probability, index)."""
 
     action: Action
     own: float
@@ -106,7 +119,7 @@ class _Move(NamedTuple):
 
 
 class _Race:
-    """The states that a race can reach with these actions, and the value of each."""
+    """The Markov decision process of one race: the states that the allowed actions can reach, and their values."""
 
     def __init__(self, actions: Callable[[State], list[Action]], alpha: float, gamma: float) -> None:
         found: dict[State, dict[Action, list[Outcome]]] = {}
@@ -120,7 +133,7 @@ class _Race:
         self._numbers = {state: at for at, state in enumerate(sorted(found, key=lambda state: (sum(state[:2]), state)))}
         self._moves = [[self._move(*option) for option in found[state].items()] for state in self._numbers]
         self._values = [0.0] * (len(found) + 1)
-        """By the number of the state; the last one is the end of the race."""
+        """The value of each state, by index. The last entry is the end of the race, and stays 0."""
 
     def _move(self, action: Action, several: list[Outcome]) -> _Move:
         return _Move(
@@ -131,8 +144,10 @@ class _Race:
         )
 
     def play(self, own: float, honest: float) -> float:
-        """The value of a race in which a block of the attacker and one of the others are worth this much, if the most
-        valuable action is taken in each state."""
+        """Return the expected value of a race under the best actions, computed by value iteration.
+
+        own, honest: the reward for each final block of the attacker and of the honest miners.
+        """
         values = self._values
         moves = [[(own * a + honest * b, after) for _, a, b, after in several] for several in self._moves]
         upwards = list(enumerate(moves))
@@ -148,7 +163,7 @@ class _Race:
         return values[self._numbers[START]]
 
     def best(self, own: float, honest: float) -> Strategy:
-        """The most valuable actions, after a `play` for the same worths."""
+        """Return the strategy that takes the best action in each state. Call `solve` with the same rewards first."""
         values = self._values
 
         def value(move: _Move) -> float:
@@ -157,7 +172,7 @@ class _Race:
         best = {state: max(self._moves[at], key=value).action for state, at in self._numbers.items()}
 
         def choose(own: int, public: int, fork: Fork) -> Action:
-            """Beyond the longest branch a race ends."""
+            """Return the best action. In a state outside the model, end the race."""
             return best.get((own, public, fork), Action.OVERRIDE if own > public else Action.ADOPT)
 
         return choose

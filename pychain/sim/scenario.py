@@ -1,4 +1,4 @@
-"""Scenarios: a name, parameters as a typed struct, and a function that plays it on a stage."""
+"""The definition of a scenario: a name, typed parameters, and a function that runs it on a `Stage`."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ from pychain.sim.topologies import TOPOLOGIES
 Blocks = Annotated[int, Meta(ge=1, le=1_000_000, description="blocks until the end")]
 Interval = Annotated[float, Meta(ge=0.1, le=100_000, description="expected seconds between blocks")]
 Delay = Annotated[float, Meta(ge=0.001, le=10_000, description="mean one-way delay of a link, ms")]
-"""Above ten seconds no handshake would complete in time."""
-Rate = Annotated[float, Meta(ge=0, le=100, description="transfers a second")]
+"""Above ten seconds, handshakes would time out."""
+Rate = Annotated[float, Meta(ge=0, le=100, description="transfers per second")]
 
 _REGISTRY = "registry"
 Retarget = Annotated[str, Meta(description="retarget rule", extra={_REGISTRY: RETARGET_RULES})]
@@ -36,17 +36,20 @@ ForkChoice = Annotated[str, Meta(description="fork-choice rule", extra={_REGISTR
 Driver = Annotated[str, Meta(description="participant that drives the machine", extra={_REGISTRY: PARTICIPANTS})]
 Wiring = Annotated[str, Meta(description="who dials whom", extra={_REGISTRY: TOPOLOGIES})]
 Where = Annotated[str, Meta(description="measured latencies and bandwidths by region", extra={_REGISTRY: REGIONS})]
-HashPower = Annotated[str, Meta(description="how it is shared among the miners", extra={_REGISTRY: POOLS})]
+HashPower = Annotated[str, Meta(description="distribution of the hash rate among miners", extra={_REGISTRY: POOLS})]
 HashRates = Annotated[str, Meta(description="how the hash rate changes during the run", extra={_REGISTRY: HASH_TRACES})]
-"""Parameters that name something registered; on command lines they may be files too."""
+"""These parameter types name an entry of a registry. On the command line they may also name a file."""
 
 
 class Parameters(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The parameters of a scenario: each has a default, a range and a description."""
+    """The base class of a scenario's parameters.
+
+    Declare each as a field with a default. Annotate it with `msgspec.Meta` to give it a range and a description.
+    """
 
     @classmethod
     def names(cls) -> list[str]:
-        """Their names: a scenario's own first, then those that it shares with others."""
+        """Return the parameter names: first those of the class itself, then the inherited ones."""
         return list(dict.fromkeys([name for each in cls.__mro__ for name in get_annotations(each)]))
 
 
@@ -62,17 +65,21 @@ class Parameter(Struct, frozen=True, kw_only=True):
 
 
 Grid = Mapping[str, Sequence[Any]]
-"""The values of each parameter that is set: one, or those that a sweep goes through."""
+"""The values of each parameter that is set: one for a single run, or several for a sweep."""
 
 
 @dataclass(frozen=True)
 class Scenario(Generic[P]):
-    """A scenario for the simulator: how a world is built and run, and what is measured.
+    """A simulation experiment: how a world is built and run, and what is measured.
 
-    name: 1 to 64 of a-z, 0-9, '.', '_' and '-'. about: one line. play: builds a world on the stage from parameters,
-    runs it to its end, and returns the figures; it must depend only on its arguments. headline: the figures shown in a
-    table of many runs. todays: what parameters of earlier versions are now. luck: a figure that deviates by chance
-    alone, and its expected value, by which the headline's first figure is corrected in the summary of many runs.
+    name: 1 to 64 characters from a-z, 0-9, '.', '_' and '-'.
+    about: a one-line description.
+    parameters: the class of its parameters. Each must have a default.
+    play: builds a world on the stage, runs it, and returns the metrics. It must depend only on its arguments.
+    headline: the names of the metrics that are shown in a table of many runs.
+    todays: translates parameters of earlier versions into the current ones.
+    luck: returns the name and expected value of a metric that varies only by chance. Sweeps use it as a control variate
+        for the first headline metric.
     """
 
     name: str
@@ -89,7 +96,10 @@ class Scenario(Generic[P]):
                 raise TypeError(f"parameter '{field.name}' of scenario '{self.name}' has no default")
 
     def read(self, given: Mapping[str, Any], plugins: Iterable[Plugin] = ()) -> P:
-        """Parameters from numbers or from text. ConfigError if one is unknown or does not fit."""
+        """Build the parameters from numbers or strings, using defaults for the rest.
+
+        Raises ConfigError if a name is unknown or a value is invalid.
+        """
         given = {name: value for name, [value] in self.todays({name: [value] for name, value in given.items()}).items()}
         for name in given:
             if name not in self.parameters.__struct_fields__:
@@ -101,7 +111,9 @@ class Scenario(Generic[P]):
         except msgspec.ValidationError as error:
             line, _, place = str(error).partition(" - at `$.")
             name = place.rstrip("`")
-            what = f"{name}={given[name]} does not fit scenario" if name in given else "parameters do not fit scenario"
+            what = (
+                f"{name}={given[name]} is invalid for scenario" if name in given else "invalid parameters for scenario"
+            )
             types = {field.name: field.type for field in msgspec.structs.fields(self.parameters)}
             raise ConfigError(f"{what} '{self.name}': {expected(ValueError(line), types.get(name))}") from None
         for name, registry in self.registries().items():
@@ -109,7 +121,7 @@ class Scenario(Generic[P]):
         return parameters
 
     def registries(self) -> dict[str, Registry[Any]]:
-        """The parameters that name something registered, and the registry of each."""
+        """Return the registry of each parameter whose value names a registry entry, such as a topology."""
         notes = {field.name: _notes(field.type) for field in msgspec.structs.fields(self.parameters)}
         return {
             name: note.extra[_REGISTRY]
@@ -119,12 +131,12 @@ class Scenario(Generic[P]):
         }
 
     def described(self) -> list[Parameter]:
-        """Its parameters, in order."""
+        """Return the name, default and description of each parameter."""
         return described(self.parameters)
 
 
 def described(parameters: type[Parameters]) -> list[Parameter]:
-    """Some parameters, in order."""
+    """Return the name, default and description of each field of a parameter class."""
     fields = {field.name: field for field in msgspec.structs.fields(parameters)}
     return [
         Parameter(name=name, default=fields[name].default, description=_description(fields[name].type))
@@ -137,4 +149,5 @@ def _description(annotated: Any) -> str:
 
 
 def _notes(annotated: Any) -> list[Meta]:
+    """Return the `Meta` annotations of an `Annotated` type."""
     return [note for note in get_args(annotated) if isinstance(note, Meta)]

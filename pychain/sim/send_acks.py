@@ -1,7 +1,7 @@
-"""Drains: telling a node which of its bytes have left, many at once and the last few together with others.
+"""Batches the acknowledgements (`BytesDrained`) of the bytes that a node has sent.
 
-No part of a node waits until a peer has taken the last few bytes, and a report for each message would cost as much as
-the message.
+Acknowledging each message would cost as much as sending it. Small amounts can be acknowledged late, because no part of
+a node waits for the last few bytes.
 """
 
 from __future__ import annotations
@@ -11,14 +11,16 @@ from collections.abc import Callable
 from pychain.base.time import NS
 
 REPORTED_BYTES = 4096
-"""Bytes to one peer that are reported as soon as they have left."""
+"""As soon as this many bytes to one peer are unacknowledged, they are acknowledged."""
 REPORTED_NS = 300 * NS
-"""Time after which fewer are reported."""
+"""The maximum delay before smaller amounts are acknowledged."""
 
 
 class Drain:
-    """The bytes that have left for one peer, and of which the node has yet to hear. Whoever adds to `count` calls
-    `Drains.look` from `limit` on."""
+    """Counts the unacknowledged bytes of one connection.
+
+    Whoever increases `count` must call `SendAcks.schedule_ack` if it is then at least `limit`.
+    """
 
     __slots__ = ("count", "limit", "peer")
 
@@ -28,16 +30,16 @@ class Drain:
 
 
 class Drains:
-    """The drains of a node that have bytes."""
+    """Decides when the sent bytes of a node's connections are acknowledged."""
 
     def __init__(self, later: Callable[[int, Callable[[], None]], None], report: Callable[[int, int], None]) -> None:
-        """later: runs something after a delay. report: tells the node of bytes to a peer."""
+        """`later(delay_ns, action)` schedules an action, and `report(peer, count)` acknowledges bytes to the node."""
         self._later = later
         self._report = report
         self._waiting: dict[Drain, None] = {}
 
     def look(self, drain: Drain) -> None:
-        """A drain has got its first bytes, or many."""
+        """Acknowledge a connection's bytes now if there are at least `REPORTED_BYTES`, and otherwise later."""
         if not self._waiting:
             self._later(REPORTED_NS, self._report_all)
         if drain.count < REPORTED_BYTES:
@@ -48,7 +50,7 @@ class Drains:
             self._empty(drain)
 
     def clear(self) -> None:
-        """The node is gone."""
+        """Discard all pending acknowledgements, because the node has restarted."""
         for drain in self._waiting:
             drain.count = drain.limit = 0
         self._waiting.clear()
@@ -59,5 +61,6 @@ class Drains:
             self._empty(drain)
 
     def _empty(self, drain: Drain) -> None:
+        """Acknowledge a connection's bytes to the node, and reset its counter."""
         count, drain.count, drain.limit = drain.count, 0, 0
         self._report(drain.peer, count)

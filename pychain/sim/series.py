@@ -1,6 +1,6 @@
-"""The course of a run, for plots and tables: its blocks, how they spread, what was reorganised, and the traffic.
+"""Time series of a run for plots and tables: blocks, propagation delays, reorganisations and traffic.
 
-Figures say how a run ended; this is the way there. It is recorded only on request, and changes nothing in the run.
+They are recorded only on request, and recording does not change the run.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from pychain.sim.host import Host
 from pychain.sim.world import Tap, World
 
 MAX_SPANS = 512
-"""Spans of time for which traffic is kept: they get twice as long whenever there are more."""
+"""The limit on traffic buckets. When a run needs more, neighbouring buckets are merged and their length doubles."""
 
 
 class Found(Struct, frozen=True, kw_only=True):
-    """A block that was found. difficulty: in expected hashes; stale: not in the chain with which the run ended."""
+    """A mined block. `difficulty` is in expected hashes, and `stale` is True if it is not in the final chain."""
 
     time_s: float
     height: int
@@ -33,9 +33,12 @@ class Found(Struct, frozen=True, kw_only=True):
 
 
 class Series(Struct, frozen=True, kw_only=True):
-    """One run. spread_ms: after how long each percentile, 0 to 100, of other nodes had a block as their tip; empty
-    without blocks. depths: how many reorganisations took back 1, 2, ... blocks. traffic: bytes that a host sent a
-    second, for spans of `span_s`."""
+    """The time series of one run.
+
+    spread_ms: the percentiles 0 to 100 of the block propagation delay. It is empty if no block propagated.
+    depths: the number of reorganisations that disconnected 1, 2, ... blocks.
+    traffic: the mean bytes per second that a host sent, for each bucket of `span_s` seconds.
+    """
 
     blocks: list[Found]
     spread_ms: list[float]
@@ -45,7 +48,7 @@ class Series(Struct, frozen=True, kw_only=True):
 
 
 class SeriesRecorder:
-    """Watches a world from its start on."""
+    """A watcher and tap that records the time series of a world. It attaches itself when it is created."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -55,7 +58,7 @@ class SeriesRecorder:
         self._sent: list[int] = []
         self._span_ns = NS
         self._next: Tap | None = world.tap
-        """Who else wants to know of the connections."""
+        """The world's previous tap, to which all calls are forwarded."""
         world.tap = self
         world.watchers.append(self)
 
@@ -82,6 +85,7 @@ class SeriesRecorder:
             self._next.closed(one, other)
 
     def sent(self, target: Host, end: int, size: int) -> None:
+        """Add sent bytes to the current traffic bucket, merging buckets if there would be too many."""
         span = self._world.heap.now_ns // self._span_ns
         while span >= MAX_SPANS:
             self._sent = [sum(self._sent[place : place + 2]) for place in range(0, len(self._sent), 2)]
@@ -99,7 +103,7 @@ class SeriesRecorder:
     # --- the result
 
     def series(self) -> Series:
-        """All that was recorded until now."""
+        """Return the time series recorded so far."""
         chain = self._chain()
         chronicles = [watcher for watcher in self._world.watchers if isinstance(watcher, Chronicle)]
         delays_ns = sorted([delay_ns for chronicle in chronicles for delay_ns in chronicle.delays_ns])
@@ -124,7 +128,7 @@ class SeriesRecorder:
         )
 
     def _chain(self) -> dict[bytes, None]:
-        """The blocks below the highest tip that a node has."""
+        """Return the hashes of the mined blocks in the chain of the highest tip of any node."""
         chain: dict[bytes, None] = {}
         highest = max(self._tips.values(), key=lambda tip: tip.height, default=None)
         place = None if highest is None else highest.header.hash

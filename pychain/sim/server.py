@@ -19,14 +19,14 @@ T = TypeVar("T")
 
 
 class Operator:
-    """The caller of all requests."""
+    """The client of all simulated requests: the node's operator."""
 
     def waits(self, waiting: bool) -> None:
         """Does nothing: the operator stays connected until it cancels its call."""
 
 
 class Server:
-    """Serves one node. responses, connections: counted as by an HTTP server."""
+    """Serves the HTTP API of one simulated node. `responses` and `connections` feed its metrics, as in a daemon."""
 
     def __init__(self, backend: HostBackend, files: Iterable[RouteDef], past: Iterable[Event]) -> None:
         """`past`: the events that the node published before the first request."""
@@ -42,8 +42,10 @@ class Server:
             self._context.events.note(event)
 
     def serve(self, request: Request, shape: Callable[[Response], T]) -> tuple[Future[T], Callable[[], None]]:
-        """The answer to a request, at once if nothing has to be waited for, and a function that cancels it. An
-        exception is a bug."""
+        """Serve a request. Returns a future of `shape(response)`, and a function that cancels the request.
+
+        The future is already done if the handler did not have to wait.
+        """
         outcome = self._begin(request)
         if isinstance(outcome, Awaitable):
             task = self.backend.run(self._finish(outcome, request, shape))
@@ -56,7 +58,10 @@ class Server:
         return shape(self._counted(await outcome))
 
     def listen(self, request: Request, sink: Sink) -> Response | None:
-        """Stream events to a sink; returns a response if there is no stream."""
+        """Open an event stream and connect it to `sink`.
+
+        Returns None, or the error response if the request is refused.
+        """
         outcome = self.stream(request)
         if isinstance(outcome, Response):
             return outcome
@@ -64,7 +69,7 @@ class Server:
         return None
 
     def stream(self, request: Request) -> EventStream | Response:
-        """A stream of events that is not connected yet, or a response if there is none."""
+        """Return the unconnected event stream for a request, or the error response if the request is refused."""
         outcome = self._begin(request)
         if isinstance(outcome, EventStream):
             return outcome
@@ -72,7 +77,7 @@ class Server:
         return self._counted(outcome)
 
     def connect(self, stream: EventStream, sink: Sink) -> None:
-        """Let a stream begin."""
+        """Start sending a stream's events to `sink`."""
         self.connections[sink] = stream
         stream.opened(sink)
 
@@ -82,12 +87,12 @@ class Server:
             stream.gone()
 
     def end(self) -> None:
-        """The node has stopped cleanly: calls under way fail, streams end."""
+        """Fail the pending calls and close all streams, because the node has stopped."""
         self.backend.end()
         self._close()
 
     def crash(self) -> None:
-        """The process has crashed."""
+        """Cancel the pending calls and close all streams, because the process has crashed."""
         self.backend.crash()
         self._close()
 
@@ -97,6 +102,10 @@ class Server:
             sink.close()
 
     def _begin(self, request: Request) -> Outcome | Awaitable[Outcome]:
+        """Route a request and call its handler.
+
+        Returns an error response for a bad route, content type or body size.
+        """
         endpoint = self._routes.find(request)
         if isinstance(endpoint, Response):
             return endpoint
@@ -106,9 +115,13 @@ class Server:
         return too_large(limit) if limit is not None and len(request.body) > limit else endpoint.route.serve(request)
 
     def _counted(self, outcome: Outcome) -> Response:
+        """Count a response by its status and return it.
+
+        Raises CutError for a cut-off answer, and ValueError for a stream.
+        """
         if isinstance(outcome, CutAnswer):
             raise CutError(outcome)
         if not isinstance(outcome, Response):
-            raise ValueError("this response has no end: use `events`")
+            raise ValueError("this response is an endless stream: use `events`")
         self.responses[outcome.status] = self.responses.get(outcome.status, 0) + 1
         return outcome

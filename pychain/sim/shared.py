@@ -1,4 +1,4 @@
-"""Results that all hosts of a simulation share: where a function is pure, one answer serves all."""
+"""Caches of pure functions that all hosts of a simulation share, so that each result is computed once."""
 
 from __future__ import annotations
 
@@ -14,28 +14,27 @@ from pychain.consensus.semantic import ReadTransfer, check_strictly, read_transf
 from pychain.p2p.messages import Codec
 
 MAX_SHARED_FRAMES = 1024
-"""Frames that are kept with their messages: more than spread at one time. Nearly all are small, and none is a large
-block."""
+"""The number of decoded frames to cache, which is more than are in flight at once. Large blocks are not cached."""
 MAX_SHARED_RESULTS = 4096
-"""The latest results of each kind that are kept."""
+"""The number of results that each cache keeps."""
 TransferReader = Callable[[Sequence[bytes]], Sequence[ReadTransfer]]
 
 
 class SharedResults:
-    """Checks of blocks and transfers, and the reading of messages, each done once for all hosts."""
+    """Caches block verification, signature checks and message decoding for all hosts."""
 
     def __init__(self, spec: ChainSpec) -> None:
         self._spec = spec
         self._blocks: dict[tuple[bytes, tuple[Adopted, ...]], Block | RuleError] = {}
-        """Hosts may have followed different upgrades."""
+        """Verification results by raw block and adopted upgrades, because hosts may have different rules."""
         self.read_transfers = _shared_reader()
-        """As `semantic.read_transfers`."""
+        """A cached version of `semantic.read_transfers`."""
         self.codec = Codec(remembered=MAX_SHARED_FRAMES)
         self.verified: RollingSet[bytes] = RollingSet(MAX_SHARED_RESULTS)
-        """Transfers whose signatures are valid."""
+        """The ids of the transfers whose signatures are valid."""
 
     def verified_block(self, raw: bytes, height: int, spec: ChainSpec) -> Block | RuleError:
-        """The result of `semantic.verify_blocks` for one block."""
+        """Return the decoded block, or the rule that it breaks, from a cached call of `semantic.verify_blocks`."""
         key = raw, spec.upgrades.judging
         result = self._blocks.get(key)
         if result is None:
@@ -46,7 +45,7 @@ class SharedResults:
         return result
 
     def is_signed(self, transfer: Transfer) -> bool:
-        """The strict signature check."""
+        """Return True if a transfer passes the strict signature check. Valid results are cached."""
         if transfer.txid in self.verified:
             return True
         (is_valid,) = check_strictly(self._spec, (transfer,))
@@ -56,7 +55,7 @@ class SharedResults:
 
 
 def _shared_reader() -> TransferReader:
-    """`read_transfers`, computed once for each transfer, so that hosts share the transfers as well."""
+    """Return a version of `read_transfers` that caches its results, so that hosts also share the decoded objects."""
     known: dict[bytes, ReadTransfer] = {}
 
     def read(raws: Sequence[bytes]) -> Sequence[ReadTransfer]:

@@ -1,4 +1,4 @@
-"""The stage of a scenario: a world with its chronicle, and the tools to build and run it."""
+"""The `Stage`, which a scenario uses to build, run and check its world."""
 
 from __future__ import annotations
 
@@ -23,13 +23,16 @@ from pychain.wallet.payment import Payment, sign_transfer
 
 GENESIS_BITS = 0x1F0FFFFF
 GENESIS_WORK = work_from_bits(GENESIS_BITS)
-"""4096 hashes: real nonces are found quickly, and a thousandfold hash rate can still be simulated."""
+"""The expected hashes per block at genesis, about 4096.
+
+Real nonces are then cheap to find, even at a thousand times the difficulty.
+"""
 PATIENCE = 50
-"""A miner that finds no block in this many times the expected interval must have stopped."""
+"""A wait for a block times out after this many expected block intervals."""
 TRAVEL_S = 600
-"""Time for blocks to reach all nodes once mining has ended, including timeouts of lost requests."""
+"""The time allowed for blocks to reach all nodes after mining has stopped, including request timeouts."""
 COMMIT_S = 1
-"""Time for a block found in the last moment to become a node's tip."""
+"""The time allowed for a block that was just found to become its node's tip."""
 HALF_LIFE_S = 43_200
 FEE = 5_000
 MAX_AMOUNT = 1_000_000
@@ -42,7 +45,13 @@ def spec_of(
     half_life_s: int = HALF_LIFE_S,
     fork_choice: str = "most-work",
 ) -> ChainSpec:
-    """The `dev` network with its ten funded keys, under other rules."""
+    """Return a chain spec for simulations: the `dev` network with its ten funded keys, and these consensus rules.
+
+    spacing_s: the target block interval.
+    retarget, params: the name of the difficulty adjustment rule, and its parameters.
+    half_life_s: the half-life of ASERT. It is also the limit on how far a timestamp may be in the future.
+    fork_choice: the name of the fork-choice rule.
+    """
     return replace(
         packaged_spec("dev"),
         name="sim",
@@ -57,12 +66,16 @@ def spec_of(
 
 
 def reward_key(index: int) -> bytes:
-    """The key to which the node of this number mines."""
+    """Return the public key that receives the block rewards of the miner with this index."""
     return dev_key(index % DEV_KEYS).public_key
 
 
 class Stage:
-    """One run of a scenario: `open` a world, add miners, let it play, `close` it. `failures` has the violations."""
+    """The context of one run of a scenario.
+
+    A scenario calls `open` to create the world, adds hosts (for example with `miners`), runs it with `play_to` or
+    `until`, lets the nodes converge with `settle`, and calls `close` to check the invariants and get the metrics.
+    """
 
     def __init__(
         self,
@@ -72,14 +85,18 @@ class Stage:
         watch: Callable[[World], None] = lambda world: None,
         distance_s: float = DISTANCE_S,
     ) -> None:
-        """watch: called with the world before it has any hosts. distance_s: virtual time between two looks of the
-        checkers at the whole network; 0 for one after every event."""
+        """Prepare a run.
+
+        watch: called with the world before it has any hosts.
+        distance_s: the virtual time between two runs of the invariant checkers, or 0 to run them after every event.
+        """
         self.seed = seed
         self.plugins = tuple(plugins)
         """The plug-ins of the run."""
         self.random = Random(seed ^ 0x7363656E65)
-        """For the scenario's own choices."""
+        """The random generator for the scenario's own choices."""
         self.failures: list[str] = []
+        """One line for each violation. The run has failed if there is any."""
         self._progress = progress
         self._watch = watch
         self._distance_s = distance_s
@@ -88,32 +105,38 @@ class Stage:
 
     @property
     def is_open(self) -> bool:
+        """True once `open` has created the world."""
         return self._opened is not None
 
     @property
     def world(self) -> World:
+        """The world that `open` created."""
         assert self._opened is not None, "the scenario opens its world first"
         return self._opened[0]
 
     @property
     def chronicle(self) -> Chronicle:
+        """The statistics of the run: who mined each block, propagation delays and reorganisations."""
         assert self._opened is not None, "the scenario opens its world first"
         return self._opened[1]
 
     @property
     def inspector(self) -> Inspector:
-        """The checkers of the run."""
+        """The invariant checkers of the run."""
         assert self._inspector is not None, "the scenario opens its world first"
         return self._inspector
 
     def fail(self, line: str) -> None:
-        """Record a violation."""
+        """Mark the run as failed, with a one-line message. The run continues."""
         self.failures.append(line)
 
     # --- building
 
     def open(self, spec: ChainSpec, delay_ms: float) -> World:
-        """Create the run's world: every link has this mean one-way delay."""
+        """Create and return the run's world, with statistics and checkers attached.
+
+        `delay_ms` is the mean one-way link delay.
+        """
         world = World(Rulebook(spec, self.plugins), self.seed, LinkModel(latency_ns=int(delay_ms * MS)))
         chronicle = Chronicle(world.heap, world.trace, self._progress)
         world.watchers.append(chronicle)
@@ -124,7 +147,10 @@ class Stage:
         return world
 
     def miners(self, links: Sequence[Sequence[int]], hash_rate: float) -> list[Host]:
-        """A host for each row of links to others, all mining with an equal share of the hash rate."""
+        """Add the mining hosts n0, n1, ..., which share `hash_rate` equally, and return them.
+
+        links: for each host, the indexes of the hosts that it dials.
+        """
         share = hash_rate / len(links)
         return [
             self.world.add(f"n{i}", [f"n{j}" for j in dialled], mine_to=reward_key(i), hash_rate=share)
@@ -132,29 +158,39 @@ class Stage:
         ]
 
     def pay(self, hosts: Sequence[Host], per_second: float) -> Traffic | None:
-        """From now on the funded keys pay each other through these hosts, at regular intervals."""
+        """Start a steady stream of payments between the funded development keys, submitted through these hosts.
+
+        Returns the generator, whose `is_over` stops it, or None if `per_second` is 0.
+        """
         if not per_second:
             return None
         submit = self.inspector.payments.submit if self.inspector.checks_progress else _submit
         return Traffic(self.world, hosts, self.random, seconds(1 / per_second), submit)
 
-    # --- playing
+    # --- running
 
     def play_to(self, height: int, interval_s: float) -> None:
-        """Run until some node's tip has this height."""
+        """Run until some node's tip has reached `height`.
+
+        `interval_s` is the expected block interval. Raises NotReachedError if blocks come much more slowly.
+        """
         chronicle = self.chronicle
         chronicle.goal = max(chronicle.goal, height)
         limit_s = PATIENCE * interval_s + 4 * interval_s * max(1, height - chronicle.height)
         self.world.run_until(lambda: chronicle.height >= height, limit_s)
 
     def settle(self, miners: Sequence[Host], interval_s: float, followers: Sequence[Host] = ()) -> None:
-        """Converge on one tip: all miners stop, except that the last one, with the hash rate of all, continues until
-        its chain has the most weight."""
+        """Stop mining, and run until all `miners` and `followers` have the same tip.
+
+        `interval_s` is the expected block interval. Raises NotReachedError if the hosts do not converge.
+        """
         hosts, last = [*miners, *followers], miners[-1]
         share = last.hash_rate
         for host in miners:
             host.ask(SetMining(None))
         self.until(lambda: self._weight(last) >= max([self._weight(host) for host in hosts]), TRAVEL_S)
+        # Nodes keep the first-seen branch in a tie, so stopping is not enough. The last miner, which now has a heaviest
+        # tip, breaks any tie by mining on with the hash rate of all.
         weight = self._weight(last)
         last.hash_rate = sum([host.hash_rate for host in miners])
         last.ask(SetMining(reward_key(len(miners) - 1)))
@@ -165,29 +201,32 @@ class Stage:
         self.until(lambda: one_tip(hosts), TRAVEL_S)
 
     def _weight(self, host: Host) -> int:
-        """The weight of the host's tip, which fork choice compares."""
+        """Return the fork-choice weight of a host's tip."""
         tip = host.node.queries.tip
         return self.world.rulebook.weight(tip.work, tip.height)
 
     def until(self, condition: Callable[[], bool], limit_s: float) -> None:
-        """Run until a condition holds; NotReachedError if it does not within this time."""
+        """Run until `condition` returns True. Raises NotReachedError after `limit_s` seconds of virtual time."""
         self.world.run_until(condition, limit_s)
 
     def close(self, hosts: Sequence[Host]) -> Figures:
-        """Check the invariants of these hosts, which should be at rest; returns the figures."""
+        """Check that these hosts are running, agree on a tip and satisfy all invariants, and return the metrics.
+
+        Violations are added to `failures`. Call `settle` first.
+        """
         self.examine(hosts)
         for line in (*alive(hosts), *convergence([host for host in hosts if host.is_running])):
             self.fail(line)
         return self.chronicle.figures(hosts[0])
 
     def examine(self, hosts: Sequence[Host] | None = None) -> None:
-        """Record what the checkers have found, after a look at all that these hosts have; by default all hosts."""
+        """Run the final invariant checks on these hosts (by default all), and add all violations to `failures`."""
         self.inspector.examine(self.world.hosts.values() if hosts is None else hosts)
         self.failures += [violation.line for violation in self.inspector.violations]
 
 
 def one_tip(hosts: Sequence[Host]) -> bool:
-    """Whether all have the same durable tip."""
+    """Return True if all hosts have the same committed tip."""
     tip = hosts[0].node.queries.tip.hash
     return all(host.node.queries.tip.hash == tip for host in hosts)
 
@@ -197,7 +236,7 @@ def _submit(host: Host, raw: bytes) -> None:
 
 
 class Traffic:
-    """Small payments among the funded keys, in turn through each host, at regular intervals."""
+    """Submits small random payments between the funded development keys at a fixed rate."""
 
     def __init__(
         self,
@@ -214,15 +253,16 @@ class Traffic:
         self._period_ns = period_ns
         self._keys: list[PrivateKey] = [dev_key(index) for index in range(DEV_KEYS)]
         self.is_over = False
-        """Set it to end the payments."""
+        """Set this to True to stop the payments."""
         world.heap.after(period_ns, partial(self._pay, 0))
 
     def _pay(self, turn: int) -> None:
-        """A key always pays through the same host: another might not know its pending transfers yet."""
+        """Submit payment number `turn`, and schedule the next one."""
         if self.is_over:
             return
         self._world.heap.after(self._period_ns, partial(self._pay, turn + 1))
         key = self._keys[turn % DEV_KEYS]
+        # A key always pays through the same host, because another host might not know its pending transfers yet.
         host = self._hosts[turn % DEV_KEYS % len(self._hosts)]
         if not host.is_running:
             return

@@ -11,22 +11,25 @@ from pychain.base.registry import Registry, Table
 from pychain.base.topology import SHAPES
 
 OUTBOUND_SHARES = (25, 25, 25, 25, 100, 100, 100, 100, 100, 100, 100, 50, 50, 50, 20, 0, 10, 10, 5, 5)
-"""How many of a thousand Bitcoin nodes have 1, 2, ... outbound connections, 8.6 in the mean: from Miller et al.,
-"Discovering Bitcoin's Public Topology and Influential Nodes" (2015), as SimBlock has it."""
+"""How many of a thousand Bitcoin nodes have 1, 2, ... outbound connections (8.6 on average).
+
+The data is from Miller et al., "Discovering Bitcoin's Public Topology and Influential Nodes" (2015), as used by
+SimBlock.
+"""
 
 
 class Topology(ABC):
-    """A topology has a `name`, and says for any number of nodes which of them each one dials."""
+    """The base class of network topologies. A subclass sets `name` and implements `links`."""
 
     name: str
 
     @abstractmethod
     def links(self, count: int, random: Random) -> list[list[int]]:
-        """For each node, the numbers of the nodes that it dials. The network must be connected."""
+        """Return, for each of `count` nodes, the indexes of the nodes that it dials. The graph must be connected."""
 
 
 class Shaped(Topology):
-    """One of the shapes that devnets have, too."""
+    """A regular topology that devnets also offer, such as a ring or a star."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -36,7 +39,7 @@ class Shaped(Topology):
 
 
 class Scattered(Topology):
-    """Each node dials one or two of those before it."""
+    """Each node dials one or two random nodes with lower indexes."""
 
     name = "scattered"
 
@@ -45,12 +48,12 @@ class Scattered(Topology):
 
 
 class Bitcoin(Topology):
-    """Each node dials others at random, as many as a node of Bitcoin."""
+    """Each node dials random others. The number of outbound connections is distributed as measured on Bitcoin."""
 
     name = "bitcoin"
 
     def links(self, count: int, random: Random) -> list[list[int]]:
-        """Each node but the first dials one before it, so the network is connected; the others are any."""
+        """Return random links. Each node except the first dials a lower index, which keeps the graph connected."""
         rows = [{random.below(node): None} if node else {} for node in range(count)]
         for node, row in enumerate(rows):
             for _ in range(_outbound(random) - len(row)):
@@ -61,6 +64,7 @@ class Bitcoin(Topology):
 
 
 def _outbound(random: Random) -> int:
+    """Draw a number of outbound connections from `OUTBOUND_SHARES`."""
     drawn, number = random.below(sum(OUTBOUND_SHARES)), 0
     while drawn >= OUTBOUND_SHARES[number]:
         drawn -= OUTBOUND_SHARES[number]
@@ -69,7 +73,7 @@ def _outbound(random: Random) -> int:
 
 
 class Listed(Topology):
-    """The links of a file: a row for each, with the number of the node that dials and of the one that it dials."""
+    """A topology from a table, in which each row has the index of a dialling node and of the node that it dials."""
 
     columns = ("dials", "dialled")
 

@@ -23,12 +23,13 @@ from pychain.node.inputs import (
 
 
 def _of_event(event: Event) -> object:
+    """Return what the trace records of a published event: the txid of an accepted transfer, or else the whole event."""
     return event.transfer.txid if type(event) is TransferAccepted else event
 
 
 _DETAILS: Mapping[type[Input] | type[Effect], Callable[[Any], object]] = MappingProxyType(
     {
-        BytesReceived: attrgetter("peer"),  # the bytes count where they are sent
+        BytesReceived: attrgetter("peer"),  # the bytes are traced when they are sent
         Publish: lambda published: _of_event(published.event),
         PeerOpened: lambda opened: (opened.peer, str(opened.endpoint)),
         DialFailed: lambda failed: str(failed.endpoint),
@@ -44,8 +45,10 @@ _DETAILS: Mapping[type[Input] | type[Effect], Callable[[Any], object]] = Mapping
         AskedTogether: lambda together: len(together.asked),
     }
 )
-"""Of those with parts that MessagePack has no form for, or that follow from others. Of the rest it covers all."""
+"""What the trace records of inputs and effects that have redundant fields, or fields that MessagePack cannot encode."""
 TRACED: Final[dict[type[Input] | type[Effect], tuple[str, Callable[[Any], object] | None]]] = {
     kind: (kind.__name__, _DETAILS.get(kind)) for kind in (*get_args(Input), *get_args(Effect))
 }
-"""The name of each kind, and how to get what the trace covers of one; None for all of it."""
+"""Maps each input and effect type to its name in the trace, and to a function that extracts the data to record (None to
+record the whole object).
+"""

@@ -1,9 +1,15 @@
-"""A simulation: hosts, the network between them, and virtual time. Everything follows from the seed.
+"""A simulated network: hosts, the links between them, and virtual time.
 
-world = World(rulebook, seed=7)
-a, b = world.add("a"), world.add("b", connect=["a"])
-world.start()
-world.run_until(lambda: world.agree(), limit_s=60)
+    world = World(rulebook, seed=7)
+    a, b = world.add("a"), world.add("b", connect=["a"])
+    world.start()
+    world.run_until(lambda: world.agree(), limit_s=60)
+
+This is a discrete-event simulation. Everything that happens is an action in one queue (`World.heap`), and every random
+choice is derived from the seed, so the same seed always gives the same run.
+
+A connection has two ends. Each end has a number that is unique in the world, and the node at that end uses the number
+as its peer id.
 """
 
 from __future__ import annotations
@@ -38,44 +44,49 @@ from pychain.sim.shared import SharedResults
 
 PORT = 30700
 SIMULATED_AGENT = "/pychain:simulated/"
-"""What nodes call themselves here, unless their configuration says so: the same in each version, since the trace covers
-it."""
+"""The user agent of simulated nodes, unless their configuration sets another.
+
+It has no version number, because it is part of the trace.
+"""
 FIRST_EPHEMERAL_PORT = 49152
 NO_END = 0
-"""In place of a connection's end, for bytes that nobody reads."""
+"""The end number that a `Tap` gets for padding bytes, which no node reads."""
 NEVER_S = 1e9
 """Thirty years: longer than any run."""
 
 
 class Watcher(Protocol):
-    """Observes a simulation. It may plan actions; it must not feed a host while another carries out its effects."""
+    """An observer of the nodes and miners of a simulation.
+
+    A watcher is called while a host executes its effects. It may schedule actions, but must not call `Host.feed`.
+    """
 
     def published(self, host: Host, event: Event) -> None:
-        """A node published an event."""
+        """Called when a host's node publishes an event."""
         ...
 
     def found(self, host: Host, block: Block) -> None:
-        """A host's miner found a block; its node is told next."""
+        """Called when a host's miner finds a block, before the block is submitted to the node."""
         ...
 
 
 class Tap(Protocol):
-    """Sees the connections of a simulation and what they carry. A host's end of a connection has a number from 1."""
+    """An observer of the connections of a simulation and their traffic. Connection ends are numbered from 1."""
 
     def opened(self, one: Host, other: Host) -> None:
-        """Two hosts are connected."""
+        """Called when host `one` has opened a connection to host `other`."""
         ...
 
     def closed(self, one: Host, other: Host) -> None:
-        """The first host's end of a connection of theirs is closed."""
+        """Called when host `one` has lost or closed its end of a connection to `other`."""
         ...
 
     def sent(self, target: Host, end: int, size: int) -> None:
-        """A host has sent this many bytes to the end of another; to end 0 where nobody reads them (see `Bulk`)."""
+        """Called when `size` bytes are sent to a connection end of `target`. `end` is `NO_END` for block padding."""
         ...
 
     def delivered(self, source: Host, target: Host, end: int, data: bytes) -> None:
-        """Bytes have arrived at an end, in the order in which they were sent."""
+        """Called when bytes arrive at a connection end of `target`, in the order in which they were sent."""
         ...
 
 
@@ -92,10 +103,13 @@ class _Connection(Drain):
         self.other_peer = other_peer
         self.stream = world.network.new_stream(host.name, other.name)
         self.open = True
-        """The host may send."""
+        """False once the host has hung up, after which it cannot send."""
 
     def arrived(self, data: bytes, counted: bool = True) -> None:
-        """Bytes have come to the other end; `counted` if the node itself wrote them."""
+        """Deliver bytes to the node at the other end, unless that end is closed.
+
+        counted: True if the sending node wrote the bytes itself, so that they must be acknowledged to it.
+        """
         if counted:
             self.count += len(data)
             if self.count >= self.limit:
@@ -108,38 +122,56 @@ class _Connection(Drain):
 
 
 class World:
-    """A network of real nodes in virtual time."""
+    """A network of real nodes that runs in one process, in virtual time, and is deterministic for a seed.
+
+    Add hosts with `add`, call `start`, and advance time with `run_for` or `run_until`.
+    """
 
     def __init__(
         self, rulebook: Rulebook, seed: int, link: LinkModel | None = None, start_wall_s: int | None = None
     ) -> None:
-        """`start_wall_s`: the wall clock at virtual time 0, by default a minute after the network's start time."""
+        """Create a world without hosts.
+
+        rulebook: the consensus rules of all hosts that are not given other rules.
+        seed: determines every random choice.
+        link: the latency and bandwidth of the default link.
+        start_wall_s: the Unix time at virtual time 0. The default is one minute after the chain spec's start time.
+        """
         self.rulebook = rulebook
         self.seed = seed
         self.random = Random(seed)
         self.heap = EventHeap()
+        """The queue of scheduled actions. `heap.now_ns` is the current virtual time."""
         self.step: Callable[[int], bool] | None = None
-        """How `run_for` and `run_until` move the time where something holds it back, as whoever serves a scenario does.
+        """If set, `run_for` and `run_until` call this instead of `heap.step`.
+
+        `pychain sim serve` uses it to pace a run.
         """
         self.trace = Trace()
+        """The running digest of all inputs and effects, which identifies the run."""
         self.network = Network(self.heap, Random(seed ^ 0x6E6574), link or LinkModel())
+        """The link model: latencies, bandwidths and partitions."""
         self.start_wall_s = rulebook.spec.start_time + 60 if start_wall_s is None else start_wall_s
         self.hosts: dict[str, Host] = {}
+        """All hosts by name, in the order in which they were added."""
         self.watchers: list[Watcher] = []
+        """Observers that are called for each published event and each mined block."""
         self.tap: Tap | None = None
+        """An optional observer of connections and traffic."""
         self.furnish: Callable[[Host], None] = lambda host: None
-        """Called with each host that is added."""
+        """A hook that `add` calls with each new host, for example to set its clock offset."""
         self.keeps_alive = True
-        """Whether hosts ping silent peers. Without it they notice no link that dies in silence."""
+        """Whether hosts added from now on ping idle peers. Without pings they do not detect a dead connection."""
         self.bulk: Bulk | None = None
-        """What blocks weigh besides their real bytes."""
+        """If set, blocks are padded to simulate a larger block size."""
         self._directory = Directory(PORT)
         self._by_address: dict[NetAddress, Host] = {}
         self._connections: dict[int, _Connection] = {}
-        """The ends of all connections by their numbers, which no two hosts share."""
+        """The open ends of all connections, by end number."""
         self._nowhere = Nowhere(self.network, "", "")
         self._next_peer = 1
         self.shared = SharedResults(rulebook.spec)
+        """Caches of verification and decoding results, which all hosts share."""
 
     # --- building
 
@@ -155,15 +187,21 @@ class World:
         config: NodeConfig | None = None,
         participant: Participant | None = None,
     ) -> Host:
-        """A host that keeps connections to the named hosts, which may be added later, and makes no others: the caller
-        decides the graph.
+        """Add a host and return it. Its node does not run until `start` is called.
 
-        With `discover` it also finds peers by itself, as a daemon does. It starts from `seeds`, which are hosts here,
-        or from the seeds of the chain spec if none are given. A `participant` drives the machine.
-        Blocks come as `hash_rate` finds them, unless `config` has an interval.
+        Raises ValueError if the name is in use.
+
+        connect: names of the hosts to stay connected to. They may be added later.
+        discover: if True, the node also finds peers itself, as a daemon does. Otherwise it dials only `connect`.
+        seeds: names of the hosts at which discovery starts. The default is the seeds of the chain spec.
+        mine_to: the public key that receives block rewards, or None for a node that does not mine.
+        hash_rate: hashes per second of virtual time. It determines when blocks are found, unless `config` has a mining
+            interval.
+        config: further node settings. Its port, peers, seeds and reward key are replaced.
+        participant: custom behaviour for the host, such as an attack.
         """
         if name in self.hosts:
-            raise ValueError(f"there is a host '{name}' already")
+            raise ValueError(f"there is already a host named '{name}'")
         address = self.address_of(name)
         base = config or NodeConfig(self.rulebook, mine_interval_s=0 if hash_rate else None)
         settings = replace(
@@ -186,7 +224,10 @@ class World:
         return host
 
     def join(self, host: Host, hear: Callable[[Input], None]) -> Guest:
-        """Connect a new machine to a host. It has no node: `hear` gets what comes, and `send` sends."""
+        """Connect a new host without a node to `host`, so that outside code can act as a peer.
+
+        `hear` is called with each input that a node on the new host would get. Use `send` to reply.
+        """
         name = f"guest{len(self.hosts)}"
         guest = Guest(self, name, self.address_of(name), NodeConfig(self.rulebook), hear)
         self.hosts[name] = guest
@@ -194,11 +235,11 @@ class World:
         return guest
 
     def address_of(self, name: str) -> NetAddress:
-        """The address of a host, whether it has been added or not."""
+        """Return the network address of a host name. The host does not have to be added yet."""
         return self._directory.address_of(name)
 
     def name(self, name: str, hosts: Iterable[str] | None) -> None:
-        """Make a DNS name resolve to hosts from now on; with None lookups of it time out."""
+        """Make a DNS name resolve to these hosts from now on. With `hosts=None`, lookups of the name time out."""
         self._directory.name(name, hosts)
 
     def _spec_seeds(self) -> tuple[NetAddress, ...]:
@@ -216,7 +257,7 @@ class World:
 
     @tuned_memory()
     def run_for(self, duration_s: float) -> None:
-        """Let virtual time pass."""
+        """Run the simulation for `duration_s` seconds of virtual time."""
         until = self.heap.now_ns + seconds(duration_s)
         if self.step is None:
             self.heap.run(until)
@@ -226,50 +267,59 @@ class World:
 
     @tuned_memory()
     def run_until(self, condition: Callable[[], bool], limit_s: float) -> None:
-        """Run until a condition holds. NotReachedError if it does not within `limit_s` of virtual time."""
+        """Run the simulation until `condition` returns True. It is checked after every action.
+
+        Raises NotReachedError if that takes more than `limit_s` seconds of virtual time.
+        """
         until, step = self.heap.now_ns + seconds(limit_s), self.step or self.heap.step
         while not condition():
             if not step(until):
-                raise NotReachedError(f"seed {self.seed}: not reached within {limit_s} s of virtual time")
+                raise NotReachedError(
+                    f"seed {self.seed}: the condition was not reached within {limit_s} s of virtual time"
+                )
 
     # --- faults
 
     def cut(self, one: Iterable[Host], other: Iterable[Host]) -> None:
-        """Partition two groups of hosts; bytes between them wait."""
+        """Partition the network between two groups of hosts. Bytes sent across it are held until `heal`."""
         self.network.cut([host.name for host in one], [host.name for host in other])
 
     def heal(self) -> None:
+        """End all partitions, and deliver the bytes that they held."""
         self.network.heal()
 
     # --- observing
 
     def tips(self) -> list[bytes]:
-        """The durable tips of all running hosts."""
+        """Return the hash of the committed chain tip of each running host."""
         return [host.node.queries.tip.hash for host in self.hosts.values() if host.is_running]
 
     def connected(self) -> list[tuple[Host, Host]]:
-        """The hosts at both ends of each connection, each pair in both orders."""
+        """Return (host, peer host) for each open connection end, so each connection appears in both directions."""
         return [(connection.host, connection.other) for connection in self._connections.values()]
 
     def agree(self) -> bool:
-        """All running hosts have one durable tip."""
+        """Return True if all running hosts have the same committed chain tip."""
         tips = self.tips()
         return all(tip == tips[0] for tip in tips)
 
-    # --- what hosts ask of the world
+    # --- called by hosts
 
     def published(self, host: Host, event: Event) -> None:
-        """A node published an event."""
+        """Notify all watchers that a host's node has published an event."""
         for watcher in self.watchers:
             watcher.published(host, event)
 
     def found(self, host: Host, block: Block) -> None:
-        """A host's miner found a block."""
+        """Notify all watchers that a host's miner has found a block."""
         for watcher in self.watchers:
             watcher.found(host, block)
 
     def dial(self, host: Host, endpoint: Endpoint) -> None:
-        """Connect two hosts after a round trip; fail after a timeout if the other end does not answer."""
+        """Open a connection from `host` to an endpoint, which takes one round trip.
+
+        If the endpoint is unknown, down or unreachable, the host's node gets `DialFailed` after the dial timeout.
+        """
         target = self._by_address.get(endpoint.address)
         link = self.network.link if target is None else self.network.link_between(host.name, target.name)
 
@@ -282,13 +332,17 @@ class World:
         host.later(2 * link.mean_ns, complete)
 
     def resolve(self, host: Host, name: str, port: int) -> None:
-        """Look up a name; the host is told the addresses, or none when the lookup has timed out."""
+        """Start a DNS lookup. The host's node later gets `NameResolved`, with no addresses if the lookup failed."""
         found = self._directory.resolve(name, port)
         delay_ns = RESOLVE_TIMEOUT_NS if found is None else spread(self.network.random, RESOLVE_NS)
         host.later(delay_ns, lambda: host.feed(NameResolved(name, found or ())))
 
     def send(self, peer: int, data: bytes, *, counted: bool = True) -> None:
-        """Send bytes on an open connection; `counted` if the node itself wrote them."""
+        """Send bytes from the connection end `peer` to the other end. Does nothing if the end is closed.
+
+        counted: True if the node wrote the bytes itself, so that it gets a `BytesDrained` for them. False for bytes
+            that a participant injects.
+        """
         connection = self._connections.get(peer)
         if connection is not None and connection.open:
             if self.bulk is not None:
@@ -297,56 +351,65 @@ class World:
                 self.tap.sent(connection.other, connection.other_peer, len(data))
             if counted:
                 connection.stream.send(data, connection.arrived)
-            else:  # no effect of a node has brought them into the trace
+            else:  # injected bytes have no `Send` effect, so the trace does not have them yet
                 self.trace.note(self.heap.now_ns, connection.host.name, "Send", Send(peer, data))
                 connection.stream.send(data, partial(connection.arrived, counted=False))
 
     def _load(self, bulk: Bulk, connection: _Connection, data: bytes, *, counted: bool) -> bytes:
-        """Send what goes before these bytes, and return what goes in their place."""
+        """Send the block padding that precedes `data`, and return the bytes to send in place of `data`."""
         loaded, besides = bulk.load(data, connection.host, connection.other)
         if besides:
             connection.stream.fill(besides, partial(connection.other.came, connection.other_peer))
             if self.tap is not None:
                 self.tap.sent(connection.other, NO_END, besides)
+        # The node expects an acknowledgement for every byte that it wrote, including those that were removed.
         if counted and len(loaded) < len(data):
             connection.count += len(data) - len(loaded)
             connection.host.drains.look(connection)
         return loaded
 
     def other_end(self, host: Host, peer: int) -> str:
-        """The name of the host at the other end of an open connection."""
+        """Return the name of the host at the other end of the connection end `peer`.
+
+        Raises KeyError if it is closed.
+        """
         return self._connections[peer].other.name
 
     def hang_up(self, host: Host, peer: int, reason: str) -> None:
-        """Close a connection once the bytes sent on it have arrived."""
+        """Close a connection gracefully.
+
+        The local end closes now, and the remote end after all sent bytes have arrived.
+        """
         connection = self._connections.get(peer)
         if connection is not None and connection.open:
             connection.open = False
             connection.stream.close(lambda: self._close_end(connection.other, connection.other_peer, "closed by peer"))
+            # Deferred, because the host is executing its node's effects and must not be fed meanwhile.
             self.heap.after(0, lambda: self._close_end(host, peer, reason))
 
     def silence(self, host: Host) -> None:
-        """All connections of a host are dead, and no end is told: its line was lost for a moment."""
+        """Discard all future traffic on a host's current connections, without notifying either end."""
         for connection in self._connections.values():
             if host in (connection.host, connection.other):
                 connection.stream = self._nowhere
 
     def move(self, host: Host) -> None:
-        """Give a host another address, as providers do each night."""
+        """Give a host a new IP address. Its current connections die silently, as with `silence`."""
         self.silence(host)
         del self._by_address[host.address]
         host.address = self._directory.move(host.name)
         self._by_address[host.address] = host
 
     def reset_connections(self, chosen: Callable[[], bool]) -> None:
-        """Break each connection for which `chosen` says so; what is under way on it is lost."""
+        """Reset each connection for which a call of `chosen` returns True. Bytes in flight on it are lost."""
+        # The dialling end has the lower number, so this lists each connection once.
         dialled = [connection for connection in self._connections.values() if connection.peer < connection.other_peer]
         for connection in [each for each in dialled if chosen()]:
             self._close_end(connection.host, connection.peer, "connection reset")
             self._close_end(connection.other, connection.other_peer, "connection reset")
 
     def drop_connections(self, host: Host) -> None:
-        """A host is down: its peers see their connections break, after the latency of the link."""
+        """Remove the connections of a host that went down. Each peer gets a reset after the latency of its link."""
         for peer, connection in list(self._connections.items()):
             if connection.host is host:
                 del self._connections[peer]
@@ -357,6 +420,7 @@ class World:
                 )
 
     def _connect(self, dialler: Host, listener: Host, endpoint: Endpoint) -> None:
+        """Create both ends of a connection, and feed `PeerOpened` to both nodes."""
         near, far = self._next_peer, self._next_peer + 1
         self._next_peer += 2
         self._connections[near] = _Connection(self, dialler, near, listener, far)
@@ -368,6 +432,7 @@ class World:
         dialler.feed(PeerOpened(near, endpoint, inbound=False))
 
     def _close_end(self, host: Host, peer: int, reason: str) -> None:
+        """Close one end of a connection and feed `PeerClosed` to its node, unless the end is already closed."""
         connection = self._connections.pop(peer, None)
         if connection is not None:
             if self.tap is not None:
@@ -376,5 +441,5 @@ class World:
 
 
 def _ephemeral_port(connection: int) -> int:
-    """The local port of a dialled connection, in the range that no host listens on (RFC 6335)."""
+    """Return the source port of an outbound connection, from the ephemeral range of RFC 6335."""
     return FIRST_EPHEMERAL_PORT + connection % (65536 - FIRST_EPHEMERAL_PORT)

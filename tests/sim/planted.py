@@ -1,4 +1,4 @@
-"""Faults planted into the nodes of a simulation: each changes the nodes' own code in one or two places."""
+"""Bugs to plant into simulated nodes. Each patches the nodes' own code in one or two places."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ Plant = Callable[[pytest.MonkeyPatch], None]
 
 
 def nothing(*_: object, **__: object) -> None:
-    """Does nothing, in place of what should be done."""
+    """A replacement for a method, which does nothing."""
 
 
 def coinbase_has_one_more(patch: pytest.MonkeyPatch) -> None:
@@ -165,4 +165,4 @@ FAULTS: Mapping[str, tuple[Plant, tuple[str, ...]]] = MappingProxyType(
         "a hostile peer is believed": (nobody_is_punished, ("hostile-peer-believed",)),
     }
 )
-"""Each fault, and the rules by which it may first show."""
+"""Each planted bug, and the checker rules that may be the first to detect it."""

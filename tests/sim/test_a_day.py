@@ -1,4 +1,4 @@
-"""A day in the life of a network: nodes come and go, get other addresses, and lose their lines without a word."""
+"""A day in the life of a network: nodes come and go, change their addresses, and silently lose their connections."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from tests.support.networks import quick_spec
 
 HOUR_S = 3600
 FIXED = 3
-"""Hosts that stay where they are and always run: all others know them at first."""
+"""The seed hosts, which keep their addresses and always run."""
 QUIET_S = 600
 """Enough for a node that is just restarting, and for dead connections to end."""
 RATE = 0.15
-"""Hashes a second of each of them: together a block in ten minutes."""
+"""The hash rate of each miner. Together they find a block every ten minutes."""
 FAULTS = (GoodbyeCode.PROTOCOL_ERROR, GoodbyeCode.MISBEHAVIOUR, GoodbyeCode.BANNED)
-"""Why no honest peer must be sent away."""
+"""Reasons for which an honest peer must never be disconnected."""
 KEPT = 60
 """Pieces of Python's memory that a node may keep for each block that is found: its entry in the index, and the
 addresses learned meanwhile, are about 30. If it kept the connections that end meanwhile, they would be hundreds."""
@@ -39,7 +39,7 @@ class Life:
     """Hosts, and what happens to them."""
 
     def __init__(self, count: int, pace: float = 1.0) -> None:
-        """`pace`: how often something happens; at 1 each host restarts, moves and loses its line every few hours."""
+        """`pace` scales how often things happen. At 1, each host restarts, moves and loses its link every few hours."""
         self.world = world = World(Rulebook(quick_spec(retarget="fixed", spacing_s=600)), seed=1)
         names = [f"n{number}" for number in range(count)]
         self.hosts = [world.add(name, discover=True, seeds=names[:FIXED]) for name in names[FIXED:]]
@@ -76,7 +76,7 @@ class Life:
     def found(self, host: Host, block: Block) -> None: ...
 
     def check(self) -> None:
-        """After a quiet while all are connected, agree, and have done each other no wrong."""
+        """Check that after a quiet period all hosts are connected, agree, and have not punished each other."""
         self.is_quiet = True
         self.world.run_for(QUIET_S)
         self.world.run_until(self.world.agree, HOUR_S)

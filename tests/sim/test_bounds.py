@@ -1,4 +1,4 @@
-"""A host keeps a bounded part of its node's past, however long a world runs. A search for a block has no memory."""
+"""A host keeps a bounded history however long a world runs, and mining is memoryless."""
 
 from __future__ import annotations
 

@@ -93,7 +93,7 @@ def test_a_look_after_every_event_finds_nothing_more_and_changes_nothing() -> No
 
 
 def test_a_run_that_gets_stuck_names_the_culprit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Peers that were parted are not dialled again, so the network stays apart."""
+    """Disconnected peers are not dialled again, so the network stays split."""
     monkeypatch.setattr(limits, "REDIAL_BASE_NS", 10**6 * NS)
     monkeypatch.setattr(limits, "REDIAL_MAX_NS", 10**6 * NS)
     failures = next(filter(None, (swarm(seed) for seed in range(MAX_RUNS))))

@@ -90,7 +90,7 @@ def test_regions_and_pools_come_from_files(tmp_path: Path) -> None:
     given: dict[str, Value] = {"nodes": 3, "blocks": 4, "regions": "land", "hash_power": "pools"}
     report = play(SCENARIOS.named("race"), 1, given, plugins=plugins).report
     assert report.failures == []
-    with pytest.raises(ConfigError, match="pools 'pools' are 3 miners, not 4"):
+    with pytest.raises(ConfigError, match=r"pools 'pools' .* 3 miners, not 4"):
         play(SCENARIOS.named("race"), 1, {**given, "nodes": 4}, plugins=plugins)
 
 
@@ -99,13 +99,13 @@ def test_regions_and_pools_come_from_files(tmp_path: Path) -> None:
     [
         (
             "share,up_mbit,down_mbit,ms_to_0\n1,1,1,1\n1,1,1,1\n",
-            "2 regions have 2 columns ms_to_0, ms_to_1, ..., not 1",
+            "2 columns ms_to_0, ms_to_1, ..., not 1",
         ),
         ("share,up_mbit,down_mbit,ms_to_0,ms_to_1\n1,1,1,1,2\n1,1,1,3,1\n", "regions 0 and 1 have two round trips"),
-        ("share,up_mbit,down_mbit,ms_to_0\n1,0,1,1\n", "bandwidths are more than 0"),
+        ("share,up_mbit,down_mbit,ms_to_0\n1,0,1,1\n", "bandwidths must be more than 0"),
         ("share,up_mbit,down_mbit,ms_to_1\n1,1,1,1\n", "the first line has to be "),
         ("share,up_mbit,down_mbit\n", "the table has no rows"),
-        ("hash_share\n0\n", "each miner has a share of more than 0"),
+        ("hash_share\n0\n", "share of more than 0"),
     ],
 )
 def test_a_wrong_table_is_told(tmp_path: Path, table: str, complaint: str) -> None:
@@ -359,7 +359,7 @@ def test_a_listed_topology_fits_its_number_of_nodes() -> None:
 
 def test_a_node_that_would_dial_too_many_is_named() -> None:
     star = Plugin(Listed("star-out", [(7, other) for other in range(70) if other != 7]))
-    with pytest.raises(ConfigError, match=r"^topology 'star-out' with 70 nodes: n7 dials 69 others, and .* 64$"):
+    with pytest.raises(ConfigError, match=r"^topology 'star-out' with 70 nodes: n7 dials 69 others.* 64$"):
         links(stage_of(Conditions(), star), "star-out", 70)
 
 
@@ -378,7 +378,7 @@ def test_hash_power_is_shared_unequally_and_follows_a_trace() -> None:
     assert 60 < found[0] < 140
     assert 25 < found[1] < 80
     assert found[2] == 0
-    with pytest.raises(ConfigError, match="do not decrease"):
+    with pytest.raises(ConfigError, match="decrease"):
         HashTrace("wrong", [(2, 1), (1, 1)])
 
 

@@ -94,7 +94,7 @@ def test_what_is_not_of_the_simulation_cannot_be_awaited() -> None:
     async def work() -> None:
         await Other()
 
-    with pytest.raises(TypeError, match="not of the simulation"):
+    with pytest.raises(TypeError, match="not a simulation Future"):
         Task(Stage().timers, work())
 
 

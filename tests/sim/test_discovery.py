@@ -22,17 +22,17 @@ SEED_NAME = "seed.test"
 
 
 def outbound(host: Host) -> int:
-    """Its full outbound peers, without those for blocks only."""
+    """Return a host's full outbound peers, without the blocks-only peers."""
     return sum(peer.role is Role.OUTBOUND for peer in host.node.queries.peers())
 
 
 def neighbours(host: Host) -> set[str]:
-    """The hosts it is connected with, by their IP addresses."""
+    """Return the IP addresses of a host's peers."""
     return {peer.address.host for peer in host.node.queries.peers()}
 
 
 def is_settled(host: Host, hosts: Sequence[Host]) -> bool:
-    """All outbound slots are used, or there is hardly anybody left to dial: it is connected to nearly all others."""
+    """Return True if a host uses all its outbound slots, or is connected to nearly all other hosts."""
     others = {other.address.host for other in hosts if other is not host}
     return outbound(host) == MAX_OUTBOUND or len(others - neighbours(host)) <= len(others) // 10
 

@@ -18,7 +18,7 @@ HONEST, SYBILS = 24, 100
 
 
 class Sybil(Participant):
-    """Takes a slot, names other sybils, and says nothing about the chain."""
+    """Occupies a peer slot, advertises other sybils, and relays no blocks."""
 
     name = "sybil"
 

@@ -1,4 +1,4 @@
-"""The heap of events runs them in the order of their times, and the trace does not depend on who reads it."""
+"""The event queue runs actions in order of time, and reading the trace does not change it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ spans = st.integers(-5, 5) | st.integers(0, 30_000_000) | st.integers(0, 10**13)
 
 @given(st.lists(st.tuples(spans, st.lists(spans, max_size=3)), max_size=20), st.lists(spans, max_size=5))
 def test_events_happen_in_order(planned: list[tuple[int, list[int]]], stops: list[int]) -> None:
-    """Each plans others when it happens; what is planned for the past happens next."""
+    """Each action schedules further ones, and an action scheduled for the past runs next."""
     heap = EventHeap()
     happened: list[tuple[int, int]] = []
     wanted: list[tuple[int, int]] = []

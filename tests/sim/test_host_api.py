@@ -91,7 +91,7 @@ def test_a_wait_has_its_timeout_in_virtual_time() -> None:
 def test_no_answer_is_an_error_that_names_the_seed() -> None:
     world, host = lone(seed=77)
     host.api.limit_s = 50
-    with pytest.raises(UnansweredError, match=r"seed 77: no answer of waitfornewblock to lone: .* than 50 s"):
+    with pytest.raises(UnansweredError, match=r"seed 77: no answer to waitfornewblock to lone: .* than 50 s"):
         host.api.call("waitfornewblock")
     assert world.heap.now_ns == 50 * NS
 

@@ -1,4 +1,4 @@
-"""The memory of the process while a simulation runs: rarer collections, large pages, and afterwards all as before."""
+"""Memory tuning during a simulation: less frequent collections and huge pages, and the old settings afterwards."""
 
 from __future__ import annotations
 

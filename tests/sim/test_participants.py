@@ -45,7 +45,7 @@ def height(host: Host) -> int:
 
 
 def hears_that_all_is_sent(world: World, host: Host) -> None:
-    """The node does not believe that its peers are slow."""
+    """The node must not conclude that its peers are slow."""
     host.ask(SetMining(None))
     world.run_until(lambda: not any(peer.unsent() for peer in host.node.queries.peers()), 600)
 
@@ -102,7 +102,7 @@ def test_a_participant_chooses_coinbase_and_time() -> None:
 
 
 class Brancher(Participant):
-    """Mines on genesis alone."""
+    """Mines only on top of genesis."""
 
     def work(self, work: Work) -> Work:
         genesis = self.host.node.queries.at(0)
@@ -241,7 +241,7 @@ def test_a_participant_outlives_crashes_and_its_timers_do_not() -> None:
 def test_an_object_drives_one_host() -> None:
     participant = Participant()
     world, _, _ = pair(participant)
-    with pytest.raises(ValueError, match="the participant of 'other' drives 'm' already"):
+    with pytest.raises(ValueError, match="the participant of 'other' already drives 'm'"):
         world.add("other", participant=participant)
 
 
@@ -288,7 +288,7 @@ class Late(Participant):
 
 
 def test_late_announcements_are_late_in_whatever_form() -> None:
-    """The first block is announced by its header, later ones are pushed. Who asks is answered at once."""
+    """The first block is announced by its header and later ones are pushed. A peer that asks is answered at once."""
     world, driven, follower = pair(Late())
     since: dict[tuple[Host, int], int] = {}
 
@@ -302,7 +302,7 @@ def test_late_announcements_are_late_in_whatever_form() -> None:
 
 
 class Reporter(Participant):
-    """Writes down of which blocks it hears."""
+    """Records the blocks that peers announce to it."""
 
     def __init__(self) -> None:
         self.blocks: list[Entry] = []
@@ -329,7 +329,7 @@ class Sitter(Withholding):
 
 
 class Releaser(Withholding):
-    """Releases its tip at once, though the node has not taken its block in yet."""
+    """Releases its tip at once, before the node has connected the new block."""
 
     name = "releaser-v1"
 
@@ -349,7 +349,7 @@ class Keeper(Withholding):
 
 
 def test_nothing_waits_for_a_block_that_the_node_never_gets() -> None:
-    """To look again each millisecond would be 60,000 actions for every block."""
+    """Polling every millisecond would take 60,000 actions for every block."""
     world, driven, _ = pair(Keeper())
     world.run_until(lambda: driven.mined >= 2, 600)
     until_ns, actions = world.heap.now_ns + 60 * NS, 0
@@ -359,7 +359,7 @@ def test_nothing_waits_for_a_block_that_the_node_never_gets() -> None:
 
 
 class Prompt(Participant):
-    """Announces late, by no time."""
+    """Announces with a delay of zero."""
 
     name = "prompt-v1"
 
@@ -403,7 +403,7 @@ def test_each_kind_of_participant_has_a_control_that_earns_what_honest_mining_ea
 
 
 def trio(participant: Participant, spacing_s: int = 2) -> tuple[World, Host, Host, Host]:
-    """A miner, the driven machine after it, and a node that hears of everything through that one."""
+    """A line of three hosts: a miner, the driven host, and a node that receives everything through that host."""
     world = World(Rulebook(quick_spec(retarget="fixed", spacing_s=spacing_s)), 1)
     miner = world.add("miner", mine_to=dev_key(1).public_key, hash_rate=HASH_RATE)
     driven = world.add("m", ["miner"], participant=participant)

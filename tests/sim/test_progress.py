@@ -1,4 +1,4 @@
-"""The checkers of progress fail when the part of the node that they check is taken out."""
+"""The progress checkers fail when the part of the node that they check is disabled."""
 
 from __future__ import annotations
 

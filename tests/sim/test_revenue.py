@@ -1,4 +1,4 @@
-"""Revenue by theory, held against the papers' own formulas and tables."""
+"""The computed revenues are compared with the formulas and tables of the papers."""
 
 from __future__ import annotations
 

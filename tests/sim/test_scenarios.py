@@ -124,7 +124,7 @@ def test_nodes_of_the_internet_find_each_other() -> None:
     assert isinstance(figures, InternetFigures)
     assert 2 * 3 <= figures.degree <= figures.most_peers <= 11
     assert figures.confirmed > 10
-    with pytest.raises(ConfigError, match="miners is 10, but at most nodes, 5"):
+    with pytest.raises(ConfigError, match=r"miners is 10.*nodes.* 5"):
         SCENARIOS.named("internet").read({"nodes": 5})
 
 
@@ -213,7 +213,7 @@ def test_parameters_that_do_not_fit_are_refused() -> None:
     for given, line in [
         ({"colour": "red"}, "has no parameter 'colour'"),
         ({"nodes": "many"}, "nodes=many does not fit"),
-        ({"nodes": "0"}, "nodes=0 does not fit"),
+        ({"nodes": "0"}, "nodes=0 is invalid"),
         ({"interval": "nan"}, "interval=nan does not fit"),
     ]:
         with pytest.raises(ConfigError, match=line):

@@ -81,7 +81,7 @@ def test_one_gene_can_be_exchanged() -> None:
     other = plan_of(1, parse_genes("links:2"), len(FAULTS))
     assert other.spec == plan.spec
     assert other.links == plan_of(2, {}, len(FAULTS)).links != plan.links
-    with pytest.raises(ConfigError, match="'weather:3' is no gene"):
+    with pytest.raises(ConfigError, match="'weather:3' is not GENE:SEED"):
         parse_genes("links:2/weather:3")
 
 

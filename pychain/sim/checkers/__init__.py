@@ -1,10 +1,11 @@
-"""Checkers: the invariants of a simulated network, judged apart from its nodes.
+"""Checkers for the invariants of a simulated network, which do not rely on the nodes' own validation.
 
-`oracle` judges every block by the specification (`pychain.consensus.specification`), which shares no code with the
-nodes.
-`chains`, `transfers`, `relay`, `links`, `hostility` and `memory` compare with it what the nodes do. `payments` and
-`best_chain` check that nodes make progress. The `Inspector` is the watcher that runs them all, and `rest` has what must
-hold once a run has ended.
+- `oracle` validates every block with `pychain.consensus.specification`, which shares no code with the nodes.
+- `chains`, `transfers`, `relay`, `links`, `hostility` and `memory` check what the nodes do.
+- `payments` and `best_chain` check that the nodes make progress.
+- `convergence` checks what must hold at the end of a run.
+
+The `Inspector` is the watcher that runs the checkers during a simulation.
 """
 
 from pychain.sim.checkers.convergence import alive, books, check, convergence, supply

@@ -30,7 +30,7 @@ class _Offer(Struct):
 
 
 class BestChainChecker:
-    """Compares the tip of each node with those of its peers."""
+    """Checks that no node stays behind a peer that has a heavier valid chain."""
 
     def __init__(self, case: Case, links: Links, chains: ChainChecker) -> None:
         self._case = case
@@ -49,6 +49,7 @@ class BestChainChecker:
                 continue
             for link in self._links.of(host):
                 offer = offers.get(link)
+                # The deadline restarts when the node has caught up, and whenever a fault has disturbed the link.
                 if offer is None or offer.block.weight <= tip.weight or not self._links.is_calm(link, offer.since_ns):
                     offer = self._offer(oracle, link, tip)
                 elif offer.due_ns <= self._case.now_ns:
@@ -57,7 +58,7 @@ class BestChainChecker:
                     self._offers[link] = offer
 
     def _offer(self, oracle: Oracle, link: Link, tip: Judged) -> _Offer | None:
-        """The last block of a peer's chain that is valid by the node's rules, if it is heavier than the node's tip."""
+        """Return the peer's best block by the node's rules, with a deadline, if it is heavier than `tip`."""
         if not _is_ordinary(link.other):
             return None
         theirs = self._judge(oracle, link.other, link.other.node.queries.tip.hash)
@@ -75,6 +76,7 @@ class BestChainChecker:
         self._case.report(Violation("best-chain", link.host.name, text, self._case.now_ns, about(offer.block)))
 
     def _oracle_of(self, host: Host) -> Oracle:
+        """Return the oracle for a host's consensus rules, creating it on first use."""
         for rulebook, oracle in self._oracles:
             if rulebook is host.rulebook:
                 return oracle
@@ -82,7 +84,10 @@ class BestChainChecker:
         return self._oracles[-1][1]
 
     def _judge(self, oracle: Oracle, holder: Host, block_hash: bytes) -> Judged | None:
-        """Judge a block of a host, and the blocks before it. Returns None if the host cannot read one of them."""
+        """Validate a stored block of `holder` and its new ancestors.
+
+        Returns None if the host cannot read one of them.
+        """
         judge = self._chains.learn if oracle is self._case.oracle else oracle.judge
         raws, at = [], block_hash
         while at not in oracle.blocks:
@@ -90,12 +95,12 @@ class BestChainChecker:
             if raw is None:
                 return None
             raws.append(raw)
-            at = raw[4:36]
+            at = raw[4:36]  # the parent's hash
         for raw in reversed(raws):
             judge(raw)
         return oracle.blocks[block_hash]
 
 
 def _is_ordinary(host: Host) -> bool:
-    """Whether a node is running, and no participant drives it."""
+    """Return True if a host is running, is not paused, and has no participant."""
     return host.is_running and not host.is_paused and getattr(host, "participant", None) is None

@@ -12,18 +12,18 @@ from pychain.sim.host import Host
 
 
 def check(hosts: Sequence[Host]) -> list[str]:
-    """All violations among hosts that should be running, agree, and have correct balances."""
+    """Return a message for each violation of: all hosts are running, agree on the tip, and have correct balances."""
     running = [host for host in hosts if host.is_running]
     return [*alive(hosts), *convergence(running), *supply(running)]
 
 
 def alive(hosts: Sequence[Host]) -> list[str]:
-    """No node has failed."""
+    """Return a message for each host that is not running."""
     return [f"{host.name} does not run: {host.fault or 'stopped'}" for host in hosts if not host.is_running]
 
 
 def convergence(hosts: Sequence[Host]) -> list[str]:
-    """All have the same tip."""
+    """Return a message if the hosts have different tips, and otherwise an empty list."""
     tips: dict[bytes, list[str]] = {}
     for host in hosts:
         tips.setdefault(host.node.queries.tip.hash, []).append(host.name)
@@ -34,14 +34,18 @@ def convergence(hosts: Sequence[Host]) -> list[str]:
 
 
 def supply(hosts: Sequence[Host]) -> list[str]:
-    """The accounts of each host match its chain, and their sum matches the supply."""
+    """Return a message for each host whose chain is invalid, or whose accounts do not match its chain or the supply."""
     oracle = Oracle(hosts[0].node.queries.rulebook) if hosts else None
     return [f"{host.name}: {line}" for host in hosts for line in books(host.node.queries, host.store, oracle)]
 
 
 def books(queries: Queries, store: WritableStore, oracle: Oracle | None = None) -> Iterator[str]:
-    """Judge the chain of a node from genesis: it must be valid, all balances must be those that follow from it, and
-    together with immature rewards they must equal the supply exactly. `oracle`: may have judged blocks before."""
+    """Revalidate a node's chain from genesis, and yield a message for the first problem found.
+
+    The chain must be valid, every account must match it, and the balances plus immature rewards must equal the supply.
+
+    oracle: an existing oracle, to avoid validating blocks again.
+    """
     oracle = oracle or Oracle(queries.rulebook)
     tip = oracle.genesis
     for height in range(1, queries.tip.height + 1):

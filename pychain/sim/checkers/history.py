@@ -1,4 +1,4 @@
-"""The transfers of a run as the payment checker knows them: from the oracle and from events, without asking a node."""
+"""An index of all transfers of a run for the payment checker. It is built from the oracle and from events only."""
 
 from __future__ import annotations
 
@@ -35,6 +35,7 @@ class History:
         return self._by_txid.get(txid)
 
     def add(self, transfer: Payment) -> None:
+        """Index a transfer, unless it is already known."""
         if transfer.txid in self._by_txid:
             return
         self._by_txid[transfer.txid] = transfer
@@ -57,27 +58,30 @@ class History:
         self._indexed_blocks = len(blocks)
 
     def blocks_with(self, transfer: Payment) -> list[Judged]:
-        """The valid blocks, on any branch, that contain a transfer."""
+        """Return the valid blocks, on any branch, that contain a transfer."""
         return self._blocks.get(transfer.txid, [])
 
     def up_to(self, transfer: Payment) -> list[Payment]:
-        """A transfer, and all transfers of its account with lower sequences."""
+        """Return a transfer and all known transfers of its sender with lower sequences."""
         slots = [self._by_slot.get((transfer.sender, sequence), []) for sequence in range(transfer.sequence)]
         return [transfer, *[each for in_slot in slots for each in in_slot]]
 
     def rivals(self, transfer: Payment) -> list[Payment]:
-        """The other transfers in the same slot."""
+        """Return the transfers that conflict with this one, because they have the same sender and sequence."""
         return [each for each in self._by_slot[slot_of(transfer)] if each.txid != transfer.txid]
 
     def funding(self, transfer: Payment) -> list[Payment]:
-        """The transfers to the sender, if its allocation in genesis cannot pay for this and all earlier transfers."""
+        """Return the transfers that a transfer may depend on for its funds.
+
+        These are all payments to its sender, or none if the genesis allocation covers this and all earlier transfers.
+        """
         allocated = self._oracle.state(self._oracle.genesis).account(transfer.sender).balance
         slots = [self._by_slot.get((transfer.sender, sequence), []) for sequence in range(transfer.sequence + 1)]
         spent = sum([max([each.amount + each.fee for each in in_slot], default=0) for in_slot in slots])
         return self._by_recipient.get(transfer.sender, []) if spent > allocated else []
 
     def ancestry(self, transfer: Payment) -> Iterator[Payment]:
-        """A transfer, its funding, the funding of that, and so on."""
+        """Yield a transfer and, recursively, all transfers that fund it."""
         waiting, seen = [transfer], {transfer.txid: None}
         while waiting:
             yield (each := waiting.pop())
@@ -86,19 +90,22 @@ class History:
             waiting += new
 
     def is_contested(self, transfer: Payment) -> bool:
-        """Whether a transfer or an earlier one of its account has a rival."""
+        """Return True if a transfer, or an earlier one of its sender, has a conflicting transfer."""
         return self._contested.get(transfer.sender, transfer.sequence + 1) <= transfer.sequence
 
 
 class ChainView:
-    """The transfers of one node's chain, by slot."""
+    """The transfers in one node's active chain, indexed by sender and sequence."""
 
     def __init__(self, genesis: Judged) -> None:
         self.tip = genesis
         self.mined: dict[Slot, bytes] = {}
 
     def move_to(self, tip: Judged) -> list[tuple[Payment, int]]:
-        """Follow the node to a valid block. Returns the transfers of disconnected blocks, with their former depths."""
+        """Switch to a new valid tip.
+
+        Returns each transfer of a disconnected block, with its former confirmation count.
+        """
         old, new, connected, disconnected = self.tip, tip, [], []
         while old is not new:
             if old.height >= new.height:
@@ -117,7 +124,7 @@ class ChainView:
         return self.mined.get(slot_of(transfer)) == transfer.txid
 
     def conflicts_with(self, transfer: Payment) -> bool:
-        """Whether the chain has another transfer in the same slot."""
+        """Return True if the chain has a different transfer with the same sender and sequence."""
         return self.mined.get(slot_of(transfer), transfer.txid) != transfer.txid
 
 

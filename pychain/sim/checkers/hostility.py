@@ -1,4 +1,4 @@
-"""Peers that prove hostile are not believed: an honest node parts from them."""
+"""Checks that an honest node disconnects a peer that has provably misbehaved."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from pychain.sim.checkers.violation import Case
 from pychain.sim.host import Host
 
 PATIENCE_NS = 10 * NS
-"""From a proof of hostility to the end of the connection: the way there, the check, and the way of the goodbye."""
+"""The time allowed from sending the offending message until the disconnection, including validation and link delays."""
 
 
 class _Proof(Struct):
-    """A peer sent what no honest node sends."""
+    """A record that a peer has sent a message that no honest node would send."""
 
     link: Link
     since_ns: int
@@ -24,7 +24,7 @@ class _Proof(Struct):
 
 
 class HostilityChecker:
-    """Whoever sets up a hostile machine tells of each proof that it gives."""
+    """Checks that misbehaving peers are disconnected. The scenario reports each offence with `expect_disconnect`."""
 
     def __init__(self, case: Case, links: Links) -> None:
         self._case = case
@@ -32,16 +32,18 @@ class HostilityChecker:
         self._proofs: deque[_Proof] = deque()
 
     def proved(self, hostile: str, victim: Host, what: str) -> None:
-        """A machine sends another one now what proves it hostile. Manual peers are not punished, so only a connection
-        that the hostile side has opened counts."""
+        """Record that host `hostile` is sending `victim` an invalid message, which `what` describes.
+
+        Only the victim's inbound connections are checked, because nodes do not punish manual peers.
+        """
         for link in self._links.of(victim):
             if link.other.name == hostile and link.inbound:
                 self._proofs.append(_Proof(link, self._case.now_ns, what))
 
     def look(self) -> None:
-        """Check whether the peers have gone."""
+        """Report each offender that is still connected after `PATIENCE_NS`, unless a fault has disturbed its link."""
         while self._proofs and self._proofs[0].since_ns + PATIENCE_NS <= self._case.now_ns:
             proof = self._proofs.popleft()
             if self._links.is_calm(proof.link, proof.since_ns):
-                text = f"it believes {proof.link.other.name}, which has sent it {proof.what}"
+                text = f"it stays connected to {proof.link.other.name}, which has sent it {proof.what}"
                 self._case.accuse("hostile-peer-believed", proof.link.host, text)

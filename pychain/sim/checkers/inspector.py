@@ -1,4 +1,4 @@
-"""The inspector: a watcher that puts every event of a world to the checkers, and looks at all nodes at times."""
+"""The `Inspector`, a watcher that passes every event to the checkers and runs their periodic checks."""
 
 from __future__ import annotations
 
@@ -20,16 +20,19 @@ from pychain.sim.checkers.violation import Case, Scene, Violation
 from pychain.sim.host import Host
 
 DISTANCE_S = 5.0
-"""Seconds of virtual time between two looks, by default."""
+"""The default virtual time between two rounds of periodic checks."""
 MAX_VIOLATIONS = 20
-"""Kept of a run: the first ones name the culprit, and a fault in all nodes would bring thousands."""
+"""The limit on violations kept per run.
+
+The first ones show the cause, and a bug in all nodes would produce thousands.
+"""
 
 
 class Inspector:
-    """Checks a world from its beginning. `violations` has what was found, the first of each rule and host."""
+    """Runs all checkers on a world from its start. `violations` has the first violation of each rule by each host."""
 
     def __init__(self, scene: Scene, distance_s: float = DISTANCE_S) -> None:
-        """`distance_s`: virtual time between two looks at all nodes; 0 for one after every event."""
+        """distance_s: the virtual time between two rounds of periodic checks, or 0 for a round after every event."""
         self.violations: list[Violation] = []
         self.oracle = Oracle(scene.rulebook)
         self._scene = scene
@@ -51,6 +54,7 @@ class Inspector:
             scene.heap.after(self._distance_ns, self._look_again)
 
     def _report(self, violation: Violation) -> None:
+        """Keep a violation if it is the first of its rule and host, up to `MAX_VIOLATIONS`."""
         key = violation.rule, violation.host
         if key not in self._seen and len(self.violations) < MAX_VIOLATIONS:
             self._seen[key] = None
@@ -59,12 +63,12 @@ class Inspector:
     # --- as a watcher
 
     def found(self, host: Host, block: Block) -> None:
-        """A host's miner found a block."""
+        """Check a block that a host's miner has found."""
         self.chains.found(host, block)
         self.transfers.found(host, block)
 
     def published(self, host: Host, event: Event) -> None:
-        """A node published an event."""
+        """Pass a node's event to the checkers."""
         self.links.published(host, event)
         self.chains.published(host, event)
         self.transfers.published(host, event)
@@ -74,15 +78,16 @@ class Inspector:
         if not self._distance_ns:
             self.look()
 
-    # --- at even distances
+    # --- periodic checks
 
     def _look_again(self) -> None:
         self.look()
         self._scene.heap.after(self._distance_ns, self._look_again)
 
     def look(self) -> None:
-        """Check all that is due by now."""
+        """Run one round of the periodic checks on all hosts."""
         hosts = list(self._scene.hosts.values())
+        # This comes first, because the other checkers excuse nodes and links that were disturbed.
         self.links.look(hosts)
         running = [host for host in hosts if host.is_running and not host.is_paused]
         self.chains.look(running)
@@ -95,7 +100,10 @@ class Inspector:
             self.best_chain.look()
 
     def examine(self, hosts: Iterable[Host]) -> None:
-        """Look at everything, and at all that these hosts have: at the end, and whenever a run gets stuck."""
+        """Run the periodic checks, and then the expensive checks of these hosts.
+
+        Call this when a run ends or is stuck.
+        """
         self.look()
         hosts = list(hosts)
         self.links.examine(hosts)

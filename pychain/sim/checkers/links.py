@@ -1,4 +1,7 @@
-"""Connections: between whom, since when, and when something last disturbed a node or a link."""
+"""Tracks the connections between hosts, and when a fault last disturbed each host and link.
+
+Other checkers use this to decide whether a node had a fair chance to meet a deadline.
+"""
 
 from __future__ import annotations
 
@@ -13,15 +16,20 @@ from pychain.sim.checkers.violation import Case, is_honest
 from pychain.sim.host import Host
 
 ACCUSATIONS = ("misbehaviour", "protocol_error")
-"""Codes of goodbyes that blame the other side (docs/wire.md)."""
+"""The goodbye codes that blame the other side (docs/wire.md)."""
 BAD_LUCK = (Offence.UNCONNECTED_HEADERS, Offence.UNASKED)
 """Offences that cost few points because they happen to honest peers, in a race of blocks or after a timeout."""
 REDIAL_NS = 120 * NS
-"""After this a manual peer is connected again: it is dialled every 30 seconds at least."""
+"""The time within which a manual peer must be reconnected. It is dialled at least every 30 seconds."""
 
 
 class Link(Struct, eq=False):
-    """One end of a connection whose handshake is complete: a host's link to another."""
+    """One end of a connection whose handshake is complete.
+
+    peer: the peer id that `host` uses for `other`.
+    since_ns: when the handshake completed.
+    life_ns: when the node of `host` had started.
+    """
 
     host: Host
     peer: int
@@ -32,7 +40,7 @@ class Link(Struct, eq=False):
 
 
 class Links:
-    """The open connections. Honest nodes do not accuse each other, and part from peers that prove hostile."""
+    """Tracks the open connections, and checks that honest nodes stay connected and do not punish each other."""
 
     def __init__(self, case: Case) -> None:
         self._case = case
@@ -45,7 +53,7 @@ class Links:
         """When a link was last seen cut."""
 
     def published(self, host: Host, event: Event) -> None:
-        """Follow connections."""
+        """Track connections and sync, and report honest nodes that disconnect each other for misbehaviour."""
         if isinstance(event, PeerUp):
             try:
                 other = self._case.scene.hosts[self._case.scene.other_end(host, event.peer)]
@@ -60,17 +68,17 @@ class Links:
             ended = links.pop(event.peer) if event.peer in links else None
             accused = event.reason.partition(":")[0] in ACCUSATIONS
             if ended is not None and accused and is_honest(host) and is_honest(ended.other):
-                text = f"honest nodes part: it and {ended.other.name}, {event.reason}"
+                text = f"it and {ended.other.name} are honest, but disconnected: {event.reason}"
                 self._case.accuse("honest-peer-accused", host, text)
 
     def of(self, host: Host) -> Iterator[Link]:
-        """The links of a running host."""
+        """Yield the open links of a host, ignoring those from before its last start."""
         for link in self._links.get(host.name, {}).values():
             if link.life_ns == host.started_ns:
                 yield link
 
     def look(self, hosts: Iterable[Host]) -> None:
-        """Note what is disturbed now."""
+        """Record which hosts are down, paused, syncing or on a faulty disk now, and which links are cut."""
         now_ns = self._case.now_ns
         for host in hosts:
             if not host.is_running or host.is_paused or host.disk.store.full or host.disk.takes_ns(1) > 1:
@@ -84,8 +92,11 @@ class Links:
                         self._cut_ns[host.name, link.other.name] = now_ns
 
     def check_penalties(self, hosts: Iterable[Host]) -> None:
-        """No honest node gives an honest peer points for flooding or for invalid data. This also finds a flood that was
-        too short for a disconnection, or that came from a manual peer, which is never disconnected."""
+        """Report honest nodes that have given an honest peer penalty points for flooding or for invalid data.
+
+        This also finds a flood that was too short for a disconnection, or that came from a manual peer, which is never
+        disconnected.
+        """
         for host in filter(is_honest, hosts):
             for link in self.of(host):
                 for offence in host.node.queries.offences(link.peer):
@@ -94,7 +105,7 @@ class Links:
                         self._case.accuse("honest-peer-penalised", host, text)
 
     def examine(self, hosts: Iterable[Host]) -> None:
-        """Every node is connected to the peers that its operator wants, once both have been undisturbed for a while."""
+        """Report nodes that lack a connection to a reachable manual peer, with both undisturbed for `REDIAL_NS`."""
         by_address = {host.address: host for host in self._case.scene.hosts.values()}
         since_ns = self._case.now_ns - REDIAL_NS
         for host in hosts:
@@ -105,19 +116,20 @@ class Links:
                 if other is None or not can_dial or other.name in connected or not is_honest(other):
                     continue
                 if self._is_undisturbed(host, since_ns) and self._is_undisturbed(other, since_ns):
-                    text = f"it has no connection to {other.name}, which its operator wants"
+                    text = f"it has no connection to {other.name}, which is a manual peer"
                     self._case.accuse("not-connected", host, text)
 
     def _is_undisturbed(self, host: Host, since_ns: int) -> bool:
+        """Return True if a host has been running since before `since_ns`, without a fault or a cut link since then."""
         was_cut = any(host.name in ends and at_ns >= since_ns for ends, at_ns in self._cut_ns.items())
         return 0 < host.started_ns + 1 <= since_ns and self._troubled_ns.get(host.name, -1) < since_ns and not was_cut
 
     def was_behind(self, host: Host, since_ns: int) -> bool:
-        """Whether a host may have been behind at some time since a moment."""
+        """Return True if a host may have been syncing or reorganising at any time since `since_ns`."""
         return self._caught_up_ns.get(host.name, -1) >= since_ns
 
     def is_calm(self, link: Link, since_ns: int) -> bool:
-        """Whether both ends and the way between them have been undisturbed since a moment."""
+        """Return True if a link has been open since `since_ns`, and no fault has affected it or its hosts since."""
         one, other = link.host, link.other
         return (
             link.since_ns <= since_ns

@@ -1,4 +1,4 @@
-"""Bounded memory: what a node keeps follows from its chain, its transfers and its peers, and not from its age."""
+"""Checks that a node's memory depends on its blocks, transfers and peers, and does not grow with its uptime."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ BASE = 400_000
 PER_BLOCK = 6_000
 PER_TRANSFER = 6_000
 PER_PEER = 100_000
-"""Bytes that a node may hold at all, and for each block, transfer and peer that it has met."""
+"""The memory budget of a node in bytes: a base amount, plus an amount per known block, transfer and peer."""
 IDLE_GROWTH = 10_000
-"""Bytes by which a node may grow while nothing happens but pings; clean nodes stay within 5,000."""
+"""The bytes by which an idle node may grow. Nodes without a leak stay within 5,000."""
 PER_TRANSFER_AT_REST = 500
-"""What one pending transfer takes, about."""
+"""The approximate memory of one pending transfer."""
 SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType)
 
 
 def weigh(root: object, without: tuple[object, ...] = ()) -> int:
-    """The bytes of an object and all that it holds, each once."""
+    """Return the size in bytes of all objects reachable from `root`, excluding code and the objects in `without`."""
     seen = {id(each) for each in without}
     waiting, size = [root], 0
     while waiting:
@@ -36,27 +36,28 @@ def weigh(root: object, without: tuple[object, ...] = ()) -> int:
 
 
 class MemoryChecker:
-    """Weighs nodes at the end of a run, and before and after a rest."""
+    """Measures the memory of nodes at the end of a run, and before and after an idle period."""
 
     def __init__(self, case: Case) -> None:
         self._case = case
         self._at_rest: dict[str, tuple[int, int]] = {}
-        """Life of nodes, and their bytes besides transfers, when their rest began."""
+        """By host name, the node's start time and its size without the mempool when the idle period began."""
 
     def _weigh(self, host: Host) -> int:
+        """Return the size of a host's node in bytes, without its store and the objects that all hosts share."""
         rulebook = self._case.scene.rulebook
         return weigh(host.node, without=(host.store, rulebook, rulebook.spec, host.node.config.codec))
 
     def _own(self, host: Host) -> int:
-        """The bytes besides those of pending transfers: owners repeat theirs now and then, and some peer lacks them."""
+        """Return the size of a node without its mempool, which rebroadcast transfers can grow even while idle."""
         return self._weigh(host) - PER_TRANSFER_AT_REST * len(host.node.queries.mempool)
 
     def rest(self, hosts: Iterable[Host]) -> None:
-        """From now on these nodes have nothing to do, until `wake`."""
+        """Record the size of these nodes at the start of an idle period, for `check_idle_growth`."""
         self._at_rest = {host.name: (host.started_ns, self._own(host)) for host in hosts if host.is_running}
 
     def wake(self) -> None:
-        """The rest is over: no node has grown by it."""
+        """Report nodes that have grown by more than `IDLE_GROWTH` since `begin_idle`."""
         for name, (life_ns, before) in self._at_rest.items():
             host = self._case.scene.hosts[name]
             if host.is_running and host.started_ns == life_ns:
@@ -65,11 +66,11 @@ class MemoryChecker:
                     self._case.accuse("bounded-memory", host, f"its node grew by {grown} bytes while nothing happened")
 
     def examine(self, host: Host) -> None:
-        """Check that the node holds no more than fits what it has met."""
+        """Report a node that uses more memory than the budget for its blocks, transfers and peers."""
         queries, oracle = host.node.queries, self._case.oracle
         peers = len(list(queries.peers()))
         bound = BASE + PER_BLOCK * queries.known_headers + PER_TRANSFER * oracle.known_transfers + PER_PEER * peers
         held = self._weigh(host)
         if held > bound:
-            text = f"its node holds {held} bytes, where {bound} are enough for its blocks, transfers and {peers} peers"
+            text = f"its node holds {held} bytes, but {bound} are enough for its blocks, transfers and {peers} peers"
             self._case.accuse("bounded-memory", host, text)

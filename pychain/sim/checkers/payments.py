@@ -1,7 +1,7 @@
 """The guarantee for payments: a transfer that a node has accepted from its user is mined, or the node gives a reason.
 
 From the moment of its answer, and across crashes, the node must account for the transfer in one of three ways: it is in
-the node's chain, it is pending, or it is reported as dropped. A reason for a drop must be true by what the oracle
+the node's chain, it is pending, or it is reported as dropped. A reason for a drop must agree with what the oracle
 knows. A dropped transfer may come back from a peer or a block, but not from the node itself. At the end of a run, when
 blocks have room, no transfer may still be pending.
 """
@@ -34,9 +34,11 @@ UNFUNDED, GAP = "bad-tx-balance", "bad-tx-sequence-gap"
 class _Accepted(Struct, eq=False):
     """A transfer that a node has accepted from its user.
 
-    life_ns: when that node had started. reason: why the node has reported it as dropped; None if it has not.
-    is_checked: whether that reason was judged. came_back: whether the node has accepted it again since the drop.
-    had_old_rules: whether the node had not yet followed an upgrade when it dropped the transfer.
+    life_ns: when that node had started.
+    reason: why the node has reported it as dropped, or None if it has not.
+    is_checked: whether that reason has been verified.
+    came_back: whether the node has accepted it again since the drop.
+    had_old_rules: whether the node had not yet adopted an upgrade when it dropped the transfer.
     """
 
     transfer: Payment
@@ -49,9 +51,10 @@ class _Accepted(Struct, eq=False):
 
 
 class _Books(Struct, eq=False):
-    """The transfers that one node has accepted.
+    """The transfers that one node has accepted from its user.
 
-    unmined: those that are not in its chain. cancelled: the slots that its operator has dropped.
+    unmined: the accepted transfers that are not in the node's chain.
+    cancelled: the (sender, sequence) pairs that its operator has dropped.
     """
 
     host: Host
@@ -62,7 +65,7 @@ class _Books(Struct, eq=False):
 
 
 class PaymentChecker:
-    """Follows the transfers that are submitted through `submit`."""
+    """Checks that each transfer accepted through `submit` is mined, is pending, or is dropped for a true reason."""
 
     def __init__(self, case: Case) -> None:
         self._case = case
@@ -73,12 +76,12 @@ class PaymentChecker:
 
     @property
     def accepted(self) -> int:
-        """How many transfers nodes have accepted."""
+        """The number of transfers that nodes have accepted."""
         return sum([len(books.accepted) for books in self._books.values()])
 
     @property
     def dropped(self) -> int:
-        """How many of them are reported as dropped now."""
+        """The number of accepted transfers that are currently reported as dropped."""
         return sum([each.reason is not None for books in self._books.values() for each in books.unmined.values()])
 
     # --- what users do
@@ -113,6 +116,7 @@ class PaymentChecker:
     # --- events
 
     def published(self, host: Host, event: Event) -> None:
+        """Track mempool entries and drops, and schedule a check soon after a reorganisation."""
         books = self._books.get(host.name)
         if isinstance(event, TransferAccepted):
             self._entered(host, event.transfer.txid, event.transfer.raw)
@@ -125,6 +129,7 @@ class PaymentChecker:
             host.later(SOON_NS, partial(self._check, books))
 
     def _entered(self, host: Host, txid: bytes, raw: bytes) -> None:
+        """Record that a transfer has entered a host's mempool, and whether that host had dropped it before."""
         if self._history.get(txid) is None:
             try:
                 self._history.add(self._case.oracle.judge_transfer(raw, ANY_HEIGHT))
@@ -138,11 +143,12 @@ class PaymentChecker:
     # --- at regular intervals
 
     def look(self) -> None:
-        """Check that each node accounts for all that it has accepted."""
+        """Check that each node accounts for every transfer that it has accepted."""
         for books in self._books.values():
             self._check(books)
 
     def _check(self, books: _Books) -> None:
+        """Check that each unmined transfer of one node is now mined, is rightly pending, or is rightly dropped."""
         if not self._update(books):
             return
         pending = books.host.node.queries.pending
@@ -157,7 +163,10 @@ class PaymentChecker:
                 self._check_dropped(books, accepted)
 
     def _update(self, books: _Books) -> bool:
-        """Follow a node to its tip. Returns False if the node cannot be checked now."""
+        """Update the view of a node's chain, and mark disconnected transfers as unmined.
+
+        Returns False if the node cannot be checked now.
+        """
         host = books.host
         if not host.is_running or host.is_paused or not is_honest(host) or host.node.queries.is_settling:
             return False
@@ -175,6 +184,7 @@ class PaymentChecker:
         return True
 
     def _check_pending(self, books: _Books, accepted: _Accepted) -> None:
+        """Report a pending transfer that was revived after a drop, conflicts, or has its sequence offered again."""
         transfer, host = accepted.transfer, books.host
         pending = host.node.queries.pending
         if accepted.reason is not None:
@@ -191,6 +201,7 @@ class PaymentChecker:
             self._accuse("payment-lost", host, transfer, "is pending, but its sequence is offered for the next payment")
 
     def _check_dropped(self, books: _Books, accepted: _Accepted) -> None:
+        """Report a transfer that is neither mined nor pending, unless the node gives a true reason for dropping it."""
         transfer, host = accepted.transfer, books.host
         record = host.node.queries.dropped(transfer.txid)
         if record is None:
@@ -204,7 +215,10 @@ class PaymentChecker:
     # --- reasons
 
     def _is_true(self, books: _Books, accepted: _Accepted, reason: str) -> bool:
-        """Whether a reason holds for a transfer. Later transfers of an account share the reason of an earlier one."""
+        """Return True if the history of the run supports a node's reason for dropping a transfer.
+
+        A reason that holds for an earlier transfer of the same sender counts too, because later transfers depend on it.
+        """
         transfer, history = accepted.transfer, self._history
         limits = books.host.node.queries.mempool.limits
         earlier = history.up_to(transfer)
@@ -231,7 +245,7 @@ class PaymentChecker:
     # --- at the end
 
     def waiting(self, hosts: Iterable[Host]) -> list[tuple[Host, Payment]]:
-        """The transfers that these nodes still have to get mined, or to drop."""
+        """Return the accepted transfers that these nodes have neither mined nor dropped, without an excuse."""
         found = []
         for books in [self._books[host.name] for host in hosts if host.name in self._books]:
             self._check(books)
@@ -240,21 +254,21 @@ class PaymentChecker:
         return found
 
     def _may_wait(self, books: _Books, accepted: _Accepted) -> bool:
-        """Whether a transfer cannot be mined through no fault of its node, which says what the transfer waits for."""
+        """Return True if the node reports a sequence gap or missing funds for a transfer, and is not to blame."""
         obstacle = books.host.node.queries.pending.obstacle(accepted.transfer.txid)
         if obstacle == GAP:
             return self._has_lost_predecessor(books, accepted.transfer)
         return obstacle == UNFUNDED and self._has_lost_funding(books, accepted)
 
     def _has_lost_predecessor(self, books: _Books, transfer: Payment) -> bool:
-        """Whether the node has dropped the account's next transfer for a rival, which the chain then lost too."""
+        """Return True if the node dropped the sender's next transfer for a rival that is not in the chain either."""
         sequence = self._case.oracle.state(books.chain.tip).account(transfer.sender).sequence
         missing = [books.unmined.get(each.txid) for each in self._history.up_to(transfer) if each.sequence == sequence]
         reasons = [each.reason for each in missing if each is not None]
         return bool(reasons) and all(reason in ("replaced", "conflict") for reason in reasons)
 
     def _has_lost_funding(self, books: _Books, accepted: _Accepted) -> bool:
-        """Whether a transfer has lost its funding in a way that its node need not see.
+        """Return True if a transfer has lost its funding in a way that its node cannot be expected to notice.
 
         A node need not notice that another node has dropped the funding, a conflict while it was down, or a conflict of
         the funding's funding.
@@ -269,12 +283,15 @@ class PaymentChecker:
         return any(history.is_contested(each) or self._is_dropped(each) for each in sources)
 
     def _is_dropped(self, transfer: Payment) -> bool:
-        """Whether a node that had accepted a transfer has reported it as dropped."""
+        """Return True if any node that accepted a transfer has reported it as dropped."""
         accepted = [books.unmined.get(transfer.txid) for books in self._books.values()]
         return any(each is not None and each.reason is not None for each in accepted)
 
     def examine(self, hosts: Iterable[Host], blocks: int) -> None:
-        """Report what is still waiting, after this many blocks that had room and brought no progress."""
+        """Report each transfer that is still waiting.
+
+        `blocks` is the number of blocks with free space that did not include it.
+        """
         for host, transfer in self.waiting(hosts):
             self._accuse(
                 "payment-not-mined", host, transfer, f"is still pending after {blocks} blocks with room for it"

@@ -1,4 +1,4 @@
-"""Relay: who is connected hears in time, of blocks and of transfers."""
+"""Checks that blocks and transfers reach the peers of a node in time."""
 
 from __future__ import annotations
 
@@ -17,19 +17,24 @@ from pychain.sim.host import Host
 from pychain.sim.network import Stream
 
 BLOCK_NS = 4 * NS
-"""For a block, besides the delays of the link: it is pushed at once, and a peer that lacks a piece of it asks another
-one after two seconds (`COMPACT_TIMEOUT_NS`)."""
+"""The time allowed for relaying a block, excluding link delays.
+
+A block is pushed at once, and a peer that lacks part of it asks another peer after two seconds (`COMPACT_TIMEOUT_NS`).
+"""
 TRANSFER_NS = 20 * NS
-"""For a transfer: announcements wait for a random time, on average half a second towards inbound peers, and a peer that
-does not deliver is given two seconds before the next one is asked."""
+"""The time allowed for relaying a transfer.
+
+Announcements have a random delay (half a second on average to inbound peers), and a peer gets two seconds to deliver
+before the next one is asked.
+"""
 DELAYS = 20
-"""The same in mean delays of the link, for slow ones: a few round trips, each way up to one and a half delays."""
+"""The extra time allowed, in mean link delays. It covers a few round trips of up to three mean delays each."""
 LINKS_A_TRANSFER = 256
-"""Links over which each transfer is followed; in a larger network only one transfer in several is."""
+"""The approximate number of links to check per transfer. In larger networks only a sample of transfers is checked."""
 
 
 class _News(Struct):
-    """A node had something new: its neighbours should have it by `due_ns`."""
+    """A block or transfer that a host has had since `since_ns`, and that its peers should receive."""
 
     host: Host
     since_ns: int
@@ -38,7 +43,7 @@ class _News(Struct):
 
 
 class RelayChecker:
-    """Follows each block and transfer from node to node."""
+    """Checks that each block and transfer is relayed over each undisturbed link before a deadline."""
 
     def __init__(self, case: Case, links: Links, chains: ChainChecker, transfers: TransferChecker) -> None:
         self._case = case
@@ -49,6 +54,7 @@ class RelayChecker:
         self._news: deque[_News] = deque()
 
     def published(self, host: Host, event: Event) -> None:
+        """Start the deadline for an honest node's new tip, or for a sampled transfer that it has accepted."""
         if not is_honest(host):
             return
         if isinstance(event, NewTip):
@@ -59,9 +65,10 @@ class RelayChecker:
                 self._news.append(_News(host, self._case.now_ns, txid=event.transfer.txid))
 
     def look(self) -> None:
-        """Check what is due by now. Where links are shared, lossy or different by region, where blocks have bulk, or
-        where verification queues, no time is certain: then only the end of the run shows who has not heard."""
+        """Check the blocks and transfers whose relay deadline has passed."""
         network, hosts = self._case.scene.network, self._case.scene.hosts.values()
+        # Access links, regions, block padding and CPU queues make delays unbounded, so no deadline applies. Only the
+        # convergence check at the end of the run then finds a node that missed a block.
         is_shared = getattr(network.new_stream, "func", None) is not Stream or network.usual_link is not None
         if is_shared or self._case.scene.bulk is not None or any(host.processor is not None for host in hosts):
             self._blocks.clear()
@@ -75,6 +82,7 @@ class RelayChecker:
             self._check_transfer(self._news.popleft())
 
     def _check_block(self, news: _News) -> None:
+        """Report each peer that is still on a lighter tip than a valid block, unless it has an excuse."""
         block = news.block
         if block is None or block.fault is not None or not news.host.is_running:
             return
@@ -86,11 +94,12 @@ class RelayChecker:
                 and not self._chains.was_early(link.other, block, news.since_ns)
             ):
                 late_s = (self._case.now_ns - news.since_ns) / NS
-                text = f"it has not heard of a block for {late_s:.1f} s that its peer {news.host.name} has"
+                text = f"it still lacks a block that its peer {news.host.name} has had for {late_s:.1f} s"
                 self._case.accuse("block-relay", link.other, text, block)
 
     def _check_transfer(self, news: _News) -> None:
-        """Transfers that come back from disconnected blocks are not announced again, so none is expected of them."""
+        """Report each peer that still lacks a pending transfer, unless it has an excuse."""
+        # Transfers that return from disconnected blocks are not announced again.
         is_back = self._links.was_behind(news.host, news.since_ns - NS)
         if is_back or not news.host.is_running or not self._transfers.is_wanted(news.host, news.txid):
             return
@@ -100,18 +109,18 @@ class RelayChecker:
                 continue
             if self._should_know(link, news.since_ns) and _relays(link):
                 late_s = (self._case.now_ns - news.since_ns) / NS
-                text = f"it has not heard of transfer {shown(news.txid)} for {late_s:.1f} s, which its peer "
-                self._case.accuse("transfer-relay", other, f"{text}{news.host.name} has")
+                text = f"it still lacks transfer {shown(news.txid)}, which its peer {news.host.name} has had"
+                self._case.accuse("transfer-relay", other, f"{text} for {late_s:.1f} s")
 
     def _should_know(self, link: Link, since_ns: int) -> bool:
-        """Whether nothing has kept the other end from hearing, slow links of their own included."""
+        """Return True if the peer is honest, and the link is fast, lossless and undisturbed since `since_ns`."""
         network, ends = self._case.scene.network, (link.host.name, link.other.name)
         usual_ns = network.link.latency_ns + network.link.lag_ns
-        ways = (network.link_between(*ends), network.link_between(*reversed(ends)))  # news one way, requests the other
+        ways = (network.link_between(*ends), network.link_between(*reversed(ends)))  # announcements and requests
         is_slow = any(way.latency_ns + way.lag_ns > usual_ns or way.loss > 0 for way in ways)
         return is_honest(link.other) and not is_slow and self._links.is_calm(link, since_ns)
 
 
 def _relays(link: Link) -> bool:
-    """Whether transfers go over a link: over some that a node dials by itself only blocks do."""
+    """Return True if a link relays transfers, and False for a blocks-only connection."""
     return all(peer.role.relays for peer in link.host.node.queries.peers() if peer.peer_id == link.peer)

@@ -1,4 +1,4 @@
-"""A violation: which invariant does not hold, where, and since when; and what the checkers need of a world."""
+"""Invariant violations, and the context that all checkers share."""
 
 from __future__ import annotations
 
@@ -17,8 +17,13 @@ from pychain.sim.network import Network
 
 
 class Violation(Struct, frozen=True):
-    """An invariant does not hold. rule: its name, or the code of a consensus rule. host: the node that is at fault, or
-    where the fault shows. block: which one, if it is about a block."""
+    """A violated invariant.
+
+    rule: the name of the invariant, or the code of a consensus rule.
+    host: the host that is at fault, or on which the fault shows.
+    at_ns: the virtual time at which it was detected.
+    block: the height and hash of the block concerned, if there is one.
+    """
 
     rule: str
     host: str
@@ -28,17 +33,18 @@ class Violation(Struct, frozen=True):
 
     @property
     def line(self) -> str:
+        """The violation as one line of text."""
         block = f" (block {self.block})" if self.block else ""
         return f"{self.host} at {self.at_ns / NS:.3f} s: {self.rule}: {self.text}{block}"
 
 
 def about(judged: Judged) -> str:
-    """A block for people: height and hash."""
+    """Format a block's height and short hash for a message."""
     return f"{judged.height}, {shown(judged.hash)}"
 
 
 class Scene(Protocol):
-    """A world, as far as checkers look at it."""
+    """The parts of a `World` that checkers use."""
 
     rulebook: Rulebook
     heap: EventHeap
@@ -47,12 +53,12 @@ class Scene(Protocol):
     bulk: Bulk | None
 
     def other_end(self, host: Host, peer: int) -> str:
-        """The name of the host at the other end of an open connection."""
+        """Return the name of the host at the other end of an open connection."""
         ...
 
 
 class Case(Struct):
-    """The things that all checkers of a run share. report: takes a violation."""
+    """The context that all checkers of a run share. `report` is called with each violation."""
 
     scene: Scene
     oracle: Oracle
@@ -63,11 +69,11 @@ class Case(Struct):
         return self.scene.heap.now_ns
 
     def accuse(self, rule: str, host: Host, text: str, judged: Judged | None = None) -> None:
-        """Report a violation of now, unless a participant drives the machine, which may do what it likes."""
+        """Report that a host violates a rule now. Does nothing for a host that is not honest (see `is_honest`)."""
         if is_honest(host):
             self.report(Violation(rule, host.name, text, self.now_ns, "" if judged is None else about(judged)))
 
 
 def is_honest(host: Host) -> bool:
-    """Whether no participant drives the machine, and it goes by the rules of the scene. In an upgrade, some do not."""
+    """Return True if a host has no participant and uses the world's consensus rules, not those before an upgrade."""
     return getattr(host, "participant", None) is None and host.has_todays_rules

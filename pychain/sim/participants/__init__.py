@@ -1,6 +1,7 @@
-"""Participants, by name. Packages add more through the entry point group `pychain.participants`, users through files.
+"""The registry of participants. Packages add more through the entry point group `pychain.participants`, and users
+through files.
 
-They are classes: each driven machine has its own object.
+The registry holds classes, because each driven host needs its own instance.
 """
 
 from __future__ import annotations

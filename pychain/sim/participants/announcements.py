@@ -1,5 +1,4 @@
-"""Announcements: the messages, of whatever kind, by which peers hear of new blocks. New kinds are entered here, and no
-participant needs to know them."""
+"""Recognises block announcements in all their message types, so that participants need not know these types."""
 
 from __future__ import annotations
 
@@ -9,7 +8,7 @@ from pychain.p2p.messages import Block, CompactBlock, Fields, GetHeaders, Header
 
 
 def told_of(message: Fields) -> bytes | None:
-    """The hash of the last block that a message tells of; None where it tells of none."""
+    """Return the hash of the last block that a message announces or contains, or None if it has no block."""
     match message:
         case Headers(headers=(*_, last)):
             return native.sha256d(last)
@@ -23,22 +22,22 @@ def told_of(message: Fields) -> bytes | None:
 
 
 class Questions:
-    """Questions of peers: their answers are no announcements."""
+    """Tracks the unanswered requests of peers, to distinguish responses from unsolicited announcements."""
 
     def __init__(self) -> None:
         self._headers: dict[str, int] = {}
-        """How many answers with headers each peer is owed."""
+        """The number of unanswered `GetHeaders` requests of each peer."""
         self._blocks: dict[tuple[str, bytes], None] = {}
 
     def received(self, peer: str, message: Fields) -> None:
-        """Take note of a peer's message."""
+        """Record a peer's message if it requests headers or blocks."""
         if isinstance(message, GetHeaders):
             self._headers[peer] = self._headers.get(peer, 0) + 1
         elif isinstance(message, Want) and message.kind is not Kind.TRANSACTION:
             self._blocks.update(dict.fromkeys([(peer, block_hash) for block_hash in message.hashes]))
 
     def are_answered(self, peer: str, message: Fields) -> bool:
-        """Whether a message that goes to a peer answers a question, which is then settled."""
+        """Return True if an outgoing message answers a request of the peer, and then forget that request."""
         if isinstance(message, Headers):
             due = self._headers.get(peer, 0)
             self._headers[peer] = max(0, due - 1)

@@ -1,4 +1,4 @@
-"""A crowd: one machine mines for many small miners, so that each block seems to come from somewhere else."""
+"""A participant with which one host stands in for many small miners."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from pychain.sim.participants.participant import Participant
 
 
 class Crowd(Participant):
-    """The hash rate of many small miners that see the same blocks first.
+    """Models many small miners that all see the same blocks first.
 
-    The finder of a block is one of them, with next to no hash rate, and the others hear of the block from the network.
-    Papers assume this when they give the share of the honest miners that takes a side. So a block goes out from another
-    machine, `gate`."""
+    Papers on selfish mining assume that a block's finder has a negligible hash rate, and that all other miners receive
+    the block from the network. To model that, each block is published by another host, `gate`.
+    """
 
     name = "crowd"
 
@@ -19,5 +19,6 @@ class Crowd(Participant):
         self._gate = gate
 
     def found(self, block: Block) -> bool:
+        """Submit the block through the gate instead of this host's node."""
         self._gate.host.submit(block)
         return False

@@ -1,5 +1,5 @@
-"""Double spending: the attacker pays a merchant in the public chain and itself in a hidden one, which it shows once the
-goods are there and it is longer.
+"""Double spending: the attacker pays a merchant in the public chain, and itself in a private chain. It publishes the
+private chain once the goods are delivered and that chain is longer.
 
 The attack is that of Rosenfeld, "Analysis of Hashrate-Based Double Spending" (arXiv:1402.2009): the first hidden block
 is found before the merchant is paid.
@@ -21,7 +21,7 @@ from pychain.wallet.payment import Payment, sign_transfer
 
 @dataclass(frozen=True)
 class Purchase:
-    """The payments: from the attacker's key to the merchant's, each time the same amount in base units."""
+    """The payment that the attacker makes to the merchant in each attempt. `amount` and `fee` are in base units."""
 
     key: PrivateKey
     merchant: bytes
@@ -30,12 +30,12 @@ class Purchase:
 
 
 class DoubleSpender(Withholding):
-    """Buys again and again. `delivered` tells it that the merchant accepts the present payment."""
+    """Attempts one double spend after another. The scenario calls `on_delivery` when the merchant accepts a payment."""
 
     name = "doublespender"
 
     def __init__(self, purchase: Purchase, give_up: int) -> None:
-        """`give_up`: after the delivery an attempt ends this many blocks behind the public chain."""
+        """give_up: after the delivery, an attempt is abandoned when it is this many blocks behind the public chain."""
         super().__init__()
         self._purchase = purchase
         self._give_up = give_up
@@ -45,12 +45,12 @@ class DoubleSpender(Withholding):
         self._has_goods = False
 
     def delivered(self) -> None:
-        """The payment has the confirmations that the merchant wants."""
+        """Record that the merchant has accepted the payment, so that the private branch may now be published."""
         self._has_goods = True
         self.host.after(0, self._decide)
 
     def work(self, work: Work) -> Work:
-        """Continue the hidden branch, or begin one with the payment to oneself."""
+        """Extend the private branch, or start one with a block in which the attacker pays itself."""
         if self._branch is not None:
             return self.host.work_on(self._branch, work.recipient)
         parent = self.host.node.queries.entry(work.template.prev_hash)
@@ -66,12 +66,16 @@ class DoubleSpender(Withholding):
         self._decide()
 
     def _pay(self, recipient: bytes) -> Transfer:
-        """The payment of this attempt. Both have the same sequence, so only one can be in a chain."""
+        """Sign this attempt's payment to `recipient`. Both of its versions have the same sequence, so they conflict."""
         payment = Payment(recipient, self._purchase.amount, self._purchase.fee)
         genesis_hash = self.host.node.queries.spec.genesis_hash
         return sign_transfer(self._purchase.key, genesis_hash, self._attempts, payment)
 
     def _grew(self, block_hash: bytes) -> None:
+        """Make a newly mined block the private tip.
+
+        After the first block of an attempt, broadcast the merchant's payment.
+        """
         is_first = self._branch is None
         self._branch = self.host.node.queries.entry(block_hash)
         if is_first:
@@ -81,7 +85,7 @@ class DoubleSpender(Withholding):
         self.host.mine()
 
     def _decide(self) -> None:
-        """Show the hidden branch if that wins, or give it up."""
+        """After the delivery, publish the private branch if it is longer, or abandon it if it is too far behind."""
         if self._branch is None or not self._has_goods:
             return
         lead = self._branch.height - self.public[0]

@@ -1,4 +1,4 @@
-"""Feather forking: a miner that wants no transfers of some account in the chain, and says so by its forks.
+"""Feather forking: a miner censors an account by trying to orphan blocks that contain its transfers.
 
 A. Miller, "Feather-forks: enforcing a blacklist with sub-50% hash power" (bitcointalk.org, topic 312668, 2013).
 """
@@ -13,22 +13,25 @@ from pychain.wallet.keys import dev_key
 
 
 class FeatherForker(Participant):
-    """Leaves the banned account's transfers out of its blocks, and mines beside a block that has one, until the others
-    are too far ahead."""
+    """Excludes a banned account's transfers, and tries to orphan any block that includes one."""
 
     name = "feather"
 
     def __init__(self, banned: bytes | None = None, give_up: int = 2) -> None:
-        """`banned`: a public key, by default that of the first development account; `give_up`: blocks that the others
-        may be ahead of its fork."""
+        """Configure the censorship.
+
+        banned: the public key to censor. The default is the first development account.
+        give_up: the number of blocks by which the public chain may lead the fork.
+        """
         self._banned = dev_key(0).public_key if banned is None else banned
         self._give_up = give_up
         self._sequence = 0
-        """Transfers of the banned account in the active chain."""
+        """The banned account's sequence in the active chain. It rises when a block includes one of its transfers."""
         self._fork: Entry | None = None
-        """The last block that it builds on, while it avoids a later one."""
+        """The tip of the fork that it mines on, or None while it follows the active chain."""
 
     def work(self, work: Work) -> Work:
+        """Mine an empty block on the fork if there is one, and otherwise on the tip without the banned transfers."""
         parent = self._fork or self.host.node.queries.entry(work.template.prev_hash)
         assert parent is not None, "templates are on known blocks"
         wanted = () if self._fork else tuple(each for each in work.template.transfers if each.sender != self._banned)
@@ -40,6 +43,7 @@ class FeatherForker(Participant):
         return True
 
     def heard(self, event: Event) -> None:
+        """Start a fork when a new tip includes a banned transfer, and end it when it has won or is too far behind."""
         if not isinstance(event, NewTip):
             return
         queries = self.host.node.queries
@@ -53,6 +57,6 @@ class FeatherForker(Participant):
         self.host.mine()
 
     def _continue(self, block_hash: bytes) -> None:
-        """Build on the own block."""
+        """Make the block that this host has just mined the tip of the fork."""
         self._fork = self.host.node.queries.entry(block_hash)
         self.host.mine()

@@ -1,4 +1,4 @@
-"""Hopping: a miner goes to the chain that pays more at the moment, and leaves the other one to its steady miners."""
+"""Chain hopping: a miner switches to whichever of two chains pays more per hash."""
 
 from __future__ import annotations
 
@@ -7,22 +7,26 @@ from pychain.sim.participants.participant import Participant, Work
 
 
 class Hopper(Participant):
-    """One of two machines of a miner, each on a chain of its own. Only the one with the cheaper coins mines."""
+    """One of a miner's two hosts, each on a different chain. Only the host with the lower cost per coin mines."""
 
     name = "hopper"
 
     def __init__(self, margin: float = 0.05, other: Hopper | None = None) -> None:
-        """`margin`: the miner moves when coins are cheaper by this share; `other`: the machine on the other chain,
-        which mines first."""
+        """Configure the host.
+
+        margin: the miner switches when the other chain's cost is lower by this fraction.
+        other: the miner's host on the other chain, which mines first.
+        """
         self._margin = margin
         self._other = other
         self._cost = float("inf")
-        """Hashes for a coin."""
+        """The expected hashes per base unit of reward on this chain."""
         self._is_here = other is None
         if other is not None:
             other._other = self
 
     def work(self, work: Work) -> Work | None:
+        """Update this chain's cost, switch chains if that pays, and return the work only if this chain is chosen."""
         self._cost = work_from_bits(work.template.bits) / work.template.coinbase_amount
         other = self._other
         if other is not None:
@@ -33,7 +37,7 @@ class Hopper(Participant):
         return work if self._is_here else None
 
     def _move(self, other: Hopper) -> None:
-        """The hash rate is on the other chain from now on."""
+        """Move the hash rate from this host to `other`."""
         self._is_here, other._is_here = False, True
         for machine in (self, other):
             machine.host.mine()

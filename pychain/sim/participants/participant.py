@@ -1,4 +1,4 @@
-"""The base of all participants, which drive simulated machines. It is honest; subclasses override its choices."""
+"""The base class of participants, which give a simulated host custom behaviour such as an attack."""
 
 from __future__ import annotations
 
@@ -16,10 +16,13 @@ if TYPE_CHECKING:
 
 
 class Work(NamedTuple):
-    """The template that a miner works on, and the key that it pays.
+    """What a miner works on.
 
-    extra: 32 to 100 bytes for the coinbase; with None the host chooses, so that each block is unique. time: of the
-    block; with None it is the machine's when the block is found, or the template's if that is later.
+    template: the block to mine.
+    recipient: the public key that receives the reward.
+    extra: 32 to 100 bytes for the coinbase. With None, the host chooses bytes that make each block unique.
+    time: the block's timestamp. With None it is the host's time when the block is found, or the template's time if that
+        is later.
     """
 
     template: BlockTemplate
@@ -30,53 +33,70 @@ class Work(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Delayed:
-    """A message to be sent later; messages sent meanwhile overtake it."""
+    """A message that `Participant.outgoing` wants sent after `delay_s` seconds.
+
+    Other messages overtake it meanwhile.
+    """
 
     message: Fields
     delay_s: float
 
 
 class Participant:
-    """Drives a machine: derive a class from this, and override what the machine should do differently.
+    """Custom behaviour for a simulated host. The base class is honest, and a subclass overrides some of its hooks.
 
-    The machine runs a real node, which follows the chain, answers peers and makes templates; use it through `host`. A
-    participant drives one host, across restarts. It must depend only on its inputs and `host.random`, so that runs are
-    deterministic. Peers are named by their hosts.
+    The host runs a real node, which follows the chain, answers peers and builds templates. Access it through `host`. A
+    participant drives one host, across restarts. To keep runs deterministic, it must depend only on its inputs and on
+    `host.random`. Peers are identified by their host names.
     """
 
     name = "honest"
-    """The registered name: 1 to 64 of a-z, 0-9, '.', '_' and '-'."""
+    """The name in the registry: 1 to 64 characters from a-z, 0-9, '.', '_' and '-'."""
     host: DrivenHost
-    """Set when the host is made."""
+    """The host that this participant drives. `World.add` sets it."""
 
     def started(self) -> None:
-        """The host's node has started, for the first time or after a crash. `host.after` sets timers."""
+        """Called after each start or restart of the node. Use `host.after` to set timers."""
 
     def work(self, work: Work) -> Work | None:
-        """The work to mine on when the node would mine on `work`; None for none. `host.work_on` makes work on any known
-        block, `host.mine` asks again."""
+        """Choose what to mine on when the node offers `work`. Return None to stop mining.
+
+        `host.work_on` builds work on any known block, and `host.mine` has this hook called again.
+        """
         return work
 
     def found(self, block: Block) -> bool:
-        """The host found a block. True passes it to the node, which announces it; `host.submit` may do that later.
-        Mining continues either way."""
+        """Called when the host mines a block. Return True to submit it to the node, which then announces it.
+
+        Return False to keep it back. `host.submit` can submit it later. Mining continues in both cases.
+        """
         return True
 
     def announces(self, peer: str, block: Entry) -> float | None:
-        """The node announces a new block to a peer, in whatever form: the seconds after which the peer hears of it, or
-        None for never. A peer that asks by itself is answered."""
+        """Called when the node announces a block to a peer. Return a delay in seconds, or None to suppress it.
+
+        This covers all kinds of announcement, but not responses to the peer's own requests.
+        """
         return 0
 
     def hears_of(self, block: Entry) -> None:
-        """Somebody told the node of a block for the first time, in whatever form. It may be invalid yet."""
+        """Called when a peer first announces or sends a block and the node has its header.
+
+        The block may still be invalid.
+        """
 
     def outgoing(self, peer: str, message: Fields) -> Fields | Delayed | None:
-        """The message to send to a peer in place of the node's: the same, another, `Delayed`, or None to drop it.
-        `host.send` sends more."""
+        """Called for each message that the node sends. Return it, another message, a `Delayed`, or None to drop it.
+
+        Use `host.send` to send additional messages.
+        """
         return message
 
     def received(self, peer: str, message: Fields) -> None:
-        """A peer sent a message, before the node handles it; `host.after(0, ...)` acts after that."""
+        """Called for each message from a peer, before the node handles it.
+
+        Use `host.after(0, ...)` to act afterwards.
+        """
 
     def heard(self, event: Event) -> None:
-        """The node published an event, such as a new tip."""
+        """Called for each event that the node publishes, such as a new tip."""

@@ -1,4 +1,4 @@
-"""Nodes that relay in other ways: late, whole blocks, no blocks, no transfers; and one that sends too many of these."""
+"""Participants that change how a node relays blocks and transfers, and a transfer spammer."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pychain.wallet.payment import Payment, sign_transfer
 
 
 class Laggard(Participant):
-    """Sends everything late, as a machine with too much to do."""
+    """Delays every outgoing message, like an overloaded machine."""
 
     name = "laggard"
 
@@ -25,7 +25,7 @@ class Laggard(Participant):
 
 
 class BlockWithholder(Participant):
-    """Announces no blocks and hands none out."""
+    """Never announces or serves blocks or headers."""
 
     name = "block-withholder"
 
@@ -35,7 +35,7 @@ class BlockWithholder(Participant):
 
 
 class WholeBlocks(Participant):
-    """Takes blocks whole after their announcement, as all nodes did before BIP 152."""
+    """Downloads full blocks instead of compact blocks, as all nodes did before BIP 152."""
 
     name = "whole-blocks"
 
@@ -46,7 +46,7 @@ class WholeBlocks(Participant):
 
 
 class TransferWithholder(Participant):
-    """Announces no transfers and hands none out, except in blocks."""
+    """Never announces or serves transfers, except as part of blocks."""
 
     name = "transfer-withholder"
 
@@ -59,13 +59,12 @@ class TransferWithholder(Participant):
 
 
 class Spammer(Participant):
-    """Pays the least amount for the least fee, from several accounts, as often as it is told."""
+    """Submits minimal payments at the minimum fee, at a fixed rate, from several accounts in turn."""
 
     name = "spammer"
 
     def __init__(self, per_second: float = 10.0, keys: Sequence[PrivateKey] = ()) -> None:
-        """`keys`: funded accounts, by default those for development. A node keeps a bounded number of pending transfers
-        for each."""
+        """keys: funded accounts, by default the development accounts. A node limits the pending transfers of each."""
         self._wait_s = 1 / per_second
         self._keys = keys or [dev_key(index) for index in range(DEV_KEYS)]
         self._turn = 0
@@ -74,6 +73,7 @@ class Spammer(Participant):
         self.host.after(self._wait_s, self._pay)
 
     def _pay(self) -> None:
+        """Submit one self-payment from the next account, and schedule the next payment."""
         queries, key = self.host.node.queries, self._keys[self._turn % len(self._keys)]
         self._turn += 1
         fee = -(-queries.mempool.entry_rate() * TRANSFER_BYTES // 1000)

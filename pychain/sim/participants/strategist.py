@@ -1,4 +1,4 @@
-"""Miners that withhold blocks by a strategy: selfish, stubborn, or the best one for a network."""
+"""Miners that withhold blocks according to a strategy, such as selfish or stubborn mining."""
 
 from __future__ import annotations
 
@@ -13,23 +13,26 @@ from pychain.sim.participants.withholding import Withholding
 
 
 class Strategist(Withholding):
-    """Mines on a branch of its own, and asks the strategy after each block what to do. It relays no other blocks."""
+    """Mines on a private branch, and asks a `Strategy` what to publish after each block. It relays no other blocks."""
 
     name = "strategist"
 
     def __init__(
         self, strategy: Strategy, near: Collection[str] = (), tied: Callable[[Entry], None] = lambda entry: None
     ) -> None:
-        """`near`: the peers that see a branch of the attacker before one of the same length; `tied` is called with each
-        branch that ties with the public one."""
+        """Configure the miner.
+
+        near: the peers to which a tying branch is published, and which therefore see it before the public one.
+        tied: called with the tip of each branch that is published to tie with the public one.
+        """
         super().__init__()
         self._strategy = strategy
         self._near = near
         self._tied = tied
         self._tip: Entry | None = None
-        """Of the attacker's branch; None before its first block."""
+        """The tip of the attacker's branch, or None before its first block."""
         self._is_active = False
-        """The honest miners are divided between the attacker's branch and the public one."""
+        """True while the honest miners are split between the attacker's branch and the public one."""
 
     def work(self, work: Work) -> Work:
         return work if self._tip is None else self.host.work_on(self._tip, work.recipient)
@@ -47,12 +50,14 @@ class Strategist(Withholding):
         self._decide(entry, Fork.RELEVANT)
 
     def _own_grew(self, block_hash: bytes) -> None:
+        """Make a newly mined block the tip of the private branch, and apply the strategy."""
         self._tip = self.host.node.queries.entry(block_hash)
         public = self.host.node.queries.entry(self.public[1]) or self.host.node.queries.at(0)
         assert public is not None, "genesis is known"
         self._decide(public, Fork.ACTIVE if self._is_active else Fork.IRRELEVANT)
 
     def _decide(self, public: Entry, fork: Fork) -> None:
+        """Ask the strategy what to do at the current lengths of both branches, do it, and resume mining."""
         tip = self._tip or public
         parted = parting(tip, public)
         own, others = tip.height - parted.height, public.height - parted.height
@@ -61,6 +66,7 @@ class Strategist(Withholding):
         self.host.mine()
 
     def _act(self, action: Action, tip: Entry, public: Entry) -> None:
+        """Adopt the public branch, or publish as much of the private branch as the action requires."""
         if action is Action.ADOPT:
             self._tip = public
         elif action is Action.OVERRIDE:
@@ -76,7 +82,7 @@ class Strategist(Withholding):
 
 
 class SelfishMiner(Strategist):
-    """Eyal and Sirer, "Majority is not Enough: Bitcoin Mining is Vulnerable" (Financial Cryptography 2014)."""
+    """The selfish miner of Eyal and Sirer, "Majority is not Enough: Bitcoin Mining is Vulnerable" (FC 2014)."""
 
     name = "selfish"
 
@@ -85,7 +91,10 @@ class SelfishMiner(Strategist):
 
 
 class StubbornMiner(Strategist):
-    """Nayak et al., "Stubborn Mining" (EuroS&P 2016): it neither takes a sure win nor gives up after one block."""
+    """The miner of Nayak et al., "Stubborn Mining" (EuroS&P 2016).
+
+    It passes up sure wins, and mines on when one block behind.
+    """
 
     name = "stubborn"
 
@@ -94,7 +103,7 @@ class StubbornMiner(Strategist):
 
 
 def ancestor(entry: Entry, height: int) -> Entry:
-    """The block of this height in the branch that ends with an entry."""
+    """Return the ancestor of `entry` at a height."""
     while entry.height > height:
         assert entry.parent is not None, "only genesis has no parent"
         entry = entry.parent
@@ -102,7 +111,7 @@ def ancestor(entry: Entry, height: int) -> Entry:
 
 
 def parting(one: Entry, other: Entry) -> Entry:
-    """The last block that two branches share."""
+    """Return the last common ancestor of two blocks."""
     height = min(one.height, other.height)
     one, other = ancestor(one, height), ancestor(other, height)
     while one.hash != other.hash:

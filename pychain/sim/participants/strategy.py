@@ -1,8 +1,8 @@
-"""Strategies of miners that withhold blocks, as decisions on two lengths: those of the attacker's branch and of the
-public one since they parted.
+"""Block-withholding strategies. A strategy chooses an action from the lengths of the attacker's branch and the public
+branch, both counted from the fork point.
 
 States and actions are those of Sapirshtein, Sompolinsky and Zohar, "Optimal Selfish Mining Strategies in Bitcoin"
-(Financial Cryptography 2016). `pychain.sim.revenue` computes what a strategy earns, `Strategist` plays it.
+(Financial Cryptography 2016). `pychain.sim.revenue` computes what a strategy earns, and `Strategist` runs it.
 """
 
 from __future__ import annotations
@@ -15,40 +15,44 @@ class Fork(IntEnum):
     """Whether the attacker can still divide the honest miners between two branches of the same length."""
 
     IRRELEVANT = 0
-    """The last block was the attacker's: all honest miners have seen the public branch."""
+    """The last block was the attacker's, so all honest miners have already seen the public branch."""
     RELEVANT = 1
-    """The last block was an honest miner's: a branch as long as the public one reaches some miners first."""
+    """The last block was an honest miner's, so a branch of equal length could still reach some miners first."""
     ACTIVE = 2
-    """It has been published, and the honest miners are divided."""
+    """The attacker has published a branch of equal length, and the honest miners are split."""
 
 
 class Action(IntEnum):
     """The choices of the attacker after a block."""
 
     ADOPT = 0
-    """Give up the own branch for the public one."""
+    """Abandon the private branch and mine on the public one."""
     OVERRIDE = 1
     """Publish one block more than the public branch has."""
     MATCH = 2
-    """Publish as many as it has; only while the fork is relevant."""
+    """Publish as many blocks as the public branch has. This is possible only while the fork is `RELEVANT`."""
     WAIT = 3
+    """Publish nothing and keep mining."""
 
 
 Strategy = Callable[[int, int, Fork], Action]
-"""The action for the lengths of the own branch and of the public one, and their fork."""
+"""A function from (private branch length, public branch length, fork state) to the attacker's action."""
 
 
 def selfish(own: int, public: int, fork: Fork) -> Action:
-    """Algorithm 1 of Eyal and Sirer."""
+    """Choose the action of selfish mining (Algorithm 1 of Eyal and Sirer) for the private and public lengths."""
     return stubborn()(own, public, fork)
 
 
 def stubborn(lead: bool = False, equal_fork: bool = False, trail: int = 0) -> Strategy:
-    """Nayak, Kumar, Miller and Shi, "Stubborn Mining: Generalizing Selfish Mining and Combining with an Eclipse Attack"
-    (EuroS&P 2016). Without any of the three it is selfish mining.
+    """Return a stubborn-mining strategy. With the defaults it is selfish mining.
 
-    lead: when the public branch comes within one block, publish only as much as it has, and not everything.
-    equal_fork: a block that breaks a tie is withheld. trail: give up only when more than this many blocks behind.
+    See Nayak, Kumar, Miller and Shi, "Stubborn Mining: Generalizing Selfish Mining and Combining with an Eclipse
+    Attack" (EuroS&P 2016).
+
+    lead: when the public branch comes within one block, only match it instead of overriding it.
+    equal_fork: withhold a block that would win a tie.
+    trail: give up only when more than this many blocks behind.
     """
 
     def choose(own: int, public: int, fork: Fork) -> Action:

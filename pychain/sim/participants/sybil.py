@@ -1,4 +1,4 @@
-"""Sybils: many machines of one attacker that try to become all peers of a node."""
+"""Sybils: many hosts of one attacker that try to occupy all peer slots of a node."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from pychain.p2p.messages import AddressEntry, Addrs, Block, BlockTxs, CompactBl
 from pychain.sim.participants.participant import Participant
 
 NAMING_S = MAX_RELAYED_ADDRS * ADDRS_RATE.period_ns / 1e9
-"""Seconds between two messages with new addresses; a peer would ignore more of them."""
+"""The seconds between two address messages. A peer's rate limit would ignore more frequent ones."""
 
 
 class Sybil(Participant):
-    """Takes a slot, names its allies as often as peers listen, and says nothing about the chain."""
+    """Occupies a peer slot, advertises the addresses of other sybils as fast as allowed, and relays no blocks."""
 
     name = "sybil"
 
     def __init__(self, allies: Sequence[str] = ()) -> None:
-        """`allies`: their addresses, as `str(host.address)`."""
+        """allies: the addresses of the other sybils, each as `str(host.address)`."""
         self._allies = allies
         self._next = 0
 
@@ -31,13 +31,14 @@ class Sybil(Participant):
         return None if isinstance(message, (Headers, Inv, Block, BlockTxs, CompactBlock)) else message
 
     def _name_some(self) -> None:
+        """Send the next batch of ally addresses to each peer, and schedule the next round."""
         if self._allies:
             for peer in self.host.peers:
                 self.host.send(peer, self._addresses())
             self.host.after(NAMING_S, self._name_some)
 
     def _addresses(self) -> Addrs:
-        """The next few allies, as if they had just been seen."""
+        """Return an address message with the next batch of allies, marked as recently seen."""
         first = self._next
         self._next = (first + MAX_RELAYED_ADDRS) % max(1, len(self._allies))
         chosen = self._allies[first : first + MAX_RELAYED_ADDRS]

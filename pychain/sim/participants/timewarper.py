@@ -1,5 +1,4 @@
-"""Time warp: a miner that lies about the times of its blocks, so that a retarget rule with separate windows measures
-too long a time."""
+"""The time-warp attack: false timestamps lower the difficulty under a retarget rule whose windows do not overlap."""
 
 from __future__ import annotations
 
@@ -9,25 +8,29 @@ from pychain.sim.participants.participant import Participant, Work
 
 
 class TimeWarper(Participant):
-    """Each block has the earliest time allowed, except the last one of a window, which has the latest. The next window
-    begins in the past again, so both the lies and the real time since the start count in each.
+    """Gives each block the earliest allowed timestamp, except that the last block of a window gets the latest.
 
-    In the first windows the last block only keeps the difficulty, while the blocks' times fall behind; after that there
-    is time enough for the greatest fall each time. It builds on its own blocks alone, since the times of others would
-    spoil the window: so it needs most of the hash rate."""
+    Each window then starts in the past again, so it appears to span all the time since the attack began. In the first
+    windows the last timestamp only holds the difficulty steady, while the other timestamps fall behind the clock. After
+    that, each retarget lowers the difficulty by the maximum.
+
+    The attacker builds only on its own blocks, because honest timestamps would spoil the window. It therefore needs a
+    majority of the hash rate.
+    """
 
     name = "timewarper"
 
     def __init__(self, window: int = 2016, patience: int = 2) -> None:
-        """`patience`: windows in which it keeps the difficulty."""
+        """`window` is the retarget interval in blocks, and `patience` the number of windows before the fall."""
         self._window = window
         self._patience = patience
         self._tip: Entry | None = None
-        """Its last block; None before the first."""
+        """The attacker's last block, or None before its first."""
         self._began = 0
         """The time of the window's first block."""
 
     def work(self, work: Work) -> Work:
+        """Mine on the attacker's own chain, with the timestamp that the block's position in the window calls for."""
         if self._tip is not None:
             work = self.host.work_on(self._tip, work.recipient)
         template = work.template

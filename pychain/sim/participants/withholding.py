@@ -1,4 +1,4 @@
-"""Withholding: a machine's node has blocks and mines on them without announcing them to its peers."""
+"""Block withholding: a node stores blocks and mines on them without announcing them to its peers."""
 
 from __future__ import annotations
 
@@ -14,31 +14,37 @@ from pychain.sim.participants.participant import Delayed, Participant
 
 
 class Withholding(Participant):
-    """Withholds blocks until they are released, to all peers or to some; a base for attackers."""
+    """A base class for attackers that keep blocks private. `hide` withholds a block, and `release` publishes it.
+
+    Hidden blocks are filtered out of announcements, responses and the handshake.
+    """
 
     def __init__(self) -> None:
         self._hidden: dict[bytes, set[str]] = {}
-        """The hidden blocks by hash, and the peers to which each was announced."""
+        """Maps the hash of each hidden block to the peers to which it has been released."""
         self.public: tuple[int, bytes] = (0, b"")
-        """Height and hash of the longest public chain, the first one seen."""
+        """The height and hash of the tip of the longest public chain. In a tie it is the first one seen."""
 
     def hide(self, block_hash: bytes, for_s: float | None = None) -> None:
-        """Withhold a block from all peers: until it is released, or for some seconds. Its descendants must be hidden as
-        well."""
+        """Withhold a block from all peers until `release`, or for `for_s` seconds. Hide its descendants too."""
         self._hidden[block_hash] = set()
         if for_s is not None:
             self.host.after(for_s, lambda: self.host.once_here(block_hash, self.release))
 
     def is_hidden(self, block_hash: bytes, peer: str | None = None) -> bool:
-        """Whether a block is hidden from a peer, or from any peer."""
+        """Return True if a block is hidden from `peer`.
+
+        Without `peer`, return True unless it was released to all peers.
+        """
         told = self._hidden.get(block_hash)
         return told is not None and (peer is None or peer not in told)
 
     def release(self, entry: Entry, peers: Iterable[str] | None = None) -> None:
-        """Announce a block with its hidden ancestors, to all peers or to these, where it has not been announced yet.
+        """Announce a hidden block and its hidden ancestors to `peers`, by default to all peers.
 
-        A block that the node has just found is its tip some milliseconds later: where the tip is to be released and has
-        nothing hidden, but a hidden block is about to follow it, that one is released."""
+        A block that was just mined becomes the node's tip only some milliseconds later. So if `entry` is the tip and is
+        not hidden, a hidden block that is about to follow it is released instead.
+        """
         if not self.is_hidden(entry.hash) and entry.hash == self.host.node.queries.tip.hash:
             for each in list(self._hidden):
                 if self._follows(each, entry):
@@ -58,20 +64,21 @@ class Withholding(Participant):
                 at = at.parent
 
     def _follows(self, block_hash: bytes, tip: Entry) -> bool:
-        """Whether a hidden block is on its way to become the tip after this one."""
+        """Return True if a hidden block is a child of `tip`, or is so new that the node has not indexed it yet."""
         entry = self.host.node.queries.entry(block_hash)
         return entry is None or entry.parent is tip
 
     def hears_of(self, block: Entry) -> None:
-        """See whether the public chain is longer by it."""
+        """Update `public` and call `public_grew` if a peer's block makes the public chain longer."""
         if block.height > self.public[0]:
             self.public = (block.height, block.hash)
             self.public_grew(block)
 
     def public_grew(self, entry: Entry) -> None:
-        """Others made the public chain longer."""
+        """Called when another miner's block, `entry`, has made the public chain longer."""
 
     def outgoing(self, peer: str, message: Fields) -> Fields | Delayed | None:
+        """Remove from an outgoing message whatever would reveal a hidden block to the peer."""
         match message:
             case Headers():
                 return self.answer(peer, message) if self.host.is_answering else self.announcement(peer, message)
@@ -88,7 +95,7 @@ class Withholding(Participant):
         return message
 
     def announcement(self, peer: str, message: Headers | Inv | CompactBlock) -> Fields | None:
-        """The message to send to a peer in place of an announcement of blocks, None for none."""
+        """Return the block announcement to send to a peer, without hidden blocks. Returns None if nothing is left."""
         if isinstance(message, CompactBlock):
             return message
         if isinstance(message, Headers):
@@ -98,12 +105,12 @@ class Withholding(Participant):
         return Inv(Kind.BLOCK, shown) if shown else None
 
     def answer(self, peer: str, message: Headers) -> Headers:
-        """The answer to a peer's getheaders: the headers that it may know, which may be none."""
+        """Return the response to a peer's `GetHeaders` without the headers hidden from that peer. It may be empty."""
         shown = tuple(raw for raw in message.headers if not self.is_hidden(native.sha256d(raw), peer))
         return message if len(shown) == len(message.headers) else Headers(shown)
 
     def _without_hidden(self, peer: str, hello: Hello) -> Hello:
-        """The hello with the best block that the peer may know."""
+        """Return a copy of a `Hello` that names the highest block that is not hidden from the peer."""
         entry: Entry | None = self.host.node.queries.tip
         while entry is not None and self.is_hidden(entry.hash, peer):
             entry = entry.parent

@@ -1,4 +1,7 @@
-"""The scenarios, by name. Packages add more through the entry point group `pychain.scenarios`, users through files."""
+"""The registry of scenarios.
+
+Packages add more through the entry point group `pychain.scenarios`, and users through files.
+"""
 
 from __future__ import annotations
 
@@ -51,5 +54,5 @@ SCENARIOS: Registry[Scenario[Any]] = Registry(
 
 
 def scenario_named(name: str) -> Scenario[Any]:
-    """`SCENARIOS.named`, by its name in version 0.1."""
+    """Return the scenario with this name. This is the name that `SCENARIOS.named` had in version 0.1."""
     return SCENARIOS.named(name)

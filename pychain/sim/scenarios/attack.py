@@ -1,4 +1,4 @@
-"""Attack: one miner driven by a participant among honest ones, and its revenue."""
+"""The `attack` scenario measures the revenue of one miner with custom behaviour among honest miners."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from pychain.sim.stage import GENESIS_WORK, PATIENCE, Stage, reward_key, spec_of
 
 ATTACKER = "attacker"
 ATTACKER_LINK = LinkModel(latency_ns=MS)
-"""The attacker is well connected: it learns of every block first."""
+"""The attacker's links are fast, so it receives every block first."""
 
 ARRIVAL_S = 10
-"""In this time whatever was sent before the end arrives, so that no late block makes a tie of the last one."""
+"""The time allowed for messages in flight to arrive, so that no late block ties with the final one."""
 
 
 Alpha = Annotated[float, Meta(gt=0, lt=0.5, description="the attacker's share of the hash rate")]
 
 
 class Setting(Conditions, frozen=True, kw_only=True):
-    """An attacker's node, connected to all honest miners by links of a millisecond. These are nodes of equal share."""
+    """The parameters of a network with one attacker, which is connected to all honest miners by 1 ms links."""
 
     nodes: Annotated[int, Meta(ge=1, le=50, description="honest miners, all connected to each other")] = 2
     alpha: Alpha = 0.35
@@ -38,14 +38,18 @@ class Setting(Conditions, frozen=True, kw_only=True):
 
 
 class Attack(Setting, frozen=True, kw_only=True):
-    """Any participant may be the attacker."""
+    """The parameters of `attack`, in which any registered participant can be the attacker."""
 
     participant: Driver = "selfish"
 
 
 class AttackFigures(Figures, kw_only=True):
-    """revenue: the attacker's share of the chain's blocks; found_share: its share of all blocks found, which is alpha
-    apart from luck, and what honest mining would have earned."""
+    """The metrics of a scenario with an attacker.
+
+    revenue: the attacker's share of the blocks in the final chain.
+    found_share: its share of all mined blocks, including stale ones. This is alpha apart from luck, and is what honest
+        mining would have earned.
+    """
 
     revenue: float
     found_share: float
@@ -59,12 +63,15 @@ class WithShare(Protocol):
 
 
 def attackers_luck(setting: WithShare) -> tuple[str, float]:
-    """An attacker that finds more than its share earns more."""
+    """Return the control variate for `Scenario.luck`: the metric `found_share` and its expected value, alpha."""
     return "found_share", setting.alpha
 
 
 def build(stage: Stage, setting: Setting, participant: Participant) -> list[Host]:
-    """Build a world with the attacker, not yet started; returns the honest miners."""
+    """Open a world with honest miners and one attacker that `participant` drives. Returns the honest miners.
+
+    The hosts are not started. Call `finish` to run them.
+    """
     world = stage.open(spec_of(max(1, round(setting.interval))), setting.delay)
     set_conditions(stage, setting)
     hash_rate = GENESIS_WORK / setting.interval
@@ -84,7 +91,10 @@ def build(stage: Stage, setting: Setting, participant: Participant) -> list[Host
 
 
 def finish(stage: Stage, blocks: int, interval_s: float, honest: list[Host]) -> AttackFigures:
-    """Mine until the public chain has these blocks; then the attacker leaves, and its hidden blocks stay hidden."""
+    """Run a world made by `build` until the public chain has `blocks` blocks, and return the metrics.
+
+    The attacker is stopped before the honest miners converge, so blocks that it still withholds are lost.
+    """
     attacker = stage.world.hosts[ATTACKER]
     stage.world.start()
     stage.play_to(blocks, interval_s * PATIENCE)
@@ -99,7 +109,7 @@ def finish(stage: Stage, blocks: int, interval_s: float, honest: list[Host]) -> 
 
 
 def leave(stage: Stage, attacker: Host, honest: list[Host]) -> None:
-    """The attacker is gone, and nobody mines until all that was sent has arrived."""
+    """Stop the attacker and all mining, and run until the messages in flight have arrived."""
     attacker.stop()
     for host in honest:
         host.ask(SetMining(None))
@@ -107,7 +117,7 @@ def leave(stage: Stage, attacker: Host, honest: list[Host]) -> None:
 
 
 def play(stage: Stage, attack: Attack) -> AttackFigures:
-    """Build the world, and mine to the end."""
+    """Run the named participant against honest miners, and return its revenue."""
     participant = PARTICIPANTS.named(attack.participant, stage.plugins)()
     return finish(stage, attack.blocks, attack.interval, build(stage, attack, participant))
 

@@ -19,27 +19,31 @@ from pychain.sim.stage import GENESIS_WORK, Stage, spec_of
 
 
 class Churn(Conditions, frozen=True, kw_only=True):
-    """Nodes crash repeatedly; at least one is always running."""
+    """The parameters of `churn`, in which nodes crash repeatedly but at least one is always running."""
 
     nodes: Annotated[int, Meta(ge=2, le=1000, description="miners")] = 6
     blocks: Blocks = 60
     interval: Interval = 10.0
     delay: Delay = 50.0
     transfers: Rate = 0.5
-    up: Annotated[float, Meta(gt=0, le=1e6, description="mean seconds between crashes of the network")] = 15.0
+    up: Annotated[float, Meta(gt=0, le=1e6, description="mean seconds between crashes of any node")] = 15.0
     down: Annotated[float, Meta(gt=0, le=1e6, description="mean seconds until a node restarts")] = 10.0
     topology: Wiring = "scattered"
 
 
 class ChurnFigures(Figures, kw_only=True):
-    """crashes: of all nodes together; blocks_kept: how many announced blocks were found again after crashes."""
+    """The metrics of `churn`.
+
+    crashes: the number of crashes of all nodes.
+    blocks_kept: the number of published tips that were looked up after restarts. A missing one fails the run.
+    """
 
     crashes: int
     blocks_kept: int
 
 
 class Crashes:
-    """Crashes nodes at random times, and checks what is left after each restart."""
+    """Crashes random nodes at random times, and checks after each restart that no committed block was lost."""
 
     def __init__(self, stage: Stage, hosts: list[Host], churn: Churn) -> None:
         self._stage = stage
@@ -61,6 +65,7 @@ class Crashes:
         self._stage.world.heap.after(exponential(self._stage.random, self._up_ns), self._crash)
 
     def _crash(self) -> None:
+        """Crash a random node unless it is the last one running, and schedule its restart and the next crash."""
         if self._over:
             return
         running = [host for host in self._hosts if host.is_running]
@@ -73,7 +78,7 @@ class Crashes:
         self._plan()
 
     def _start(self, host: Host) -> None:
-        """Restart a node: every tip that it announced must be there, and its tip no lighter than the last of them."""
+        """Restart a node, and check that it has every tip that it had published and has lost no work."""
         if host.is_running:
             return
         host.start()
@@ -106,7 +111,7 @@ def play(stage: Stage, churn: Churn) -> ChurnFigures:
 
 CHURN = Scenario(
     "churn",
-    "nodes crash at random times and restart with all that was durable",
+    "nodes crash at random times and restart without losing committed blocks",
     Churn,
     play,
     ("crashes", "blocks_kept", "stale_rate", "deepest"),

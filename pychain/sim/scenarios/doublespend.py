@@ -25,7 +25,10 @@ AMOUNT = 1_000_000
 
 
 class Doublespend(Setting, frozen=True, kw_only=True):
-    """The merchant watches the chain of the first honest miner. Blocks are slow, so that the payment is in the next."""
+    """The parameters of `doublespend`.
+
+    The merchant uses the first honest miner's node. Blocks are slow, so that the payment gets into the next block.
+    """
 
     confirmations: Annotated[int, Meta(ge=1, le=100, description="blocks for which the merchant waits")] = 2
     give_up: Annotated[int, Meta(ge=1, le=100, description="blocks behind at which the attacker gives up")] = 10
@@ -33,8 +36,12 @@ class Doublespend(Setting, frozen=True, kw_only=True):
 
 
 class DoublespendFigures(AttackFigures, kw_only=True):
-    """deliveries: payments that had their confirmations; success_rate: the share of them that was taken back;
-    expected_success: by theory."""
+    """The metrics of `doublespend`.
+
+    deliveries: the number of payments that reached the required confirmations.
+    success_rate: the fraction of them that were reversed.
+    expected_success: that fraction in theory.
+    """
 
     deliveries: int
     success_rate: float
@@ -42,10 +49,11 @@ class DoublespendFigures(AttackFigures, kw_only=True):
 
 
 def expected_success(alpha: float, confirmations: int, give_up: int) -> float:
-    """The probability that an attempt succeeds, with one block found beforehand.
+    """Return the theoretical probability that a double spend succeeds, if the attacker has pre-mined one block.
 
-    While the merchant waits for n blocks, the attacker finds m with the probability of a negative binomial distribution
-    (Rosenfeld, equation 1). Then the lead is a random walk between one block ahead and `give_up` behind.
+    While the merchant waits for `confirmations` blocks, the number of blocks that the attacker finds has a negative
+    binomial distribution (Rosenfeld, equation 1). After that, the lead is a random walk that ends one block ahead or
+    `give_up` blocks behind. `alpha` is the attacker's share of the hash rate.
     """
     honest, odds = 1 - alpha, alpha / (1 - alpha)
 
@@ -60,7 +68,7 @@ def expected_success(alpha: float, confirmations: int, give_up: int) -> float:
 
 
 class Merchant:
-    """A watcher that delivers when a payment has its confirmations, and notices when the payment is gone."""
+    """A watcher that delivers goods when a payment has enough confirmations, and counts reversed payments."""
 
     def __init__(self, host: Host, key: bytes, confirmations: int, attacker: DoubleSpender) -> None:
         self.deliveries = 0
@@ -74,6 +82,7 @@ class Merchant:
         self._paid_at: int | None = None
 
     def published(self, host: Host, event: Event) -> None:
+        """Follow the merchant's balance on its node, to detect payments, their confirmations and their reversal."""
         if host is not self._host:
             return
         balance = host.node.queries.account(self._key).balance
@@ -90,11 +99,11 @@ class Merchant:
             self._attacker.delivered()
 
     def found(self, host: Host, block: Block) -> None:
-        """The merchant hears of blocks from the node."""
+        """Do nothing, because the merchant sees only the blocks that its node connects."""
 
 
 def play(stage: Stage, doublespend: Doublespend) -> DoublespendFigures:
-    """Buy and take back, until the chain is long enough."""
+    """Run double-spend attempts until the chain is long enough, and return their success rate."""
     key, merchant = dev_key(DEV_KEYS - 2), dev_key(DEV_KEYS - 1).public_key
     attacker = DoubleSpender(Purchase(key, merchant, AMOUNT, FEE), doublespend.give_up)
     honest = build(stage, doublespend, attacker)
@@ -111,7 +120,7 @@ def play(stage: Stage, doublespend: Doublespend) -> DoublespendFigures:
 
 DOUBLESPEND = Scenario(
     "doublespend",
-    "an attacker pays a merchant and takes it back (Rosenfeld 2014): how often that succeeds",
+    "an attacker pays a merchant and double-spends (Rosenfeld 2014): how often that succeeds",
     Doublespend,
     play,
     ("success_rate", "expected_success", "deliveries", "deepest"),

@@ -1,6 +1,7 @@
-"""A duel: one miner that withholds blocks by a strategy against a crowd of honest ones, and its revenue beside theory.
+"""The shared code of `selfish`, `stubborn` and `optimal`: one withholding miner against many small honest miners.
 
-Each network has one machine more than parties: the `gate`, from which the honest miners' blocks go out.
+The honest hash rate is on two hosts. In a tie, `near` (a share gamma) gets the attacker's block first, and `far` gets
+the honest block first. Both publish their blocks through a third host, `gate`, so that neither prefers its own.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from pychain.sim.stage import GENESIS_WORK, Stage, reward_key, spec_of
 
 GATE, NEAR, FAR = "gate", "near", "far"
 SPREAD_DELAYS = 3
-"""This many mean delays after a tie began, all honest miners are on the side that they saw first."""
+"""After this many mean link delays, every honest miner has chosen a side of a tie."""
 
 
 class Duel(Parameters, frozen=True, kw_only=True):
@@ -40,8 +41,12 @@ class Duel(Parameters, frozen=True, kw_only=True):
 
 
 class DuelFigures(AttackFigures, kw_only=True):
-    """expected_revenue: of the strategy in the long run, by theory (`pychain.sim.revenue`); seen_gamma: the share of
-    the honest hash rate that took the attacker's side, over `ties`."""
+    """The metrics of a withholding strategy.
+
+    expected_revenue: its long-run revenue in theory (`pychain.sim.revenue`).
+    seen_gamma: the mean share of the honest hash rate that mined on the attacker's branch in a tie.
+    ties: the number of ties.
+    """
 
     expected_revenue: float
     seen_gamma: float
@@ -59,12 +64,12 @@ class Ties:
         self._spread_ns = int(SPREAD_DELAYS * delay_ms * MS)
 
     def began(self, entry: Entry) -> None:
-        """A branch of the attacker ties with the public one."""
+        """Count a tie that the attacker's block `entry` has started, and schedule its measurement."""
         self.count += 1
         self._stage.world.heap.after(self._spread_ns, lambda: self._measure(entry))
 
     def _measure(self, entry: Entry) -> None:
-        """Measure once all have chosen, unless the tie is over already."""
+        """Record the share of the honest hash rate that mines on `entry`, unless the tie is already decided."""
         tips = [(host.hash_rate, host.node.queries.tip) for host in self.honest]
         if all(tip.height == entry.height for _, tip in tips):
             with_it = sum([rate for rate, tip in tips if tip.hash == entry.hash])
@@ -72,7 +77,7 @@ class Ties:
 
 
 def play(stage: Stage, duel: Duel, strategy: Strategy) -> DuelFigures:
-    """Mine until the public chain is long enough."""
+    """Run a withholding strategy against the honest miners, and return its measured and theoretical revenue."""
     ties = Ties(stage, duel.delay)
     ties.honest = build(stage, duel, Strategist(strategy, [NEAR] if duel.gamma else [], ties.began))
     figures = finish(stage, duel.blocks, duel.interval, ties.honest)
@@ -85,7 +90,10 @@ def play(stage: Stage, duel: Duel, strategy: Strategy) -> DuelFigures:
 
 
 def build(stage: Stage, duel: Duel, attacker: Participant) -> list[Host]:
-    """A world with the attacker, not yet started; returns the honest miners."""
+    """Open a world with the attacker, the gate and the honest miners, without starting it.
+
+    Returns the honest miners.
+    """
     world = stage.open(spec_of(max(1, round(duel.interval))), duel.delay)
     hash_rate = GENESIS_WORK / duel.interval
     gate = Participant()

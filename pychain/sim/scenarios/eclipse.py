@@ -1,7 +1,7 @@
-"""Eclipse: sybils fill the address table of a node and wait for its restart, to be all the peers that it chooses then.
+"""Eclipse: sybils fill a node's address table, so that all its outbound peers are sybils after a restart.
 
 Heilman, Kendler, Zohar and Goldberg, "Eclipse Attacks on Bitcoin's Peer-to-Peer Network" (USENIX Security 2015). The
-countermeasures of the paper, which nodes have today, can be switched off one by one.
+nodes implement the paper's countermeasures, and each can be switched off.
 """
 
 from __future__ import annotations
@@ -23,30 +23,33 @@ from pychain.sim.scenarios.attack import ARRIVAL_S
 from pychain.sim.stage import GENESIS_WORK, Stage, reward_key, spec_of
 
 SETTLED_S = 60
-"""Time for a node to fill its slots."""
+"""The time that a node needs to fill its outbound slots."""
 OFF_S = 5
 
 
 class Eclipse(Parameters, frozen=True, kw_only=True):
-    """Honest nodes find each other, sybils connect to one of them; then it is restarted several times. The five
-    defences are on with 1 and off with 0."""
+    """The parameters of `eclipse`. Each of the five defences is on with 1 and off with 0."""
 
     nodes: Annotated[int, Meta(ge=12, le=1000, description="honest nodes, the victim among them")] = 20
     sybils: Annotated[int, Meta(ge=1, le=MAX_INBOUND, description="machines of the attacker")] = 100
     minutes: Annotated[float, Meta(ge=2, le=10_000, description="time from the sybils' arrival to the restarts")] = 2.0
     restarts: Annotated[int, Meta(ge=1, le=1000, description="restarts of the victim")] = 5
-    own_dials: Annotated[int, Meta(ge=0, le=1, description="only a dial of its own makes an address a tried one")] = 1
-    buckets: Annotated[int, Meta(ge=0, le=1, description="who names an address decides its few buckets")] = 1
-    feelers: Annotated[int, Meta(ge=0, le=1, description="new addresses are tested now and then")] = 1
-    test: Annotated[int, Meta(ge=0, le=1, description="tried addresses that answered lately stay")] = 1
-    anchors: Annotated[int, Meta(ge=0, le=1, description="two connections are made again after a restart")] = 1
+    own_dials: Annotated[int, Meta(ge=0, le=1, description="only outbound connections mark an address as tried")] = 1
+    buckets: Annotated[int, Meta(ge=0, le=1, description="each source of addresses can fill only a few buckets")] = 1
+    feelers: Annotated[int, Meta(ge=0, le=1, description="feeler connections test new addresses")] = 1
+    test: Annotated[int, Meta(ge=0, le=1, description="tried addresses that answered recently are not evicted")] = 1
+    anchors: Annotated[int, Meta(ge=0, le=1, description="two anchor connections are restored after a restart")] = 1
     interval: Interval = 60.0
     delay: Delay = 50.0
 
 
 class EclipseFigures(Figures, kw_only=True):
-    """captured: the attacker's share of the peers that the victim chose, over all restarts; eclipsed: the share of the
-    restarts after which it had chosen no honest peer; known: the attacker's share of the addresses that it knew."""
+    """The metrics of `eclipse`.
+
+    captured: the attacker's share of the victim's outbound peers, averaged over all restarts.
+    eclipsed: the fraction of restarts after which the victim had no honest outbound peer.
+    known: the attacker's share of the victim's address table.
+    """
 
     captured: float
     eclipsed: float
@@ -54,7 +57,7 @@ class EclipseFigures(Figures, kw_only=True):
 
 
 def play(stage: Stage, eclipse: Eclipse) -> EclipseFigures:
-    """Let the attack develop, and restart the victim."""
+    """Let sybils flood the victim with addresses, then restart it repeatedly and measure which peers it dials."""
     world = stage.open(spec_of(max(1, round(eclipse.interval))), eclipse.delay)
     defences = Defences(
         own_dials=bool(eclipse.own_dials),
@@ -81,11 +84,11 @@ def play(stage: Stage, eclipse: Eclipse) -> EclipseFigures:
     world.start()
     world.run_for(60 * eclipse.minutes)
     known = [str(each.address) in allies for each in victim.node.queries.addresses()]
-    for sybil in sybils:  # from now on they wait to be chosen: who is connected already is not dialled
+    for sybil in sybils:  # they disconnect, because the victim does not dial a peer that is already connected
         sybil.ask(RemovePeer(victim.address))
     shares = []
     for _ in range(eclipse.restarts):
-        victim.stop()  # in order: the table is saved
+        victim.stop()  # a clean stop saves the address table
         world.run_for(OFF_S)
         victim.start()
         world.run_for(SETTLED_S)
@@ -104,7 +107,7 @@ def play(stage: Stage, eclipse: Eclipse) -> EclipseFigures:
 
 
 def captured(victim: Host, hostile: dict[str, None]) -> float:
-    """The attacker's share of the peers that a node chose."""
+    """Return the fraction of a node's outbound peers whose IP addresses are in `hostile`."""
     chosen = [peer.address.host in hostile for peer in victim.node.queries.peers() if not peer.inbound]
     return ratio(sum(chosen), len(chosen))
 

@@ -1,7 +1,7 @@
 """Gossip: how messages spread over gossipsub in a large network, with the routers that nodes use.
 
 No blocks are mined. Each host is connected to some others at random, all join one topic, and messages are published by
-random hosts. Peers announce to others what they have, so a message that a mesh loses comes later, and nobody misses it.
+random hosts. Peers also announce the ids of their messages, so a host that the mesh misses fetches the message later.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from pychain.sim.stage import Stage, spec_of
 
 TOPIC: Final = "news"
 SETTLING_S: Final = 5
-"""Heartbeats until the meshes stand, and after the last message until nothing more is asked for."""
+"""The time allowed for the meshes to form at the start, and for the last message to spread at the end."""
 MAX_RPC: Final = 1 << 24
 
 
 class Gossip(Parameters, frozen=True, kw_only=True):
-    """A network of hosts that listen to one topic."""
+    """The parameters of `gossip`, in which all hosts subscribe to one topic."""
 
     hosts: Annotated[int, Meta(ge=2, le=10_000, description="hosts, all in one topic")] = 1000
     dials: Annotated[int, Meta(ge=1, le=100, description="connections that each host makes")] = 8
@@ -40,9 +40,12 @@ class Gossip(Parameters, frozen=True, kw_only=True):
 
 
 class GossipFigures(Figures, kw_only=True):
-    """missed: hosts that a message did not reach, over all messages. duplicates: copies of a message that a host gets
-    beyond the first. mesh: mean degree of the meshes. sent: bytes that hosts send for each byte that is new to a host.
-    `spread` is the time from publishing until another host has validated the message.
+    """The metrics of `gossip`. The `spread` metrics measure from publishing until another host has validated a message.
+
+    missed: the number of hosts that a message did not reach, summed over all messages.
+    duplicates: the mean number of extra copies of a message that a host receives.
+    mesh: the mean mesh degree.
+    sent: the bytes sent per byte of payload delivered.
     """
 
     missed: int
@@ -52,7 +55,7 @@ class GossipFigures(Figures, kw_only=True):
 
 
 class _Host:
-    """A router, and the delays of its links."""
+    """A gossipsub router with its links, each of which is a (host, delay in ns) pair."""
 
     def __init__(self, number: int, random: Random) -> None:
         self.name: PeerId = peer_id(number.to_bytes(32, "big"))
@@ -62,11 +65,12 @@ class _Host:
 
 
 def _by_data(message: Message) -> bytes:
+    """Return the id of a message, which is the hash of its data."""
     return sha256(message.data).digest()
 
 
 class _Network:
-    """The hosts on the heap of a stage's world."""
+    """A random graph of gossipsub routers that runs on the event queue of a stage's world."""
 
     def __init__(self, stage: Stage, gossip: Gossip) -> None:
         self.heap, self.trace = stage.world.heap, stage.world.trace
@@ -76,9 +80,9 @@ class _Network:
         self._published: dict[bytes, int] = {}
         self.delays_ns: list[int] = []
         self.copies = 0
-        """Messages that came, repeated ones included."""
+        """The number of messages received, including duplicates."""
         self.bytes = 0
-        """Sent by all hosts."""
+        """The bytes sent by all hosts."""
         for number, host in enumerate(self.hosts[1:], 1):
             for _ in range(gossip.dials):
                 self._connect(host, self.hosts[self._random.below(number)])
@@ -87,7 +91,7 @@ class _Network:
             self.heap.after(self._random.below(NS), partial(self._beat, host))
 
     def _connect(self, dialler: _Host, other: _Host) -> None:
-        """One link between two hosts, of half to one and a half of the mean delay."""
+        """Connect two hosts, unless they are connected, with a delay of 0.5 to 1.5 times the mean."""
         if other.name in dialler.links:
             return
         delay_ns = int(self._gossip.delay * MS * (0.5 + self._random.unit()))
@@ -96,12 +100,13 @@ class _Network:
             one.router.connected(two.name, f"host of {two.name}", PROTOCOLS[0], outbound=outbound)
 
     def _beat(self, host: _Host) -> None:
+        """Run a router's heartbeat, and schedule the next one."""
         host.router.poll(self.heap.now_ns)
         self._send(host)
         self.heap.at(host.router.deadline() or 0, partial(self._beat, host))
 
     def publish(self, number: int) -> None:
-        """A random host publishes a message that is different from all others."""
+        """Publish a unique message from a random host."""
         host = self.hosts[self._random.below(len(self.hosts))]
         data = number.to_bytes(8, "big").ljust(self._gossip.size, b".")
         self._published[data] = self.heap.now_ns
@@ -110,12 +115,14 @@ class _Network:
         self._send(host)
 
     def _send(self, host: _Host) -> None:
+        """Schedule the delivery of everything that a host's router has queued for its peers."""
         for name, data in host.router.output():
             receiver, delay_ns = host.links[name]
             self.bytes += len(data)
             self.heap.after(delay_ns, partial(self._deliver, receiver, host.name, data))
 
     def _deliver(self, host: _Host, sender: PeerId, data: bytes) -> None:
+        """Pass received RPCs to a host's router, and schedule the validation of each new message."""
         incoming = bytearray(data)
         while (rpc := take_prefixed(incoming, MAX_RPC)) is not None:
             self.copies += len(decode_rpc(rpc).messages)
@@ -125,6 +132,7 @@ class _Network:
         self._send(host)
 
     def _judge(self, host: _Host, arrived: Arrived) -> None:
+        """Record a message's propagation delay and accept it, so that the router forwards it."""
         host.heard[arrived.data] = None
         self.delays_ns.append(self.heap.now_ns - self._published[arrived.data])
         self.trace.note(self.heap.now_ns, host.name, "heard", arrived.identifier)
@@ -133,7 +141,7 @@ class _Network:
 
 
 def play(stage: Stage, gossip: Gossip) -> GossipFigures:
-    """Let the meshes form, publish, wait, count."""
+    """Let the meshes form, publish the messages, and return how they propagated."""
     world = stage.open(spec_of(1), gossip.delay)
     network = _Network(stage, gossip)
     world.run_for(SETTLING_S)

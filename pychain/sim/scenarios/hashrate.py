@@ -1,4 +1,4 @@
-"""Hashrate: the hash rate jumps by a factor and falls back later; how a retarget rule follows."""
+"""The `hashrate` scenario measures how a retarget rule follows a jump of the hash rate and its return."""
 
 from __future__ import annotations
 
@@ -17,11 +17,14 @@ from pychain.sim.scenario import Delay, ForkChoice, Retarget, Scenario, Wiring
 from pychain.sim.stage import GENESIS_WORK, Stage, spec_of
 
 NEAR = 0.2
-"""The difficulty has followed when it is within a fifth of the right one."""
+"""The difficulty counts as adjusted when it is within this fraction of the ideal value."""
 
 
 class Hashrate(Conditions, frozen=True, kw_only=True):
-    """Three equal parts: before the jump, at the higher rate, and back at the first rate."""
+    """The parameters of `hashrate`.
+
+    The run has three equal phases: the initial rate, a higher rate, and the initial rate.
+    """
 
     retarget: Retarget = "asert"
     fork_choice: ForkChoice = "most-work"
@@ -37,9 +40,13 @@ class Hashrate(Conditions, frozen=True, kw_only=True):
 
 
 class HashrateFigures(Figures, kw_only=True):
-    """For the jump up, and for the way down: blocks until the difficulty is within a fifth of the right one (the whole
-    part if it never is), and the mean interval of these blocks in seconds. overshoot: the highest difficulty at the
-    higher rate, relative to the right one. steady_error: mean error of the difficulty in the second half of that part.
+    """The metrics of `hashrate`, for the phase after the jump (`up`) and the phase after the return (`down`).
+
+    up_blocks, down_blocks: the blocks until the difficulty is within 20% of the ideal value, or the whole phase if it
+        never is.
+    up_interval_s, down_interval_s: the mean block interval of the phase.
+    overshoot: the highest difficulty at the higher rate, relative to the ideal value.
+    steady_error: the mean relative error of the difficulty in the second half of the phase with the higher rate.
     """
 
     up_blocks: int
@@ -51,7 +58,7 @@ class HashrateFigures(Figures, kw_only=True):
 
 
 def play(stage: Stage, hashrate: Hashrate) -> HashrateFigures:
-    """Play the three parts, with a change of the hash rate between them."""
+    """Mine the three phases, changing the hash rate between them, and return how the difficulty followed."""
     blocks, interval = hashrate.blocks, hashrate.interval
     half_life_s = hashrate.window * interval
     takes_window = "window" in RETARGET_RULES.named(hashrate.retarget, stage.plugins).parameters
@@ -87,13 +94,13 @@ def play(stage: Stage, hashrate: Hashrate) -> HashrateFigures:
 
 
 def blocks_until_near(headers: Sequence[Header], right: float) -> int:
-    """How many blocks come before the first whose difficulty is near the right one."""
+    """Return the number of headers before the first whose work is within `NEAR` of the ideal work `right`."""
     far = [abs(work_from_bits(header.bits) / right - 1) > NEAR for header in headers]
     return far.index(False) if False in far else len(far)
 
 
 def mean_interval_s(headers: Sequence[Header]) -> float:
-    """The mean interval by the headers' own times."""
+    """Return the mean block interval according to the headers' timestamps."""
     return ratio(headers[-1].time - headers[0].time, len(headers) - 1)
 
 

@@ -1,7 +1,7 @@
-"""Hopping: a large miner mines a chain only while it is cheap, and goes elsewhere when the difficulty has followed.
+"""The `hopping` scenario: a large miner mines a chain only while its difficulty is low, and then leaves.
 
-The steady miners then wait for blocks at a difficulty that was made for more hash rate: so it went with Bitcoin Cash
-before 2018. How much it pays depends on the retarget rule.
+The steady miners are left with a difficulty that was set for a higher hash rate, as on Bitcoin Cash before 2018. The
+hopper's profit depends on the retarget rule.
 """
 
 from __future__ import annotations
@@ -29,14 +29,16 @@ HERE, AWAY = "here", "away"
 
 
 class Hopping(Parameters, frozen=True, kw_only=True):
-    """Steady miners, and one that comes and goes. On its other chain the difficulty is always that of the first block
-    here."""
+    """The parameters of `hopping`.
+
+    The hopper's other chain has a constant difficulty, equal to this chain's at genesis.
+    """
 
     retarget: Retarget = "asert"
     power: Annotated[
-        float, Meta(gt=0, le=100, description="hash rate of the hopping miner beside that of the steady ones")
+        float, Meta(gt=0, le=100, description="hash rate of the hopping miner relative to all steady miners")
     ] = 4.0
-    margin: Annotated[float, Meta(ge=0, lt=1, description="it moves for coins that are cheaper by this share")] = 0.05
+    margin: Annotated[float, Meta(ge=0, lt=1, description="cost advantage at which the miner switches chains")] = 0.05
     blocks: Annotated[int, Meta(ge=10, le=1_000_000, description="blocks until the end")] = 400
     window: Annotated[
         int, Meta(ge=4, le=10_000, description="blocks: half-life of asert, or window of other rules")
@@ -47,9 +49,13 @@ class Hopping(Parameters, frozen=True, kw_only=True):
 
 
 class HoppingFigures(Figures, kw_only=True):
-    """advantage: blocks for each hash of the hopping miner here, beside those of the steady miners; presence: the share
-    of the time that it mined here; hopper_share: its share of the chain's blocks; wait_s: the interval that one block
-    in ten exceeds."""
+    """The metrics of `hopping`.
+
+    advantage: the hopper's blocks per hash on this chain, relative to the steady miners'.
+    presence: the fraction of the time that it mined on this chain.
+    hopper_share: its share of the chain's blocks.
+    wait_s: the 90th percentile of the block interval.
+    """
 
     advantage: float
     presence: float
@@ -58,7 +64,7 @@ class HoppingFigures(Figures, kw_only=True):
 
 
 def play(stage: Stage, hopping: Hopping) -> HoppingFigures:
-    """Mine until the chain is long enough."""
+    """Run steady miners and a chain hopper until the chain is long enough, and return the hopper's advantage."""
     interval = hopping.interval
     takes_window = "window" in RETARGET_RULES.named(hopping.retarget, stage.plugins).parameters
     params = {"window": hopping.window} if takes_window else {}
@@ -89,6 +95,7 @@ def play(stage: Stage, hopping: Hopping) -> HoppingFigures:
     world.hosts[AWAY].stop()
     leave(stage, hopper, steady)
     stage.settle(steady, interval * (1 + hopping.power))
+    # Blocks of the other chain would otherwise count as stale blocks of this one.
     finder = stage.chronicle.finder
     for block_hash in [each for each, name in finder.items() if name == AWAY]:
         del finder[block_hash]
@@ -109,7 +116,7 @@ def play(stage: Stage, hopping: Hopping) -> HoppingFigures:
 
 HOPPING = Scenario(
     "hopping",
-    "a large miner comes while a chain is cheap and leaves it to the others: what that pays",
+    "a large miner mines a chain only while its difficulty is low: how much that pays",
     Hopping,
     play,
     ("advantage", "presence", "wait_s", "hopper_share"),

@@ -18,13 +18,13 @@ from pychain.sim.scenario import Delay, Interval, Rate, Scenario, Where
 from pychain.sim.stage import GENESIS_WORK, Stage, reward_key, spec_of
 
 SEEDS = 4
-"""The first nodes, whose addresses all others know."""
+"""The number of seed nodes, whose addresses all other nodes know."""
 JOINING_S = 60
-"""Nodes find each other in this time, before the first block is mined."""
+"""The time that the nodes get to find peers before mining starts."""
 
 
 class Internet(Conditions, frozen=True, kw_only=True):
-    """Each node dials `outbound` others that it finds by itself, and two more for blocks only."""
+    """The parameters of `internet`. Each node discovers and dials `outbound` peers, and two more for blocks only."""
 
     nodes: Annotated[int, Meta(ge=2, le=100_000, description="nodes")] = 50
     miners: Annotated[int, Meta(ge=1, le=1000, description="nodes that mine, with equal shares")] = 10
@@ -33,21 +33,25 @@ class Internet(Conditions, frozen=True, kw_only=True):
     compact: Annotated[int, Meta(ge=0, le=1, description="1: new blocks are pushed in compact form")] = 1
     interval: Interval = 60.0
     delay: Delay = 100.0
-    """Between hosts that are in no region."""
+    """The delay between hosts if `regions` is "none"."""
     regions: Where = "internet-2019"
     rate: Rate = 0.0
     trickle: Annotated[
-        float, Meta(ge=0, le=1000, description="factor on the delays that hide origins; 10: Bitcoin Core's 2 s and 5 s")
+        float, Meta(ge=0, le=1000, description="factor on transfer announcement delays; 10: Bitcoin Core's 2 s and 5 s")
     ] = 1.0
 
     def __post_init__(self) -> None:
         if self.miners > self.nodes:
-            raise ValueError(f"miners is {self.miners}, but at most nodes, {self.nodes}")
+            raise ValueError(f"miners is {self.miners}, but must be at most nodes, which is {self.nodes}")
 
 
 class InternetFigures(Figures, kw_only=True):
-    """degree: mean connections of a node; most_peers: of the best connected one; confirmed: transfers in the chain;
-    traffic_kb: received by a node from the first block on, in the mean."""
+    """The metrics of `internet`.
+
+    degree, most_peers: the mean and the maximum number of connections of a node.
+    confirmed: the number of transfers in the chain.
+    traffic_kb: the mean data that a node received after mining started.
+    """
 
     degree: float
     most_peers: int
@@ -56,8 +60,10 @@ class InternetFigures(Figures, kw_only=True):
 
 
 def play(stage: Stage, internet: Internet) -> InternetFigures:
-    """Let the nodes meet, mine and pay for the given time, and settle."""
-    spec = replace(spec_of(max(1, round(internet.interval))), dev=False)  # payments are relayed as among strangers
+    """Let the nodes discover each other, mine and pay for the given time, converge, and return the metrics."""
+    spec = replace(
+        spec_of(max(1, round(internet.interval))), dev=False
+    )  # so that transfers are relayed as on a public network
     world = stage.open(spec, internet.delay)
     set_conditions(stage, internet)
     config = NodeConfig(world.rulebook, max_outbound=internet.outbound, trickle=internet.trickle)

@@ -20,7 +20,7 @@ from pychain.sim.stage import GENESIS_WORK, Stage, spec_of
 
 
 class Latency(Conditions, frozen=True, kw_only=True):
-    """Miners that are all connected to each other and have equal shares, unless conditions say otherwise."""
+    """The parameters of `latency`. By default the miners are fully connected and have equal hash rates."""
 
     nodes: Annotated[int, Meta(ge=2, le=100, description="miners")] = 5
     blocks: Blocks = 200
@@ -30,14 +30,17 @@ class Latency(Conditions, frozen=True, kw_only=True):
 
 
 class LatencyFigures(Figures, kw_only=True):
-    """expected_stale_rate: by the formula, for the measured mean delay."""
+    """The metrics of `latency`.
+
+    `expected_stale_rate` is what theory predicts for the measured mean propagation delay.
+    """
 
     spread_ms_mean: float
     expected_stale_rate: float
 
 
 def play(stage: Stage, latency: Latency) -> LatencyFigures:
-    """Mine, settle, count."""
+    """Mine the blocks, converge, and return the measured and the predicted stale rate."""
     stage.open(spec_of(max(1, round(latency.interval))), latency.delay)
     set_conditions(stage, latency)
     miners = stage.miners(links(stage, latency.topology, latency.nodes), GENESIS_WORK / latency.interval)

@@ -13,7 +13,7 @@ from pychain.sim.stage import Stage
 
 
 def play_optimal(stage: Stage, duel: Duel) -> DuelFigures:
-    """Solve, then play."""
+    """Compute the optimal withholding strategy for alpha and gamma, and run it against honest miners."""
     strategy, _ = best_strategy(duel.alpha, duel.gamma)
     return play(stage, duel, strategy)
 

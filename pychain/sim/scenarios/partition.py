@@ -1,4 +1,4 @@
-"""Partition: two parts of a ring mine apart; when they reconnect, the lighter one reorganises."""
+"""Partition: two parts of a ring mine separately, and the lighter part reorganises when they reconnect."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TOGETHER_BLOCKS = 5
 
 
 class Partition(Conditions, frozen=True, kw_only=True):
-    """All miners have the same share, so the larger part usually has more work."""
+    """The parameters of `partition`. By default all miners have the same hash rate, so the larger part usually wins."""
 
     nodes: Annotated[int, Meta(ge=2, le=1000, description="miners in the ring")] = 6
     smaller: Annotated[float, Meta(gt=0, le=0.5, description="share of the nodes in the smaller part")] = 0.34
@@ -30,7 +30,11 @@ class Partition(Conditions, frozen=True, kw_only=True):
 
 
 class PartitionFigures(Figures, kw_only=True):
-    """The blocks that each part mined alone; taken_back: blocks disconnected by each node of the lighter part."""
+    """The metrics of `partition`.
+
+    smaller_blocks, larger_blocks: the blocks that each part added to its chain during the partition.
+    taken_back: the blocks that each node of the lighter part disconnected.
+    """
 
     smaller_blocks: int
     larger_blocks: int
@@ -38,7 +42,7 @@ class PartitionFigures(Figures, kw_only=True):
 
 
 def play(stage: Stage, partition: Partition) -> PartitionFigures:
-    """Mine together, apart, and together again."""
+    """Mine together, then partitioned, then together again, and return the metrics."""
     world = stage.open(spec_of(max(1, round(partition.interval))), partition.delay)
     set_conditions(stage, partition)
     miners = stage.miners(links(stage, "ring", partition.nodes), GENESIS_WORK / partition.interval)
@@ -69,7 +73,7 @@ def play(stage: Stage, partition: Partition) -> PartitionFigures:
 
 
 def heal(stage: Stage, smaller: list[Host], larger: list[Host]) -> None:
-    """Reconnect the parts; then all must be on the heavier part's chain, if one is heavier."""
+    """End the partition and run until all hosts agree. The run fails if they do not choose the chain with more work."""
     ends = [part[0].node.queries.tip for part in (smaller, larger)]
     stage.world.heal()
     if ends[0].work == ends[1].work:

@@ -13,7 +13,7 @@ from pychain.sim.stage import GENESIS_WORK, Stage, spec_of
 
 
 class Race(Conditions, frozen=True, kw_only=True):
-    """As in `pychain devnet`: blocks every few seconds, so forks happen."""
+    """The parameters of `race`. As in `pychain devnet`, blocks come every few seconds, so forks are common."""
 
     nodes: Annotated[int, Meta(ge=1, le=1000, description="miners")] = 6
     blocks: Blocks = 100
@@ -26,7 +26,7 @@ class Race(Conditions, frozen=True, kw_only=True):
 
 
 def play(stage: Stage, race: Race) -> Figures:
-    """Mine, pay, settle."""
+    """Mine the blocks while submitting payments, converge, and return the metrics."""
     stage.open(spec_of(max(1, round(race.interval)), race.retarget, fork_choice=race.fork_choice), race.delay)
     set_conditions(stage, race)
     miners = stage.miners(links(stage, race.topology, race.nodes), GENESIS_WORK / race.interval)

@@ -14,27 +14,34 @@ from pychain.sim.stage import Stage
 
 
 def expected_revenue(alpha: float, gamma: float) -> float:
-    """Equation 8 of the paper."""
+    """Return a selfish miner's theoretical share of the chain's blocks (Eyal and Sirer, equation 8).
+
+    alpha: its share of the hash rate.
+    gamma: the share of the honest hash rate that mines on its branch in a tie.
+    """
     above = alpha * (1 - alpha) ** 2 * (4 * alpha + gamma * (1 - 2 * alpha)) - alpha**3
     return above / (1 - alpha * (1 + (2 - alpha) * alpha))
 
 
 def play_selfish(stage: Stage, duel: Duel) -> DuelFigures:
-    """Play the strategy of the paper."""
+    """Run Eyal and Sirer's selfish-mining strategy against honest miners."""
     return play(stage, duel, selfish)
 
 
 def with_gamma(grid: Grid) -> Grid:
-    """Version 0.1 had `nodes` honest miners, and `near` of them saw the attacker's block first, unless their own made
-    the tie: a share gamma."""
+    """Translate the parameters `near` and `nodes` of version 0.1 into `gamma`.
+
+    In that version, `near` of the `nodes` honest miners saw the attacker's block first, except for the miner whose own
+    block made the tie.
+    """
     if "gamma" in grid or not grid.keys() & {"near", "nodes"}:
         return grid
     try:
         miners = [(int(near), int(nodes)) for near in grid.get("near", [0]) for nodes in grid.get("nodes", [2])]
     except ValueError:
-        raise ConfigError("scenario 'selfish': near and nodes are whole numbers") from None
+        raise ConfigError("scenario 'selfish': near and nodes must be whole numbers") from None
     if not all(0 <= near <= nodes and nodes for near, nodes in miners):
-        raise ConfigError("scenario 'selfish': near is at most nodes")
+        raise ConfigError("scenario 'selfish': near must be at most nodes")
     gammas = [near * (nodes - 1) / nodes**2 for near, nodes in miners]
     return {name: values for name, values in grid.items() if name not in ("near", "nodes")} | {"gamma": gammas}
 

@@ -1,4 +1,4 @@
-"""Stubborn: a miner that withholds its blocks and neither takes a sure win nor gives up, compared with theory.
+"""Stubborn: a miner that withholds its blocks and takes more risks than a selfish miner, compared with theory.
 
 Nayak, Kumar, Miller and Shi, "Stubborn Mining: Generalizing Selfish Mining and Combining with an Eclipse Attack"
 (EuroS&P 2016).
@@ -18,17 +18,17 @@ from pychain.sim.stage import Stage
 
 
 class Stubborn(Duel, frozen=True, kw_only=True):
-    """The three ways to be stubborn. Without any, it is selfish mining."""
+    """The parameters of `stubborn`. With `lead`, `equal_fork` and `trail` all 0, the strategy is selfish mining."""
 
     lead: Annotated[
-        int, Meta(ge=0, le=1, description="1: show only as much as the others have, even if all would win")
+        int, Meta(ge=0, le=1, description="1: only match the public branch when it could be overridden")
     ] = 1
     equal_fork: Annotated[int, Meta(ge=0, le=1, description="1: withhold a block that breaks a tie")] = 1
-    trail: Annotated[int, Meta(ge=0, le=10, description="blocks behind up to which it does not give up")] = 0
+    trail: Annotated[int, Meta(ge=0, le=10, description="blocks that it may fall behind without giving up")] = 0
 
 
 def play_stubborn(stage: Stage, given: Stubborn) -> DuelFigures:
-    """Play the strategy that the parameters describe."""
+    """Run the stubborn-mining strategy that the parameters describe against honest miners."""
     return play(stage, given, stubborn(bool(given.lead), bool(given.equal_fork), given.trail))
 
 

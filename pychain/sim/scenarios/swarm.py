@@ -1,8 +1,8 @@
-"""Swarm: a whole configuration drawn from the seed; a calm phase, faults and forged blocks, and the way back to rest.
+"""The `swarm` scenario: a randomised test whose whole configuration is drawn from the seed.
 
-While it is calm, blocks and transfers must spread in time. While there are faults, no node may accept anything invalid
-or lose anything durable. Once the faults have ended, all nodes must reach the best chain of their rules, and every
-payment that a node has accepted must be mined or have a true reason why it is not.
+It has three phases. Without faults, blocks and transfers must propagate in time. During faults and forged blocks, no
+node may accept anything invalid or lose committed data. After the faults, all nodes must reach the best chain of their
+rules, and every accepted payment must be mined or dropped for a true reason.
 """
 
 from __future__ import annotations
@@ -28,25 +28,30 @@ from pychain.sim.swarm.plan import Plan, parse_genes, plan_of
 CALM_BLOCKS = 12
 REST_S = 600
 PATIENCE = 10
-"""Difficulty may have risen that much by forged times."""
+"""Blocks may take this many times longer than planned, because forged timestamps can raise the difficulty."""
 RECOVERY_S = 60
 """Peers recover the transfers that they have missed within this time."""
 IDLE_BLOCKS = 3
-"""Blocks after that time in which a waiting payment has to be mined."""
+"""The number of blocks after `RECOVERY_S` within which a waiting payment must be mined."""
 MIN_STEP_S = 10
-"""Least time between two of the last blocks."""
+"""The minimum time between two of the final blocks."""
 
 
 class Swarm(Parameters, frozen=True, kw_only=True):
-    """All else follows from the seed."""
+    """The parameters of `swarm`. Everything else is drawn from the seed."""
 
     genes: Annotated[str, Meta(description="parts of the configuration from other seeds, as faults:17/rules:4")] = ""
 
 
 class SwarmFigures(Figures, kw_only=True):
-    """nodes; faults: how many came; forged: blocks and transfers that were made to test the rules; rules: how many
-    different answers they got; accepted: payments that nodes accepted from their users; dropped: those of them that
-    were dropped, each for a true reason."""
+    """The metrics of `swarm`.
+
+    faults: the number of injected faults.
+    forged: the number of forged blocks and transfers that nodes answered.
+    rules: the number of different answer codes among them.
+    accepted: the number of payments that nodes accepted from their users.
+    dropped: how many of those were dropped.
+    """
 
     nodes: int
     faults: int
@@ -57,7 +62,7 @@ class SwarmFigures(Figures, kw_only=True):
 
 
 def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
-    """Calm, faults, rest."""
+    """Draw a configuration from the seed, run it without faults, with faults and through recovery, and check it."""
     plan = plan_of(stage.seed, parse_genes(swarm.genes), len(FAULTS))
     layout = Layout(stage, plan)
     world, payments = stage.world, stage.inspector.payments
@@ -105,7 +110,7 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
 
 
 def mine_what_waits(stage: Stage, hosts: list[Host], miner: Host, step_s: int) -> None:
-    """One miner finds blocks until no accepted payment waits any more, or until that has stopped making progress."""
+    """Mine blocks one by one until no accepted payment is waiting. Reports the waiting ones if progress stops."""
     world, payments = stage.world, stage.inspector.payments
     patience = IDLE_BLOCKS + -(-RECOVERY_S // step_s)
     miner.set_hash_rate(0)
@@ -124,7 +129,7 @@ def mine_what_waits(stage: Stage, hosts: list[Host], miner: Host, step_s: int) -
 
 
 def rest(stage: Stage, hosts: list[Host]) -> None:
-    """Nothing happens for a while: nobody's memory grows."""
+    """Leave the network idle for a while, and check that no node's memory grows."""
     stage.world.run_for(REST_S / 4)
     stage.inspector.memory.rest(hosts)
     stage.world.run_for(REST_S)
@@ -134,7 +139,7 @@ def rest(stage: Stage, hosts: list[Host]) -> None:
 def trouble(
     stage: Stage, plan: Plan, hosts: list[Host], forger: Forger, payers: Payers, faults: Faults, coverage: Coverage
 ) -> None:
-    """The rounds of faults, with forged blocks, payments and reorganisations among them."""
+    """Run the fault phase: rounds of faults, forged blocks, payment episodes and reorganisations."""
     random, episodes, depths = stage.random, plan.payers.episodes, plan.payers.reorganisations
     rounds = max(plan.rounds, plan.forged, len(episodes) + len(depths), 1)
     flood_round = random.below(rounds) if plan.payers.flood else None
@@ -162,7 +167,7 @@ def trouble(
 
 
 def flood(stage: Stage, plan: Plan, hosts: list[Host], payers: Payers) -> None:
-    """Thousands of payments arrive at one node, while another one may be paused."""
+    """Submit thousands of payments to one node, and pause another node meanwhile if the plan specifies it."""
     source = payers.flood(plan.payers.flood, has_memos=plan.payers.overflows)
     others = [host for host in hosts if host is not source]
     if plan.payers.pause_s:

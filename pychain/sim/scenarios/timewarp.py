@@ -1,6 +1,6 @@
-"""Timewarp: a miner lies about its blocks' times, and the difficulty falls without end; or a rule prevents it.
+"""The `timewarp` scenario measures how far false timestamps can lower the difficulty under a retarget rule.
 
-The attack on Bitcoin's retarget is described in BIP 54, which also has the rules against it.
+BIP 54 describes the attack on Bitcoin's rule, and the rules that prevent it.
 """
 
 from __future__ import annotations
@@ -20,13 +20,16 @@ from pychain.sim.scenarios.attack import ATTACKER, leave
 from pychain.sim.stage import GENESIS_WORK, PATIENCE, Stage, reward_key, spec_of
 
 FUTURE_SPACINGS = 12
-"""Blocks may be this far ahead of a node's clock: two hours on Bitcoin."""
+"""A timestamp may be this many block intervals ahead of a node's clock. On Bitcoin that is two hours."""
 GRACE = 1
-"""BIP 54 allows 12 spacings beside a window of 2,016; windows are short here."""
+"""The grace period of BIP 54 in block intervals.
+
+The BIP allows 12 for a window of 2,016, but windows are short here.
+"""
 
 
 class Timewarp(Parameters, frozen=True, kw_only=True):
-    """An attacker, and honest miners with the rest of the hash rate."""
+    """The parameters of `timewarp`: one attacker, and honest miners with the rest of the hash rate."""
 
     retarget: Retarget = "bitcoin"
     alpha: Annotated[float, Meta(gt=0, lt=1, description="the attacker's share of the hash rate")] = 0.6
@@ -38,8 +41,12 @@ class Timewarp(Parameters, frozen=True, kw_only=True):
 
 
 class TimewarpFigures(Figures, kw_only=True):
-    """difficulty: at the end, beside the one at the start; fall: the factor by which the last retarget lowered it;
-    attacker_share: the attacker's share of the chain's blocks."""
+    """The metrics of `timewarp`.
+
+    difficulty: the final difficulty, relative to the initial one.
+    fall: the factor by which the last retarget lowered it.
+    attacker_share: the attacker's share of the chain's blocks.
+    """
 
     difficulty: float
     fall: float
@@ -47,7 +54,7 @@ class TimewarpFigures(Figures, kw_only=True):
 
 
 def play(stage: Stage, timewarp: Timewarp) -> TimewarpFigures:
-    """Mine some windows, and compare the first block's difficulty with the last one's."""
+    """Run the time-warp attack for some retarget windows, and return how the difficulty changed."""
     known = RETARGET_RULES.named(timewarp.retarget, stage.plugins).parameters
     params = {name: value for name, value in (("window", timewarp.window), ("grace", GRACE)) if name in known}
     interval = timewarp.interval

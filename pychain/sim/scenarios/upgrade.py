@@ -1,4 +1,4 @@
-"""Upgrade: the rules change at a height, and only some of the miners have followed by then."""
+"""The `upgrade` scenario: a hard fork activates at a height, and only some miners have upgraded by then."""
 
 from __future__ import annotations
 
@@ -21,16 +21,19 @@ from pychain.sim.scenario import Blocks, Delay, Interval, Rate, Scenario
 from pychain.sim.stage import GENESIS_WORK, Stage, reward_key, spec_of
 
 PATIENCE = 20
-"""Times the expected time that a part of the miners may take for its blocks."""
+"""A group of miners may take this many times the expected time for its blocks."""
 
 
 class UpgradeParameters(Conditions, frozen=True, kw_only=True):
-    """All miners have the same share. What changes is the block size: it could be any rule."""
+    """The parameters of `upgrade`.
+
+    All miners have the same hash rate, and the hard fork doubles the block size limit.
+    """
 
     nodes: Annotated[int, Meta(ge=2, le=100, description="miners, each connected with all others")] = 10
-    followed: Annotated[float, Meta(gt=0, le=1, description="share of the miners with the new rules in time")] = 0.4
-    late: Annotated[float, Meta(ge=0, le=1, description="share that follows later; the others never do")] = 0.3
-    after: Annotated[int, Meta(ge=1, le=10_000, description="blocks of the old branch until those follow")] = 6
+    followed: Annotated[float, Meta(gt=0, le=1, description="share of the miners that upgrade in time")] = 0.4
+    late: Annotated[float, Meta(ge=0, le=1, description="share that upgrades late; the others never do")] = 0.3
+    after: Annotated[int, Meta(ge=1, le=10_000, description="old-rule blocks until the late miners upgrade")] = 6
     height: Annotated[int, Meta(ge=2, le=10_000, description="the first block under the new rules")] = 6
     blocks: Blocks = 12
     interval: Interval = 10.0
@@ -39,8 +42,12 @@ class UpgradeParameters(Conditions, frozen=True, kw_only=True):
 
 
 class UpgradeFigures(Figures, kw_only=True):
-    """old_blocks: of the old branch from that height on. lost: those of them that late followers found. undone: times
-    that a node with the new rules went to the old branch."""
+    """The metrics of `upgrade`.
+
+    old_blocks: the blocks of the old-rule branch from the activation height on.
+    lost: how many of them were mined by hosts that upgraded late.
+    undone: how often a node with the new rules switched to the old-rule branch.
+    """
 
     old_blocks: int
     lost: int
@@ -48,7 +55,7 @@ class UpgradeFigures(Figures, kw_only=True):
 
 
 def play(stage: Stage, upgrade: UpgradeParameters) -> UpgradeFigures:
-    """Mine up to the height together, and then on two branches, until late followers come back."""
+    """Mine up to the activation height, then on two branches, then upgrade the late miners and converge."""
     spec = spec_of(max(1, round(upgrade.interval)))
     old_rules = Rulebook(spec, stage.plugins)
     new = Upgrade(upgrade.height, max_block_bytes=2 * spec.max_block_bytes)
@@ -98,11 +105,12 @@ def play(stage: Stage, upgrade: UpgradeParameters) -> UpgradeFigures:
 
 
 def _has(hosts: Sequence[Host], height: int) -> bool:
+    """Return True if all hosts have reached a height."""
     return min([host.node.queries.tip.height for host in hosts]) >= height
 
 
 def _follow(stage: Stage, host: Host) -> None:
-    """An operator gives a node the new chain spec, and starts it again."""
+    """Stop a node, switch it to the world's consensus rules, and start it again."""
     host.stop()
     stage.until(lambda: not host.is_running, 60)
     host.go_by(stage.world.rulebook)
@@ -111,7 +119,7 @@ def _follow(stage: Stage, host: Host) -> None:
 
 UPGRADE = Scenario(
     "upgrade",
-    "the rules change at a height, and a part of the miners follows late or never",
+    "a hard fork activates, and some miners upgrade late or never",
     UpgradeParameters,
     play,
     ("old_blocks", "lost", "undone"),

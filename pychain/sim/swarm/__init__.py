@@ -1,6 +1,8 @@
-"""The swarm: configurations drawn from seeds, with faults and hostile peers, to find what checkers can find.
+"""Swarm testing: random configurations with faults and hostile peers, run under all checkers by the scenario `swarm`.
 
-`plan` draws a configuration, `faults` and `hostile` act in it, `payers` make payments, `forge` makes blocks
-that test the rules, `past` makes a long chain to start from, `coverage` notes what a run came to, and `guide` chooses
-the next one by it. The scenario `swarm` runs one.
+- `plan` draws a configuration, and `layout` builds its hosts.
+- `past` creates a long chain to start from.
+- `faults`, `hostile` and `payers` inject faults, invalid data and payments.
+- `forge` builds blocks that test the consensus rules.
+- `coverage` records which states a run reached, and `guide` uses that to choose the next configuration.
 """

@@ -1,4 +1,4 @@
-"""The coverage of a run: the states that its nodes were in, and the rule codes that they named."""
+"""The coverage of a run: the states that its nodes reached, and the rejection codes that they gave."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ class Coverage:
         self.features: dict[str, None] = {}
 
     def found(self, host: Host, block: Block) -> None:
-        """Blocks are seen by what nodes make of them."""
+        """Do nothing, because blocks are covered through the events that they cause."""
 
     def published(self, host: Host, event: Event) -> None:
-        """Codes, reasons, and the depth of reorganisations to a power of two."""
+        """Record rejection codes, drop and disconnect reasons, and the bit length of reorganisation depths."""
         if isinstance(event, NewTip) and event.disconnected:
             self.note("reorganisation", str(len(event.disconnected).bit_length()))
         elif isinstance(event, BlockRefused):
@@ -31,11 +31,11 @@ class Coverage:
             self.note("parted", code, text.partition(":")[0])
 
     def note(self, *words: str) -> None:
-        """Add a feature."""
+        """Record the feature that consists of these words."""
         self.features[" ".join(words)] = None
 
     def look(self, hosts: Iterable[Host], fault: str) -> None:
-        """Note the states of nodes as a fault comes upon them."""
+        """Record the sync, mempool and branch state of each node at the moment of a fault."""
         for host in hosts:
             if not host.is_running or host.is_paused:
                 self.note("down at", fault)

@@ -1,4 +1,4 @@
-"""The faults that the swarm brings upon a running network, and their end."""
+"""The faults that the swarm injects into a running network."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pychain.sim.world import World
 
 
 class Faults:
-    """Brings one fault after the other upon some hosts, with the weights of a plan."""
+    """Injects random faults into hosts, with the weights of a plan. Each fault method gets a randomly chosen host."""
 
     def __init__(self, world: World, hosts: Sequence[Host], random: Random, weights: Sequence[int]) -> None:
         self._world = world
@@ -20,10 +20,10 @@ class Faults:
         self._random = random
         self._lots = [name for name, weight in zip(FAULTS, weights, strict=True) for _ in range(weight)]
         self.happened: dict[str, int] = {}
-        """How often each fault came."""
+        """The number of times that each fault was injected."""
 
     def next(self) -> str:
-        """Bring the next fault, or end one; returns its name."""
+        """Inject one random fault, or undo one, and return its name. Returns "rest" if all weights are 0."""
         if not self._lots:
             return "rest"
         name = self._lots[self._random.below(len(self._lots))]
@@ -32,7 +32,7 @@ class Faults:
         return name
 
     def end(self) -> None:
-        """All hosts run again on disks and links without faults."""
+        """Undo all link and disk faults, and resume or restart every host."""
         self._world.network.forget_links()
         self._world.heal()
         for host in self._hosts:
@@ -44,6 +44,7 @@ class Faults:
     # --- the faults
 
     def cut(self, host: Host) -> None:
+        """Partition the hosts into two random groups."""
         order = self._random.shuffled(self._hosts)
         border = 1 + self._random.below(len(order) - 1) if len(order) > 1 else 1
         self._world.cut(order[:border], order[border:])
@@ -52,11 +53,13 @@ class Faults:
         self._world.heal()
 
     def crash(self, host: Host) -> None:
+        """Crash a running host and restart it immediately."""
         if host.is_running:
             host.crash()
             host.start()
 
     def leave(self, host: Host) -> None:
+        """Crash a running host and leave it down, or restart a host that is down."""
         if host.is_running:
             host.crash()
         else:
@@ -64,6 +67,7 @@ class Faults:
             host.start()
 
     def tear(self, host: Host) -> None:
+        """Crash and restart a host, tearing the commit that is in progress."""
         host.disk.tear_next_crash()
         self.crash(host)
 
@@ -75,12 +79,14 @@ class Faults:
         host.disk.fill()
 
     def pause(self, host: Host) -> None:
+        """Pause a host, or resume it if it is paused."""
         if host.is_paused:
             host.resume()
         else:
             host.pause()
 
     def lag(self, host: Host) -> None:
+        """Make the link from a host to a random host slow, narrow and possibly lossy."""
         other = self._hosts[self._random.below(len(self._hosts))]
         link = self._world.network.link
         slow = replace(link, latency_ns=10 * link.latency_ns, loss=0.05 * self._random.below(3), bytes_per_s=50_000)

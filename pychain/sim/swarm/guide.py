@@ -1,7 +1,7 @@
-"""The guide of a long hunt: it prefers configurations that are like those that came to something new.
+"""Chooses the configurations of a long swarm campaign, by coverage-guided fuzzing as in AFL.
 
-Coverage-guided fuzzing as in AFL, with whole configurations in place of bytes: a run that shows a new feature joins the
-corpus. Half of the runs have fresh seeds; the others have a plan of the corpus with one or two of its genes exchanged.
+A configuration that reaches a new feature joins the corpus. Half of the runs use a fresh seed. The others mutate a
+configuration of the corpus by replacing one or two of its genes.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ MAX_SEED = 2**31
 
 
 class Configuration(Struct, frozen=True):
-    """A seed, and the genes that come from others: the parameters of a run."""
+    """The input of one swarm run: a seed, and the genes that are taken from other seeds."""
 
     seed: int
     genes: str = ""
 
 
 class Guide:
-    """Says which configuration to run next."""
+    """Chooses which configuration to run next, based on the coverage of earlier runs."""
 
     def __init__(self, seed: int) -> None:
         self._random = Random(seed ^ 0x7377_6172_6D)
         self._corpus: list[tuple[Configuration, int]] = []
-        """Configurations that came to something new, and how many features were new."""
+        """The configurations that reached new features, each with the number of those features."""
         self.seen: dict[str, int] = {}
         """Each feature, and the number of runs that had it."""
 
     def next(self) -> Configuration:
-        """The next configuration."""
+        """Return a fresh random configuration, or a mutation of one in the corpus."""
         fresh = Configuration(self._random.below(MAX_SEED))
         if not self._corpus or self._random.below(2):
             return fresh
@@ -45,7 +45,7 @@ class Guide:
         return Configuration(parent.seed, "/".join([f"{name}:{seed}" for name, seed in sorted(genes.items())]))
 
     def _chosen(self) -> Configuration:
-        """One of the corpus: the later ones and those with more news are likelier."""
+        """Pick a configuration from the corpus, favouring recent ones and those that reached more new features."""
         lots = [min(news, 8) * (1 + place) for place, (_, news) in enumerate(self._corpus)]
         lot = self._random.below(sum(lots))
         for (configuration, _), share in zip(self._corpus, lots, strict=True):
@@ -55,7 +55,7 @@ class Guide:
         raise AssertionError("a lot lies within the sum of all")
 
     def learn(self, configuration: Configuration, features: Iterable[str]) -> int:
-        """Take what a run came to; returns how much of it was new."""
+        """Record the features of a run, add it to the corpus if any is new, and return the number of new ones."""
         news = 0
         for feature in features:
             news += feature not in self.seen

@@ -25,7 +25,7 @@ LIAR = "liar"
 OLD_SHARE = 0.6
 """The share of the hash rate that stays with the old rules in a hard fork."""
 SMALL_MEMPOOL = MempoolLimits(max_bytes=1_000_000)
-"""The smallest that a daemon allows."""
+"""The smallest mempool that a daemon allows."""
 NEAR_BLOCKS = 100
 """An upgrade that is further ahead is not reached in a run."""
 FORK_PATIENCE = 1_000
@@ -76,6 +76,7 @@ class Layout:
             stage.inspector.chains.starts_on(host, stage.inspector.chains.heaviest)
 
     def _add(self, name: str, connect: Sequence[str], rulebook: Rulebook, hash_rate: float = 0) -> Host:
+        """Add a host with the plan's settings for encryption, discovery and the mempool."""
         plan, world = self._plan, self._stage.world
         config = NodeConfig(rulebook, mine_interval_s=0 if hash_rate else None)
         if plan.is_encrypted:
@@ -95,7 +96,7 @@ class Layout:
     def end_fork(self) -> list[Host]:
         """Let a new node with the current rules join both sides of the fork, and then stop the old nodes.
 
-        If the plan says so, they are restarted with the current rules. Returns all nodes that have the
+        If `fork.follows` is set, they are restarted with the current rules. Returns all nodes that have the
         current rules.
         """
         stage, fork = self._stage, self._plan.fork

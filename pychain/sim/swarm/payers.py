@@ -22,7 +22,7 @@ ALLOCATION = 10**12
 FUNDING = 10**9
 """What a rich account pays to a new one."""
 QUEUE = 64
-"""The transfers of one account that a node accepts at a time."""
+"""The maximum number of pending transfers that a node accepts from one account."""
 CALL_NS = 100_000
 """Time between an answer and the next call, as in a batch of JSON-RPC calls."""
 RETRY_NS = NS
@@ -31,16 +31,17 @@ SHOP = dev_key(0).public_key
 
 
 def account_key(name: str, index: int) -> PrivateKey:
+    """Return the deterministic key of a test account."""
     return PrivateKey(sha256(f"swarm/{name}/{index}".encode()).digest())
 
 
 def rich_keys(count: int) -> list[PrivateKey]:
-    """The keys of the accounts that genesis funds for the payers."""
+    """Return the keys of the accounts that genesis funds for the payers."""
     return [account_key("rich", index) for index in range(count)]
 
 
 class Wallet:
-    """Makes payments through one node, one after the other. It waits while the node is down or refuses a payment."""
+    """Submits a sequence of payments through one node. It retries while the node is down or refuses a payment."""
 
     def __init__(self, payers: Payers, host: Host, orders: Iterator[tuple[PrivateKey, Payment]]) -> None:
         self.then: Callable[[Transfer], None] = lambda transfer: None
@@ -50,15 +51,20 @@ class Wallet:
         self._orders = orders
         self._order = next(orders, None)
         self._asked_life_ns: int | None = None
-        """When the node that owes an answer had started. A node that has crashed since will never answer."""
+        """The start time of the node that owes an answer, or None.
+
+        A node that has restarted since will never answer.
+        """
         payers.world.heap.after(0, self._poll)
 
     def _poll(self) -> None:
+        """Try the current payment every `RETRY_NS` until all payments are made."""
         if self._order is not None and not self._payers.is_over:
             self._pay()
             self._payers.world.heap.after(RETRY_NS, self._poll)
 
     def _pay(self) -> None:
+        """Sign and submit the current payment, if the node is up, no answer is outstanding, and there are funds."""
         host = self._host
         if self._order is None or not host.is_running or host.is_paused or self._asked_life_ns == host.started_ns:
             return
@@ -69,21 +75,22 @@ class Wallet:
             self._payers.checker.submit(host, transfer.raw, partial(self._answered, transfer))
 
     def _answered(self, transfer: Transfer, is_accepted: bool) -> None:
+        """Handle the node's answer, and go on to the next payment if this one was accepted."""
         self._asked_life_ns = None
         if is_accepted:
             self._order = None if self._payers.is_over else next(self._orders, None)
-            # A node must not be fed while it carries out its effects.
+            # A node must not be fed while it executes its effects.
             self._payers.world.heap.after(0, partial(self.then, transfer))
             self._payers.world.heap.after(CALL_NS, self._pay)
 
 
 class Payers:
-    """Starts episodes of payments. Each episode has accounts of its own."""
+    """Starts episodes of payments, each with its own accounts. `size` is the most payments that an episode may make."""
 
     def __init__(
         self, world: World, checker: PaymentChecker, forger: Forger, random: Random, keys: Sequence[PrivateKey]
     ) -> None:
-        """keys: of the rich accounts, one for each episode and as many as a flood needs."""
+        """keys: the funded accounts, one for each episode and as many as a flood needs."""
         self.world = world
         self.checker = checker
         self.hosts: Sequence[Host] = ()
@@ -91,7 +98,7 @@ class Payers:
         self.crashes = False
         """Whether a node may be crashed right after its answer."""
         self.is_over = False
-        """Set it to end all payments."""
+        """Set this to True to stop all payments."""
         self._forger = forger
         self._random = random
         self._rich = list(keys)
@@ -104,17 +111,20 @@ class Payers:
         return self.hosts[self._random.below(len(self.hosts))]
 
     def _payment(self, recipient: bytes = SHOP, amount: int = 1_000, memo: bytes = b"") -> Payment:
+        """Return a payment with a random fee rate between `FEE_RATE` and twice that."""
         size = Payment(recipient, amount, 0, memo).size
         return Payment(recipient, amount, fee_for(size, FEE_RATE + self._random.below(FEE_RATE)), memo)
 
     def _wallet(self, host: Host, key: PrivateKey, count: int) -> Wallet:
+        """Start a wallet that makes `count` payments from `key` through `host`."""
         return Wallet(self, host, ((key, self._payment()) for _ in range(count)))
 
     def _soon(self, limit_s: int, action: Callable[[], None]) -> None:
-        """Do something at once, or at a random time within the limit."""
+        """Run an action immediately in half of the cases, and otherwise at a random time within `limit_s`."""
         self.world.heap.after(self._random.below(2) * self._random.below(limit_s * NS), action)
 
     def _crash(self, host: Host) -> None:
+        """If crashes are enabled, crash and restart a host, and check that it still accounts for its payments."""
         if self.crashes and host.is_running:
             host.crash()
             host.start()
@@ -123,21 +133,24 @@ class Payers:
     # --- the episodes
 
     def burst(self, size: int) -> None:
-        """One account pays as fast as its node allows. More than `QUEUE` payments take several blocks."""
+        """Pay from one account as fast as its node allows. More than `QUEUE` payments take several blocks."""
         self._wallet(self._any_host(), self._rich.pop(), size)
 
     def crash_after_answer(self, size: int) -> None:
-        """A node crashes as soon as it has accepted a payment, before any peer has it."""
+        """Crash a node right after it has accepted a payment, before any peer has it."""
         host, last = self._any_host(), self._random.below(min(size, 4))
         wallet = self._wallet(host, self._rich.pop(), last + 1)
         wallet.then = lambda transfer: self._crash(host) if transfer.sequence == last else None
 
     def spend_at_once(self, size: int) -> None:
-        """Coins pass through a line of new accounts. Each account spends them as soon as its node has the block."""
+        """Pass coins through a chain of new accounts, each of which spends them as soon as they are confirmed."""
         self._pass_on(self._rich.pop(), 1 + self._random.below(3), size)
 
     def _pass_on(self, source: PrivateKey, hops: int, size: int) -> Wallet:
-        """Returns the wallet of the last account, which makes several payments."""
+        """Move funds from `source` through `hops` new accounts.
+
+        Returns the last one's wallet, which makes several payments.
+        """
         for hop in range(hops):
             self._fresh += 1
             fresh = account_key("fresh", self._fresh)
@@ -146,7 +159,7 @@ class Payers:
         return self._wallet(self._any_host(), source, 1 + self._random.below(min(size, 6)))
 
     def undo_funding(self, size: int) -> None:
-        """A reorganisation takes back the funding of a payment. In half of the cases the new branch spends it twice."""
+        """Reorganise away the funding of a payment. In half of the cases the new branch double-spends that funding."""
         source, conflicts = self._rich.pop(), self._random.below(2)
         wallet = self._pass_on(source, 1 + self._random.below(2), size)
 
@@ -157,7 +170,7 @@ class Payers:
         wallet.then = lambda transfer: self._soon(30, reorganise) if transfer.sequence == 0 else None
 
     def replace(self, size: int) -> None:
-        """A payment is signed a second time, with a higher fee or with the same, for the same node or for another."""
+        """Submit a conflicting version of a payment, with the same or twice the fee, to the same node or another."""
         key, host, count = self._rich.pop(), self._any_host(), 1 + self._random.below(min(size, 6))
         other = self._any_host() if self._random.below(2) else host
 
@@ -171,7 +184,7 @@ class Payers:
         wallet.then = lambda first: self._soon(3, partial(again, first)) if first.sequence == chosen else None
 
     def cancel(self, size: int) -> None:
-        """The operator drops a payment, and in half of the cases the node crashes right after that."""
+        """Drop a payment as the operator would. In half of the cases, crash the node right afterwards."""
         host, crashes = self._any_host(), self._random.below(2)
 
         def drop(transfer: Transfer) -> None:
@@ -183,7 +196,7 @@ class Payers:
         self._wallet(host, self._rich.pop(), 1).then = lambda transfer: self._soon(3, partial(drop, transfer))
 
     def flood(self, accounts: int, has_memos: bool) -> Host:
-        """Many accounts fill their queues at one node, call after call. Returns that node."""
+        """Submit `QUEUE` payments from each of many accounts to one random node, and return that node."""
         keys, host = [self._rich.pop() for _ in range(accounts)], self._any_host()
         memo = bytes(MAX_MEMO_BYTES if has_memos else 0)
         Wallet(self, host, ((key, self._payment(memo=memo)) for key in keys for _ in range(QUEUE)))
@@ -200,4 +213,4 @@ EPISODES: Mapping[str, Callable[[Payers, int], None]] = MappingProxyType(
         "cancel": Payers.cancel,
     }
 )
-"""Each is called with the most payments that it may make."""
+"""Maps the name of each episode to its method, which is called with the most payments that it may make."""

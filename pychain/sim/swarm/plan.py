@@ -1,7 +1,7 @@
-"""The plan of one run of the swarm: a whole configuration that follows from a seed.
+"""The plan of one swarm run: a complete configuration that is derived from a seed.
 
-It has parts, the genes. Each is drawn for itself, so that one can be exchanged for that of another seed while the
-others stay: `faults:17/rules:4` means the faults of seed 17, the rules of seed 4, and all else by the run's own seed.
+A plan consists of parts called genes. Each gene has its own random generator, so it can be replaced without changing
+the others. `faults:17/rules:4` means the faults of seed 17, the rules of seed 4, and the rest from the run's seed.
 """
 
 from __future__ import annotations
@@ -21,16 +21,20 @@ from pychain.sim.swarm.payers import EPISODES, QUEUE
 GENES = ("rules", "links", "mining", "traffic", "faults", "forgeries", "payers", "upgrade", "settings")
 MAX_NODES = 7
 LONG_PAST = 1_002
-"""From this many blocks before an upgrade on, nodes send peers with the old rules away. A node that starts further back
-gets the headers of the old branch first."""
+"""From this many blocks before an upgrade, nodes disconnect peers with the old rules.
+
+A node that starts further back gets the headers of the old branch first.
+"""
 
 
 class Payments(Struct, frozen=True):
-    """The payments of users, besides the steady traffic.
+    """The payments that users make in addition to the steady traffic.
 
-    episodes: names from `payers.EPISODES`, each with its most payments. reorganisations: the depth of each forged one.
-    flood: accounts that fill their queues at once, 0 for none. pause_s: how long another node is paused during the
-    flood. overflows: whether the flood is larger than the mempools.
+    episodes: names from `payers.EPISODES`, each with its maximum number of payments.
+    reorganisations: the depth of each forged reorganisation.
+    flood: the number of accounts that fill their queues at once, or 0 for no flood.
+    pause_s: how long another node is paused during the flood.
+    overflows: whether the flood is larger than the mempools.
     """
 
     episodes: list[tuple[str, int]]
@@ -41,9 +45,10 @@ class Payments(Struct, frozen=True):
 
 
 class HardFork(Struct, frozen=True):
-    """An upgrade, and a miner that has not followed it and has most of the hash rate.
+    """An upgrade, and a miner with most of the hash rate that has not adopted it.
 
-    past: blocks that the nodes have at the start. follows: whether that miner adopts the upgrade in the end.
+    past: the number of blocks that the nodes have at the start.
+    follows: whether that miner adopts the upgrade in the end.
     """
 
     upgrade: Upgrade
@@ -52,13 +57,19 @@ class HardFork(Struct, frozen=True):
 
 
 class Plan(Struct, frozen=True):
-    """One configuration. Times in seconds.
+    """The configuration of one swarm run.
 
-    links: for each node those that it dials. mined: for each node its share of the hash rate, relative to the others.
-    clocks: how far the nodes' clocks are off. payments: seconds between two, 0 for none. faults: the weight of each
-    fault in `faults.FAULTS`. forged: blocks made to test the rules. has_liar: whether a hostile peer is there. rests:
-    whether the network rests for a while in the end. is_encrypted, discovers: whether nodes use the encrypted channel
-    and find further peers, as daemons do. fork: None where the rules never change.
+    links: for each node, the nodes that it dials.
+    mined: each node's relative hash rate.
+    clocks: each node's clock offset in seconds.
+    payments_s: the seconds between two steady payments, or 0 for none.
+    rounds: the number of faults to inject.
+    faults: the weight of each fault in `faults.FAULTS`.
+    forged: the number of rounds with forged blocks.
+    has_liar: whether there is a hostile peer.
+    rests: whether the run ends with an idle period.
+    fork: the hard fork, or None if the rules never change.
+    is_encrypted, discovers: whether nodes encrypt their connections and discover peers, as daemons do.
     """
 
     spec: ChainSpec
@@ -80,18 +91,21 @@ class Plan(Struct, frozen=True):
 
 
 def parse_genes(text: str) -> dict[str, int]:
-    """The exchanged genes in `NAME:SEED/NAME:SEED`. ConfigError if that is not their form."""
+    """Parse `NAME:SEED/NAME:SEED` into the seed of each gene. Raises ConfigError if it is malformed."""
     genes = {}
     for part in filter(None, text.split("/")):
         name, _, seed = part.partition(":")
         if name not in GENES or not seed.isdecimal():
-            raise ConfigError(f"'{part}' is no gene with a seed; genes are {', '.join(GENES)}")
+            raise ConfigError(f"'{part}' is not GENE:SEED; the genes are {', '.join(GENES)}")
         genes[name] = int(seed)
     return genes
 
 
 def plan_of(seed: int, genes: dict[str, int], faults: int) -> Plan:
-    """The plan of a seed; `faults` kinds of faults are known."""
+    """Draw the plan for a seed.
+
+    `genes` overrides the seeds of some parts, and `faults` is the number of fault kinds.
+    """
 
     def stream(gene: str) -> Random:
         digest = sha256(f"swarm/{gene}/{genes.get(gene, seed)}".encode()).digest()
@@ -132,7 +146,7 @@ def plan_of(seed: int, genes: dict[str, int], faults: int) -> Plan:
 
 
 def _payments(random: Random, spec: ChainSpec) -> Payments:
-    """Floods take seconds of CPU time, so they are rare. Small blocks get fewer payments, and no floods."""
+    """Draw the users' payments. Floods are rare because they take seconds of CPU time, and need large blocks."""
     has_room = spec.max_block_bytes >= 1_000_000
     names = list(EPISODES)
     sizes = (3, 20, QUEUE + 6, 150) if has_room else (3, 10, 20, QUEUE + 6)
@@ -145,7 +159,7 @@ def _payments(random: Random, spec: ChainSpec) -> Payments:
 
 
 def _fork(random: Random, spec: ChainSpec) -> HardFork | None:
-    """Half of the runs have an upgrade. Most reach it, a few of them after a long chain."""
+    """Draw a hard fork for half of the runs. Most activate during the run, and a few start from a long chain."""
     kind = random.below(32)
     if kind >= 16:
         return None
@@ -162,7 +176,10 @@ def _fork(random: Random, spec: ChainSpec) -> HardFork | None:
 
 
 def _rules(random: Random) -> tuple[ChainSpec, int]:
-    """A chain spec with short spans, so that a run of some dozen blocks comes to halvings, windows and maturity."""
+    """Draw a chain spec and a block interval.
+
+    Periods are short, so that a few dozen blocks reach halvings and retargets.
+    """
     interval_s = (2, 6, 10, 20, 40)[random.below(5)]
     retarget = ("fixed", "asert", "asert", "bitcoin", "bip54", "lwma")[random.below(6)]
     window = 6 + random.below(8)
@@ -191,7 +208,7 @@ def _rules(random: Random) -> tuple[ChainSpec, int]:
 
 
 def _links(random: Random) -> tuple[list[list[int]], float]:
-    """A connected graph: mostly a tree, in which each link counts, sometimes with more links."""
+    """Draw a connected graph and a link delay in ms. The graph is sparse, so that a single failed link matters."""
     nodes = 2 + random.below(MAX_NODES - 1)
     more = random.below(3)
     links = []

@@ -1,6 +1,6 @@
-"""The choices on a command line: a scenario, values of its parameters, and plug-ins from users' files.
+"""Resolves a scenario, parameter values and plug-ins as they are given on a command line.
 
-Wherever a registered name can be given, `FILE.py:NAME` can be given too; after loading, its own name is used.
+`FILE.py:NAME` is accepted wherever a registered name is. After loading, the plug-in's own name is used.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pychain.system.plugins import is_reference, joined, load_again, load_one, l
 
 
 class Choice(NamedTuple):
-    """`grid`: the values of each parameter that was set."""
+    """A scenario with its plug-ins, and the values (`grid`) of each parameter that was set."""
 
     scenario: Scenario[Any]
     grid: dict[str, list[str]]
@@ -25,12 +25,15 @@ class Choice(NamedTuple):
 
     @property
     def given(self) -> dict[str, str]:
-        """The parameters of a single run: their first values."""
+        """The parameters for a single run, which are the first value of each."""
         return {name: values[0] for name, values in self.grid.items()}
 
 
 def choose(scenario: str, grid: Mapping[str, Sequence[str]], references: Sequence[str]) -> Choice:
-    """The scenario and the parameters, with all plug-ins that they name. ConfigError if one is not found."""
+    """Look up a scenario, and load the plug-ins that it, the parameters or `references` name.
+
+    Raises ConfigError if one is missing.
+    """
     plugins = [*load_plugins(references, *REGISTRIES)]
     name = _name(scenario, SCENARIOS, plugins)
     chosen = SCENARIOS.named(name, plugins)
@@ -45,7 +48,7 @@ def choose(scenario: str, grid: Mapping[str, Sequence[str]], references: Sequenc
 
 
 def _name(word: str, registry: Registry[Any], plugins: list[Plugin]) -> str:
-    """The registered name for a word; if it names something in a file, that is added to the plug-ins."""
+    """Return the registered name for a command-line word. A file reference is loaded and appended to `plugins`."""
     if not is_reference(word):
         return word
     plugin = load_one(word, registry)
@@ -54,7 +57,10 @@ def _name(word: str, registry: Registry[Any], plugins: list[Plugin]) -> str:
 
 
 def recorded(origins: Iterable[Origin], references: Sequence[str]) -> tuple[Plugin, ...]:
-    """The plug-ins of a recorded run: as given now, else from its files. ConfigError if such a file has changed."""
+    """Load the plug-ins of a recorded run, from `references` if given there and otherwise from the recorded files.
+
+    Raises ConfigError if a recorded file is missing or has changed.
+    """
     given = {
         (plugin.origin.kind, plugin.origin.name): plugin
         for plugin in load_plugins(references, *REGISTRIES)

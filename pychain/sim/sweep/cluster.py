@@ -1,8 +1,8 @@
-"""Sweeps on a Dask cluster: the runs go to the workers of a scheduler, with the users' files that they need.
+"""Runs a sweep on a Dask cluster, sending users' plug-in files along with the runs.
 
-All workers must run the same code as this process, or their results would not be comparable; each is asked before the
-first run, and says so again with every run, as workers may join later. A run whose worker dies is done by another.
-If no worker is left and none joins, the sweep fails.
+Results are comparable only if all workers have the same code as this process. That is checked before the first run, and
+again in every run, because workers may join later. If a worker dies, another repeats its run. If no worker is left and
+none joins, the sweep fails.
 """
 
 from __future__ import annotations
@@ -29,22 +29,22 @@ if TYPE_CHECKING:
 CONNECT_S = 10
 """Time for the scheduler to answer, and for a worker to join a cluster that has none."""
 _LOADING = Lock()
-"""A worker may have several threads, but a user's file is executed once."""
+"""Ensures that a user's file is executed once, even on a worker with several threads."""
 LOOK_S = 1.0
 """A worker checks this often whether its run is still wanted, and a sweep whether the cluster still has workers."""
 _POLL_S = 0.02
 
 
 class OtherCodeError(PychainError):
-    """A worker runs another program than the one that sent it a run."""
+    """A worker has different pychain code than the process that sent it a run."""
 
 
 class _UnwantedError(BaseException):
-    """Nobody waits for this run any more. Not an Exception: a run reports those as its failures."""
+    """The run was cancelled. This is not an Exception, because `play` would report that as a failure of the run."""
 
 
 def check_scheduler(scheduler: str) -> None:
-    """UsageError if this is no address of a scheduler, or Dask is not installed."""
+    """Raise ConfigError if `scheduler` is not a valid scheduler address, or if Dask is not installed."""
     if re.fullmatch(r"(tcp|tls)://[^/\s]+:\d+", scheduler) is None:
         raise ConfigError(f"--scheduler needs tcp://HOST:PORT, not '{scheduler}'")
     try:
@@ -54,11 +54,13 @@ def check_scheduler(scheduler: str) -> None:
 
 
 def run_on_cluster(scheduler: str, cells: Sequence[Cell], done: Callable[[Report], None]) -> list[Outcome]:
-    """Do all runs on the workers of a scheduler; the outcomes are in the order of the cells. `done` is called with each
-    report, as it comes."""
+    """Run all cells on a Dask cluster, and return their outcomes in the order of the cells.
+
+    `done` is called with each report as it arrives. Raises RunFailedError if the cluster is unreachable or unusable.
+    """
     from distributed import Client
 
-    logging.disable()  # Dask logs what it also raises, and that is told in one line
+    logging.disable()  # Dask logs what it also raises, and the exception is reported in one line
     try:
         with Client(scheduler, timeout=CONNECT_S, set_as_default=False) as client:
             _check_workers(client, scheduler)
@@ -70,6 +72,7 @@ def run_on_cluster(scheduler: str, cells: Sequence[Cell], done: Callable[[Report
 
 
 def _run_all(client: Client, cells: Sequence[Cell], done: Callable[[Report], None]) -> list[Outcome]:
+    """Submit all cells and collect their outcomes in order. Unfinished runs are cancelled on an error."""
     from distributed import as_completed
     from distributed.scheduler import KilledWorker
 
@@ -77,7 +80,7 @@ def _run_all(client: Client, cells: Sequence[Cell], done: Callable[[Report], Non
     futures = client.map(run_there, cells, sources=sources, code=own_code(), pure=False)
     waited = {future.key: (place, future) for place, future in enumerate(futures)}
     results = as_completed(futures, loop=client.loop)
-    del futures  # workers keep results as long as somebody has their futures, and do them again when one dies
+    del futures  # workers keep results while their futures exist, and recompute them if a worker dies
     finished: dict[int, Outcome] = {}
     try:
         while waited:
@@ -120,18 +123,18 @@ def _wait_for_worker(client: Client) -> bool:
 
 
 def _check_workers(client: Client, scheduler: str) -> None:
-    """RunFailedError if there are no workers, or one runs other code."""
+    """Raise RunFailedError if the cluster has no workers, or if a worker has different code than this process."""
     if not _wait_for_worker(client):
         raise RunFailedError(f"the Dask cluster at {scheduler} has no workers")
     mine = own_code()
     for worker, code in sorted(client.run(own_code, on_error="return").items()):
         if code != mine:
-            found = str(code) if isinstance(code, Code) else f"no pychain that knows sweeps ({code})"
+            found = str(code) if isinstance(code, Code) else f"no pychain that supports sweeps ({code})"
             raise RunFailedError(f"worker {worker} has {found}, not {mine}: install the same on all machines")
 
 
 def run_there(cell: Cell, sources: Mapping[str, Source], code: Code) -> Outcome:
-    """On a worker: do one run, and give it up when nobody waits for it any more."""
+    """Run one cell on a Dask worker, and abort if its task is cancelled. Raises OtherCodeError if the code differs."""
     from distributed import get_worker
     from distributed.worker import thread_state
 

@@ -1,4 +1,4 @@
-"""More knowledge from fewer runs: values that are compared seed by seed, and as many seeds as a precision needs."""
+"""Paired comparisons in sweeps (`--against`), and the number of seeds that a target precision needs (`--until`)."""
 
 from __future__ import annotations
 
@@ -11,16 +11,19 @@ from pychain.sim.sweep.choice import Choice, choose
 from pychain.sim.sweep.summary import Sweep
 
 FIRST_SEEDS = 10
-"""Fewer say little of how far figures scatter."""
+"""The number of seeds in the first round. Fewer give a poor estimate of the variance."""
 MAX_GROWTH = 4
-"""The scatter of a few runs is uncertain itself, so a round has at most this many times the runs before it."""
+"""A round multiplies the number of seeds by at most this factor, because the estimated variance is uncertain."""
 RESERVE = 1.1
 
 
 def choose_against(
     scenario: str, grid: dict[str, list[str]], against: str | None, references: Sequence[str]
 ) -> tuple[Choice, str | None]:
-    """The runs to play, and the parameter whose first value the others are compared with."""
+    """Resolve a sweep with `--against KEY=VALUE`. Returns the choice, and the key (None without `against`).
+
+    VALUE becomes the key's first value, which is the baseline. If the key has no other value, its default is added.
+    """
     if against is None:
         return choose(scenario, grid, references), None
     name, equals, value = against.partition("=")
@@ -32,19 +35,22 @@ def choose_against(
         return choice, name
     usual = values(choice.scenario.parameters()).get(name)
     if values(choice.scenario.read(choice.given, choice.plugins)).get(name) == usual:
-        raise ConfigError(f"--against {against} is the usual value: name others with --set {name}=...")
+        raise ConfigError(f"--against {against} is the default value: name others with --set {name}=...")
     return choice._replace(grid={**choice.grid, name: [*choice.grid[name], str(usual)]}), name
 
 
 def widest(result: Sweep, figure: str) -> float:
-    """The largest margin of a figure, or of its differences where rows are compared."""
+    """Return the widest confidence margin of a metric over the rows, or over their differences in a paired comparison.
+
+    Returns infinity if a row has too few runs for a margin.
+    """
     compared = [row for row in result.rows if row.difference]
     measures = [row.narrowest(figure) for row in compared or result.rows]
     return max([inf if measure is None or measure.margin is None else measure.margin for measure in measures])
 
 
 def needed(seeds: int, margin: float, wanted: float) -> int:
-    """How many seeds give this margin, after some gave another."""
+    """Estimate how many seeds reach the margin `wanted`, given that `seeds` seeds gave `margin`."""
     if margin <= wanted:
         return seeds
     return max(seeds + 1, ceil(min(RESERVE * (margin / wanted) ** 2, MAX_GROWTH) * seeds))

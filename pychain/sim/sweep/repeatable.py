@@ -1,4 +1,4 @@
-"""Whether a run with users' code is one run: it is played under several hash seeds, which order sets differently."""
+"""Checks that a run with users' plug-ins is deterministic, by repeating it with different values of PYTHONHASHSEED."""
 
 from __future__ import annotations
 
@@ -15,21 +15,24 @@ from pychain.sim.sweep.sweeps import Cell, play_cell, starting_workers, worker_p
 from pychain.sim.world import World
 
 HASH_SEEDS = ("1", "2", "4")
-"""With two, every other set of two things would have the same order in both."""
+"""Three values, because with two, half of all two-element sets would have the same order in both runs."""
 Event = tuple[int, str, str, str]
 """Virtual time, host, name and contents."""
 
 
 class Traced(NamedTuple):
-    """The marks of a run, and the events in it that were wanted, by number."""
+    """The trace checkpoints of a run, and its requested events by number."""
 
     marks: list[Mark]
     events: dict[int, Event]
 
 
 def check_repeatable(cell: Cell) -> None:
-    """RunFailedError, with the first event that differs, where the order of a set decides what happens."""
-    if not any(origin.attribute for origin in cell.plugins):  # data in files do not run
+    """Run a cell with plug-in code under several hash seeds.
+
+    Raises RunFailedError, naming the first event that differs.
+    """
+    if not any(origin.attribute for origin in cell.plugins):  # data files contain no code
         return
     first, *others = _traced(cell, HASH_SEEDS, range(0))
     for hash_seed, other in zip(HASH_SEEDS[1:], others, strict=True):
@@ -45,7 +48,7 @@ def check_repeatable(cell: Cell) -> None:
 
 
 def _traced(cell: Cell, hash_seeds: Sequence[str], wanted: range) -> list[Traced]:
-    """The run under each hash seed."""
+    """Run a cell once per hash seed, each in a new process, and return the traces with the `wanted` events."""
     with ExitStack() as stack:
         runs = []
         for hash_seed in hash_seeds:
@@ -56,7 +59,7 @@ def _traced(cell: Cell, hash_seeds: Sequence[str], wanted: range) -> list[Traced
 
 
 def trace(cell: Cell, wanted: range) -> Traced:
-    """Play a run in the present process, and keep the wanted events."""
+    """Run a cell in this process, and return its checkpoints and the events whose numbers are in `wanted`."""
     traces: list[Trace] = []
 
     def watch(world: World) -> None:
@@ -69,6 +72,7 @@ def trace(cell: Cell, wanted: range) -> Traced:
 
 
 def _told(event: Event | None) -> str:
+    """Describe a trace event for an error message. None stands for the end of the run."""
     if event is None:
         return "the end"
     now_ns, host, what, _ = event
@@ -77,6 +81,7 @@ def _told(event: Event | None) -> str:
 
 @contextmanager
 def _hash_seed(value: str) -> Iterator[None]:
+    """Set PYTHONHASHSEED for the processes that start inside this context."""
     before = os.environ.get("PYTHONHASHSEED")
     os.environ["PYTHONHASHSEED"] = value
     try:

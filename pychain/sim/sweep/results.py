@@ -19,7 +19,7 @@ class RunFailedError(PychainError):
 
 
 def repeated(report: Report, scenario: Scenario[Any]) -> str:
-    """The command that repeats a run: all parameters that are not at their defaults, and users' files."""
+    """Return the shell command that repeats a run, with its plug-in files and non-default parameters."""
     defaults = values(scenario.parameters())
     changed = [f"{name}={value}" for name, value in report.parameters.items() if value != defaults[name]]
     words = ["pychain", "sim", "run", report.scenario, "--seed", str(report.seed)]
@@ -28,19 +28,22 @@ def repeated(report: Report, scenario: Scenario[Any]) -> str:
 
 
 def as_json(report: Report, scenario: Scenario[Any]) -> dict[str, object]:
-    """The report for programs, with the command that repeats the run."""
+    """Return a report as a dictionary for JSON, with the source digest and the command that repeats the run."""
     return {**asdict(report), "sources": own_code().digest, "command": repeated(report, scenario)}
 
 
 def number(value: Value) -> str:
-    """A formatted figure: integers as they are, others to four digits."""
+    """Format a value for a table: strings and whole numbers in full, and other numbers to about four digits."""
     if isinstance(value, float) and not value.is_integer():
         return f"{value:,.1f}" if abs(value) >= 1000 else f"{value:.4g}"
     return value if isinstance(value, str) else f"{value:,.0f}"
 
 
 def assignments(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, str]:
-    """Parameters from `key=value` words and from shorthand options. ConfigError for other words."""
+    """Merge `KEY=VALUE` settings and shorthand options into one dictionary.
+
+    Raises ConfigError for a malformed setting.
+    """
     given = {name: str(value) for name, value in shorthands.items() if value is not None}
     for word in settings:
         name, equals, value = word.partition("=")

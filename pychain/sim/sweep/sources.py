@@ -1,4 +1,4 @@
-"""The program that runs: results name it, and machines that share the runs of a sweep compare it."""
+"""Identifies the running pychain code, for results and for comparing the machines of a cluster."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Code(Struct, frozen=True):
 
 @cache
 def own_code() -> Code:
-    """The code of this process."""
+    """Return the version of this process's pychain, and a digest of its Python source files."""
     folder = Path(pychain.__file__).parent
     digest = hashlib.sha256()
     for path in sorted(folder.rglob("*.py")):

@@ -1,4 +1,4 @@
-"""The summary of a sweep: each figure over the seeds, with a confidence interval of its mean."""
+"""The statistics of a sweep: the mean of each metric over the seeds, with a confidence interval."""
 
 from __future__ import annotations
 
@@ -25,14 +25,19 @@ STUDENT_T = (
 # fmt: on
 """The 97.5th percentiles of Student's distribution for 1 to 30 degrees of freedom."""
 NORMAL_T = 1.960
-"""The same without end; in between, 2.4 / n more is right to three digits."""
+"""The 97.5th percentile of the normal distribution.
+
+Above 30 degrees of freedom, adding 2.4 / n is accurate to three digits.
+"""
 MIN_ADJUSTED = 5
-"""A line through fewer runs says nothing of how far they are off."""
+"""The minimum number of runs for a control variate. With fewer, the regression is unreliable."""
 
 
 class Measure(Struct, frozen=True):
-    """One figure over the runs that ended normally. margin: half of the 95 % confidence interval of the mean, None of a
-    single run."""
+    """The statistics of one metric over the runs that were not aborted.
+
+    margin: the half-width of the 95% confidence interval of the mean, or None for a single run.
+    """
 
     mean: float
     margin: float | None
@@ -42,10 +47,12 @@ class Measure(Struct, frozen=True):
 
 
 class Row(Struct, kw_only=True, omit_defaults=True):
-    """All runs with one choice of the swept parameters: how many ran, how many failed, and their figures.
+    """The statistics of all runs with one combination of the swept parameters.
 
-    adjusted: the headline's first figure without the luck of the runs, for scenarios that know it. difference: each
-    figure less that of the runs with the same seed in the row that all are compared with."""
+    figures: the statistics of each metric.
+    adjusted: the first headline metric corrected by the scenario's control variate, if it has one.
+    difference: each metric minus its value in the baseline row's run with the same seed.
+    """
 
     parameters: dict[str, Value]
     runs: int
@@ -55,7 +62,7 @@ class Row(Struct, kw_only=True, omit_defaults=True):
     difference: dict[str, Measure] = {}
 
     def narrowest(self, name: str) -> Measure | None:
-        """The measure of a figure that says most."""
+        """Return the most precise statistic of a metric: its paired difference, else adjusted, else plain."""
         return self.difference.get(name) or self.adjusted.get(name) or self.figures.get(name)
 
 
@@ -76,8 +83,10 @@ class Sweep(Struct, kw_only=True):
 
 
 def summed(choice: Choice, seeds: range, reports: Sequence[Report], against: str | None = None) -> Sweep:
-    """Summarise all reports by the swept parameters. `against`: the parameter whose first value the others are compared
-    with."""
+    """Summarise the reports of a sweep, with one row per combination of parameters.
+
+    against: the parameter whose first value is the baseline of a paired comparison.
+    """
     scenario, grid, plugins = choice
     swept = [name for name, several in grid.items() if len(several) > 1]
     rows = []
@@ -101,19 +110,19 @@ def summed(choice: Choice, seeds: range, reports: Sequence[Report], against: str
 
 
 def groups(runs: Sequence[T], seeds: range) -> Iterator[Sequence[T]]:
-    """The runs of each choice of the swept parameters."""
+    """Split the runs of a sweep into one group per combination of parameters, with one run per seed."""
     for place in range(0, len(runs), len(seeds)):
         yield runs[place : place + len(seeds)]
 
 
 def measure(values: Sequence[float], known_margin: float | None = None) -> Measure:
-    """One figure over several runs."""
+    """Return the statistics of one metric's values. `known_margin` replaces the computed confidence margin."""
     half = margin(values) if known_margin is None else known_margin
     return Measure(statistics.fmean(values), half, statistics.median(values), min(values), max(values))
 
 
 def margin(values: Sequence[float]) -> float | None:
-    """Half of the 95 % confidence interval of the mean, by Student's distribution; None of fewer than two values."""
+    """Return the half-width of the 95% confidence interval of the mean (Student's t), or None for one value."""
     freedom = len(values) - 1
     if freedom < 1:
         return None
@@ -121,11 +130,12 @@ def margin(values: Sequence[float]) -> float | None:
 
 
 def _student(freedom: int) -> float:
+    """Return the 97.5th percentile of Student's t distribution with these degrees of freedom."""
     return STUDENT_T[freedom - 1] if freedom <= len(STUDENT_T) else NORMAL_T + 2.4 / freedom
 
 
 def _adjusted(scenario: Scenario[Any], plugins: Sequence[Plugin], reports: Sequence[Report]) -> dict[str, Measure]:
-    """The headline's first figure without the luck of the runs."""
+    """Return the first headline metric corrected by the scenario's control variate, if that is possible."""
     ended = [asdict(report.figures) for report in reports if report.figures is not None]
     if scenario.luck is None or len(ended) < MIN_ADJUSTED:
         return {}
@@ -135,8 +145,10 @@ def _adjusted(scenario: Scenario[Any], plugins: Sequence[Plugin], reports: Seque
 
 
 def controlled(values: Sequence[float], lucks: Sequence[float], expected: float) -> Measure:
-    """A figure with the luck of each run as a control variate: its value on the line of least squares where luck is as
-    expected."""
+    """Return the statistics of `values` corrected by the control variate `lucks`, whose true mean is `expected`.
+
+    The corrected mean is the value of the least-squares line at `expected`.
+    """
     slope, _ = statistics.linear_regression(lucks, values)
     adjusted = [value - slope * (luck - expected) for value, luck in zip(values, lucks, strict=True)]
     freedom, off = len(values) - 2, (statistics.fmean(lucks) - expected) ** 2 / statistics.pvariance(lucks)
@@ -145,7 +157,7 @@ def controlled(values: Sequence[float], lucks: Sequence[float], expected: float)
 
 
 def _differences(reports: Sequence[Report], references: Sequence[Report]) -> dict[str, Measure]:
-    """Each figure less that of the reference with the same seed."""
+    """Return the statistics of each metric's difference from the reference run with the same seed."""
     pairs = [
         (asdict(one.figures), asdict(other.figures))
         for one, other in zip(reports, references, strict=True)
@@ -155,6 +167,7 @@ def _differences(reports: Sequence[Report], references: Sequence[Report]) -> dic
 
 
 def _measures(reports: Sequence[Report]) -> Iterator[tuple[str, Measure]]:
+    """Yield the name and statistics of each metric, skipping aborted runs."""
     columns: dict[str, list[float]] = {}
     for report in reports:
         if report.figures is not None:

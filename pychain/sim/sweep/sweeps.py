@@ -38,18 +38,18 @@ class Cell(Struct, frozen=True):
     parameters: dict[str, Value]
     plugins: tuple[Origin, ...]
     detailed: bool = False
-    """Whether its series are wanted."""
+    """Whether to record the run's time series."""
 
 
 class Outcome(Struct, frozen=True):
-    """The result of one run. series: if the cell asked for it."""
+    """The result of one run. `series` is None unless the cell is `detailed`."""
 
     report: Report
     series: Series | None = None
 
 
 def seeds_of(text: str) -> range:
-    """`A..B`, both included, or a single seed."""
+    """Parse a single seed or an inclusive range `A..B`. Raises ConfigError if it is malformed, empty or too large."""
     first, dots, last = text.partition("..")
     try:
         seeds = range(int(first), int(last if dots else first) + 1)
@@ -63,12 +63,12 @@ def seeds_of(text: str) -> range:
 
 
 def grid_of(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, list[str]]:
-    """The values of each parameter that was set, separated by commas."""
+    """Parse `KEY=V1,V2,...` settings and shorthand options into the list of values of each parameter."""
     return {name: listed.split(",") for name, listed in assignments(settings, shorthands).items()}
 
 
 def cells_of(choice: Choice, seeds: range, detailed: bool = False) -> list[Cell]:
-    """Every choice of parameters with every seed. UsageError if there are too many."""
+    """Return a cell for each combination of parameter values and each seed. Raises ConfigError above `MAX_RUNS`."""
     scenario, grid, plugins = choice
     count = len(seeds) * math.prod([len(several) for several in grid.values()])
     if count > MAX_RUNS:
@@ -80,8 +80,10 @@ def cells_of(choice: Choice, seeds: range, detailed: bool = False) -> list[Cell]
 
 
 def run_all(cells: Sequence[Cell], jobs: int, done: Callable[[Report], None]) -> list[Outcome]:
-    """Do all runs on the cores of this machine; the outcomes are in the order of the cells. `done` is called with each
-    report, as it comes."""
+    """Run all cells in up to `jobs` local processes, and return their outcomes in the order of the cells.
+
+    `done` is called with each report as it arrives.
+    """
     if jobs == 1 or len(cells) == 1:
         outcomes = []
         for cell in cells:
@@ -100,7 +102,10 @@ def run_all(cells: Sequence[Cell], jobs: int, done: Callable[[Report], None]) ->
 
 @contextmanager
 def worker_pool(count: int) -> Iterator[ProcessPoolExecutor]:
-    """Processes for runs, which end with this one. Submit within `starting_workers`, since that starts them."""
+    """Provide a pool of worker processes that exit with this process. Submit tasks inside `starting_workers`.
+
+    Raises RunFailedError if a worker is killed.
+    """
     with ProcessPoolExecutor(count, get_context("spawn"), _begin_worker) as pool:
         try:
             yield pool
@@ -123,7 +128,10 @@ def starting_workers() -> Iterator[None]:
 def run_cell(
     cell: Cell, sources: Mapping[str, Source] = MappingProxyType({}), progress: Progress = lambda *now: None
 ) -> Outcome:
-    """Do one run in the present process; `sources` has users' files that are on another machine."""
+    """Run one cell in this process, and return its report and, if requested, its time series.
+
+    sources: the contents of users' files that exist only on another machine.
+    """
     recorders: list[SeriesRecorder] = []
 
     def watch(world: World) -> None:
@@ -140,14 +148,14 @@ def play_cell(
     sources: Mapping[str, Source] = MappingProxyType({}),
     progress: Progress = lambda *now: None,
 ) -> Run:
-    """Play the run. Users' files are loaded again, and must be unchanged."""
+    """Load a cell's plug-ins again and run its scenario. Raises ConfigError if a plug-in's file has changed."""
     plugins = [load_again(origin, *REGISTRIES, given=sources.get(origin.file)) for origin in cell.plugins]
     return play(SCENARIOS.named(cell.scenario, plugins), cell.seed, cell.parameters, progress, plugins, watch)
 
 
 @contextmanager
 def _held_interrupts() -> Iterator[None]:
-    """Delay Ctrl-C during this block: workers start in it, and must have run `_begin_worker` first."""
+    """Block SIGINT inside this context, so that new workers cannot be interrupted before `_begin_worker` has run."""
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
         yield
@@ -156,8 +164,7 @@ def _held_interrupts() -> Iterator[None]:
 
 
 def _begin_worker() -> None:
-    """In a worker: ignore Ctrl-C, which all processes of the terminal receive; the main process ends its workers, and
-    they end by themselves if it is killed."""
+    """Make a worker ignore Ctrl-C, which the main process handles, and exit if the main process dies."""
     main_process = parent_process()
     assert main_process is not None
     stop_on_eof(main_process.sentinel)
