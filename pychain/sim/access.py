@@ -38,17 +38,17 @@ class Uplink:
         self._free_ns = 0
         self._ready: dict[SharedStream, None] = {}
         """The connections with data to send, in round-robin order."""
-        self._is_planned = False
+        self._is_scheduled = False
 
     def ready(self, stream: SharedStream) -> None:
         """Add a connection that has data to send to the round-robin queue."""
         self._ready[stream] = None
-        if not self._is_planned:
+        if not self._is_scheduled:
             self._serve()
 
     def _serve(self) -> None:
         """Send pieces while the link is idle, and schedule the next call for when it is idle again."""
-        self._is_planned = False
+        self._is_scheduled = False
         while self._ready and self._free_ns <= self._heap.now_ns:
             stream = next(iter(self._ready))
             del self._ready[stream]
@@ -58,7 +58,7 @@ class Uplink:
                 if stream.depart(self._free_ns):
                     self._ready[stream] = None
         if self._ready:
-            self._is_planned = True
+            self._is_scheduled = True
             self._heap.at(self._free_ns, self._serve)
 
 

@@ -143,7 +143,9 @@ class HostApi:
     def begin(self, method: str, *params: Any, **named: Any) -> Pending[Any]:
         """Start a JSON-RPC call without waiting for it. It is answered while the world runs."""
         body = msgspec.json.encode({"jsonrpc": "2.0", "id": 1, "method": method, "params": named or params})
-        return self._begin(_request("POST", "/rpc", body, {"content-type": "application/json"}), method, _result)
+        return self._begin(
+            _operator_request("POST", "/rpc", body, {"content-type": "application/json"}), method, _rpc_result
+        )
 
     def get(self, path: str) -> JsonReply:
         """GET a REST resource and decode its JSON body. `path` is relative to /api/v1 and may include a query."""
@@ -152,8 +154,8 @@ class HostApi:
 
     def request(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None) -> Reply:
         """Send any HTTP request to the node, run the world until it is answered, and return the response."""
-        request = _request(method, path, body, headers or {})
-        return self._begin(request, f"{method} {path}", lambda response: _reply(request, response)).wait()
+        request = _operator_request(method, path, body, headers or {})
+        return self._begin(request, f"{method} {path}", lambda response: _to_reply(request, response)).wait()
 
     def events(self, *types: str, timeout_s: float = EVENTS_S, last_event_id: str | None = None) -> EventSource:
         """Subscribe to the node's events, and return an iterator that runs the world until the next one.
@@ -166,12 +168,14 @@ class HostApi:
         """
         query = f"?types={','.join(types)}" if types else ""
         headers = {} if last_event_id is None else {"last-event-id": last_event_id}
-        request = _request("GET", f"{ROOT}/events{query}", b"", headers)
-        return EventSource(self, self._serving(request), request, timeout_s)
+        request = _operator_request("GET", f"{ROOT}/events{query}", b"", headers)
+        return EventSource(self, self._server_for(request), request, timeout_s)
 
     def forward(self, request: Request) -> Pending[Response]:
         """Start serving a request that arrived on a real socket. Raises HostDownError if the host is down."""
-        return self._begin(request, b" ".join(_line(request)[:2]).decode("ascii", "replace"), lambda response: response)
+        return self._begin(
+            request, b" ".join(_traced_parts(request)[:2]).decode("ascii", "replace"), lambda response: response
+        )
 
     def stream(self, request: Request) -> tuple[Server, EventStream | Response]:
         """Open an event stream for a request that arrived on a real socket.
@@ -179,28 +183,28 @@ class HostApi:
         Returns the server and the stream, which the caller passes to `Server.connect`, or the server and an error
         response.
         """
-        server = self._serving(request)
+        server = self._server_for(request)
         return server, server.stream(request)
 
     def _begin(self, request: Request, what: str, shape: Callable[[Response], T]) -> Pending[T]:
         """Start serving a request. `shape` converts the response into the result of the returned call."""
-        answer, cancel = self._serving(request).serve(request, shape)
+        answer, cancel = self._server_for(request).serve(request, shape)
         return Pending(self, f"{what} to {self._host.name}", answer, cancel)
 
-    def _serving(self, request: Request) -> Server:
+    def _server_for(self, request: Request) -> Server:
         """Record a request in the trace, and return the server for it, which is created on first use after a start.
 
         Raises HostDownError if the host is down.
         """
         heap = self._world.heap
-        self._world.trace.note(heap.now_ns, self._host.name, "Request", b" ".join(_line(request)))
+        self._world.trace.note(heap.now_ns, self._host.name, "Request", b" ".join(_traced_parts(request)))
         if not self._host.is_running:
             raise HostDownError(f"{self._host.name} is not running")
         if self._server is None:
             self._lives += 1
             entropy = SeededEntropy(self._world.seed, f"{self._host.name}/api/{self._lives}")
             backend = HostBackend(self._host, self._timers, entropy)
-            self._server = Server(backend, _files(), self._host.events_of_life)
+            self._server = Server(backend, _explorer_routes(), self._host.events_of_life)
         return self._server
 
     # --- called by the world
@@ -290,28 +294,28 @@ class EventSource:
 
 
 @cache
-def _files() -> tuple[RouteDef, ...]:
+def _explorer_routes() -> tuple[RouteDef, ...]:
     """Return the routes of the explorer's static files, which are loaded once for all hosts."""
     return tuple(load_files(FILES, files))
 
 
-def _request(method: str, path: str, body: bytes, headers: Mapping[str, str]) -> Request:
+def _operator_request(method: str, path: str, body: bytes, headers: Mapping[str, str]) -> Request:
     """Build an HTTP request that comes from the node's operator."""
     sent = {OPERATOR: __version__.encode()} | {name.lower().encode(): value.encode() for name, value in headers.items()}
     return Request(method.encode(), path.encode(), sent, "", Operator(), body=body)
 
 
-def _line(request: Request) -> tuple[bytes, ...]:
+def _traced_parts(request: Request) -> tuple[bytes, ...]:
     """Return the parts of a request that are recorded in the trace."""
     return request.method, request.target, request.body
 
 
-def _reply(request: Request, response: Response) -> Reply:
+def _to_reply(request: Request, response: Response) -> Reply:
     headers = {name.decode(): value.decode() for name, value in response.headers}
     return Reply(int(response.status), headers, b"" if request.method == b"HEAD" else response.body)
 
 
-def _result(response: Response) -> Any:
+def _rpc_result(response: Response) -> Any:
     """Return the result in a JSON-RPC response. Raises RpcError if it contains an error."""
     answer = msgspec.json.decode(response.body)
     if "error" in answer:

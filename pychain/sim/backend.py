@@ -123,7 +123,7 @@ class HostBackend:
         self._host = host
         self._timers = timers
         self._ended = False
-        self._asked: dict[Future[Answer], None] = {}
+        self._unanswered: dict[Future[Answer], None] = {}
         self._tasks: dict[Task[Any], None] = {}
 
     @property
@@ -133,7 +133,7 @@ class HostBackend:
     def mock_time(self, wall_s: int | None) -> None:
         """Freeze the node's wall clock at a Unix time, or let it run again with None."""
         self._host.mocked_s = wall_s
-        self._look_at_clock()
+        self._notify_clock_change()
 
     @property
     def offset_s(self) -> int:
@@ -142,9 +142,9 @@ class HostBackend:
     def shift_time(self, offset_s: int) -> None:
         """Set the seconds by which the host's wall clock is ahead."""
         self._host.clock_offset_s = offset_s
-        self._look_at_clock()
+        self._notify_clock_change()
 
-    def _look_at_clock(self) -> None:
+    def _notify_clock_change(self) -> None:
         """Feed the node a `Tick`, so that it notices that its wall clock has changed."""
         self._timers.soon(lambda: None if self._ended else self._host.feed(Tick()))
 
@@ -154,13 +154,13 @@ class HostBackend:
         if self._ended:
             answer.fail(NodeEndedError("the node has stopped"))
             return answer
-        self._asked[answer] = None
-        answer.then(lambda: self._asked.pop(answer, None))
+        self._unanswered[answer] = None
+        answer.then(lambda: self._unanswered.pop(answer, None))
         # Deferred, because the caller may be running inside the node's current turn.
-        self._timers.soon(lambda: None if self._ended else self._put(request, answer))
+        self._timers.soon(lambda: None if self._ended else self._send_request(request, answer))
         return answer
 
-    def _put(self, request: Request, answer: Future[Answer]) -> None:
+    def _send_request(self, request: Request, answer: Future[Answer]) -> None:
         self._host.ask(request, answer.resolve)
 
     def body(self, block_hash: bytes) -> Future[bytes | None]:
@@ -212,6 +212,6 @@ class HostBackend:
     def end(self) -> None:
         """Fail all unanswered requests and close the event hub, because the node has stopped."""
         self._ended = True
-        for answer in list(self._asked):
+        for answer in list(self._unanswered):
             answer.fail(NodeEndedError("the node stopped before it answered"))
         self.hub.close()

@@ -31,7 +31,7 @@ KNOWN_TRANSFER_NS = 12_000
 """The time to process a transfer whose signature is cached. A block of 2,000 takes 24 ms, as on a fast core."""
 MISSING_PERCENT = 1
 """The percentage of a block that a node fetches if it lacks any transactions. This is the median that SimBlock uses."""
-MAX_ASKED = 100_000
+MAX_REQUESTED = 100_000
 """The number of block requests to remember. It is more than the largest network makes while a block is new."""
 _KIND = LENGTH_BYTES
 """The offset of the message type in a frame."""
@@ -45,11 +45,11 @@ class Bulk:
         transfers = block_bytes // TRANSFER_BYTES
         self.cost_ns = transfers * KNOWN_TRANSFER_NS
         """The extra CPU time for verifying one block."""
-        self._asked: RollingSet[bytes] = RollingSet(MAX_ASKED)
+        self._requested: RollingSet[bytes] = RollingSet(MAX_REQUESTED)
         """The blocks already requested, each as its hash followed by the requesting host's name."""
         self._salt = seed.to_bytes(8, "big")
         self._bound = int(missing * NS)
-        self._besides: dict[int, int] = {
+        self._padding: dict[int, int] = {
             MessageType.BLOCK: block_bytes,
             MessageType.COMPACT_BLOCK: SHORT_ID_BYTES * transfers,
             MessageType.BLOCK_TXS: block_bytes * MISSING_PERCENT // 100,
@@ -61,16 +61,16 @@ class Bulk:
         while start + _KIND < len(data):
             kinds.append(data[start + _KIND])
             start += LENGTH_BYTES + int.from_bytes(data[start : start + LENGTH_BYTES], "big")
-        besides = sum([self._besides.get(kind, 0) for kind in kinds])
+        padding = sum([self._padding.get(kind, 0) for kind in kinds])
         if kinds == [MessageType.WANT] or (self._bound and kinds == [MessageType.COMPACT_BLOCK]):
             message = decode(data[LENGTH_BYTES:])
             if isinstance(message, CompactBlock) and self._is_missing(message.header, target.name):
                 data = frame(encode(_without_coinbase(message)))
-            elif isinstance(message, Want) and self._is_for_next(message, source):
+            elif isinstance(message, Want) and self._is_first_request_for_next_block(message, source):
                 data = frame(encode(Want(Kind.COMPACT_BLOCK, message.hashes)))
-        return data, besides
+        return data, padding
 
-    def _is_for_next(self, want: Want, host: Host) -> bool:
+    def _is_first_request_for_next_block(self, want: Want, host: Host) -> bool:
         """Return True if `want` is a host's first request for one full block whose parent it has, and remember it.
 
         Always returns False for a participant's host, whose requests are not rewritten.
@@ -79,8 +79,8 @@ class Bulk:
         if entry is None or entry.parent is None or not entry.parent.has_body or hasattr(host, "participant"):
             return False
         key = want.hashes[0] + host.name.encode()
-        is_first = key not in self._asked
-        self._asked.update((key,))
+        is_first = key not in self._requested
+        self._requested.update((key,))
         return is_first
 
     def _is_missing(self, header: bytes, target: str) -> bool:

@@ -81,11 +81,11 @@ class Chronicle:
             self.deepest = max(self.deepest, len(event.disconnected))
         else:
             for block_hash in event.connected:
-                self._arrived(block_hash, host)
+                self._record_delay(block_hash, host)
         self.height = max(self.height, event.height)
         self._progress(self._heap.now_ns, self._trace.events, self.height, self.goal)
 
-    def _arrived(self, block_hash: bytes, host: Host) -> None:
+    def _record_delay(self, block_hash: bytes, host: Host) -> None:
         """Record the propagation delay of a block that a host other than its miner connects for the first time."""
         finder = self.finder.get(block_hash)
         if finder is None or finder == host.name or (block_hash, host.name) in self._reached:

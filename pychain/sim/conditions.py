@@ -78,13 +78,13 @@ def set_conditions(stage: Stage, conditions: Conditions) -> None:
     if bandwidth is not None:
         AccessLinks(world.network, bandwidth, conditions.loss).install()
     if conditions.resets:
-        chance = int(conditions.resets * RESETS_EVERY_S * NS / HOUR_S)
-        _each(world, RESETS_EVERY_S * NS, lambda: world.reset_connections(lambda: stage.random.below(NS) < chance))
+        threshold = int(conditions.resets * RESETS_EVERY_S * NS / HOUR_S)
+        _repeat(world, RESETS_EVERY_S * NS, lambda: world.reset_connections(lambda: stage.random.below(NS) < threshold))
     if conditions.nat:
-        world.network.hidden = Hidden(world.seed, conditions.nat)
+        world.network.hidden = NattedHosts(world.seed, conditions.nat)
     slowdown = conditions.slowdown * regions.slowdown
     if conditions.skew or conditions.drift or conditions.cores or slowdown != 1:
-        world.furnish = partial(_furnish, world, conditions, slowdown)
+        world.furnish = partial(_configure_host, world, conditions, slowdown)
 
 
 def links(stage: Stage, topology: str, count: int) -> list[list[int]]:
@@ -92,7 +92,7 @@ def links(stage: Stage, topology: str, count: int) -> list[list[int]]:
 
     No host behind a NAT is dialled. Raises ConfigError if a host would have to dial more peers than a node can.
     """
-    rows = _reachable(stage, TOPOLOGIES.named(topology, stage.plugins).links(count, stage.random))
+    rows = _route_around_nats(stage, TOPOLOGIES.named(topology, stage.plugins).links(count, stage.random))
     busiest = max(range(count), key=lambda node: len(rows[node]))
     if len(rows[busiest]) > MAX_MANUAL:
         dials = f"n{busiest} dials {len(rows[busiest])} others, but a node can dial at most {MAX_MANUAL}"
@@ -100,7 +100,7 @@ def links(stage: Stage, topology: str, count: int) -> list[list[int]]:
     return rows
 
 
-def _reachable(stage: Stage, rows: list[list[int]]) -> list[list[int]]:
+def _route_around_nats(stage: Stage, rows: list[list[int]]) -> list[list[int]]:
     """Rewrite a topology so that no host behind a NAT is dialled.
 
     A link to such a host is reversed. If both ends are behind a NAT, both dial a random public host instead.
@@ -137,7 +137,7 @@ def set_hash_rates(stage: Stage, conditions: Conditions, miners: Sequence[Host])
         stage.world.heap.after(seconds(second), partial(_set_rates, miners, [rate * factor for rate in starting]))
 
 
-class Hidden:
+class NattedHosts:
     """The set of hosts that are behind a NAT. Membership is derived from the seed and the host name."""
 
     def __init__(self, seed: int, share: float) -> None:
@@ -145,7 +145,7 @@ class Hidden:
         self._bound = int(share * NS)
 
     def __contains__(self, host: object) -> bool:
-        return isinstance(host, str) and _drawn(self._seed, "nat", host).below(NS) < self._bound
+        return isinstance(host, str) and _host_random(self._seed, "nat", host).below(NS) < self._bound
 
 
 def _bandwidth(world: World, conditions: Conditions, regions: Regions) -> Bandwidth | None:
@@ -169,19 +169,19 @@ def _bandwidth(world: World, conditions: Conditions, regions: Regions) -> Bandwi
     return bandwidth
 
 
-def _furnish(world: World, conditions: Conditions, slowdown: float, host: Host) -> None:
+def _configure_host(world: World, conditions: Conditions, slowdown: float, host: Host) -> None:
     """Give a new host its random clock offset and drift, and its CPU model."""
-    random = _drawn(world.seed, "clock", host.name)
+    random = _host_random(world.seed, "clock", host.name)
     host.clock_offset_s = random.below(2 * conditions.skew + 1) - conditions.skew
     gain_ppb = random.below(int(2000 * conditions.drift) + 1) - int(1000 * conditions.drift)
     # Wall clocks have whole seconds, so drift is applied as a step of one second at regular intervals.
     if gain_ppb:
-        _each(world, NS * NS // abs(gain_ppb), partial(_advance, host, 1 if gain_ppb > 0 else -1))
+        _repeat(world, NS * NS // abs(gain_ppb), partial(_shift_clock, host, 1 if gain_ppb > 0 else -1))
     if conditions.cores or slowdown != 1:
         host.processor = Processor(conditions.cores, slowdown)
 
 
-def _advance(host: Host, gained_s: int) -> None:
+def _shift_clock(host: Host, gained_s: int) -> None:
     host.clock_offset_s += gained_s
 
 
@@ -190,7 +190,7 @@ def _set_rates(miners: Sequence[Host], rates: Sequence[float]) -> None:
         host.set_hash_rate(rate)
 
 
-def _each(world: World, period_ns: int, action: Callable[[], None]) -> None:
+def _repeat(world: World, period_ns: int, action: Callable[[], None]) -> None:
     """Run an action every `period_ns` of virtual time, for the rest of the run."""
 
     def again() -> None:
@@ -200,6 +200,6 @@ def _each(world: World, period_ns: int, action: Callable[[], None]) -> None:
     world.heap.after(period_ns, again)
 
 
-def _drawn(seed: int, what: str, host: str) -> Random:
+def _host_random(seed: int, what: str, host: str) -> Random:
     """Return a random generator for one property of one host, independent of all other random choices in the run."""
     return Random(int.from_bytes(native.sha256d(f"{seed}/{what}/{host}".encode())[:8], "big"))

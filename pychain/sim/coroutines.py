@@ -149,9 +149,9 @@ class Signal:
             return future
         self._waiting[future] = None
         if timeout_s is not None:
-            self._timers.later(seconds(timeout_s), lambda: self._give_up(future))
+            self._timers.later(seconds(timeout_s), lambda: self._time_out(future))
         return future
 
-    def _give_up(self, future: Future[bool]) -> None:
+    def _time_out(self, future: Future[bool]) -> None:
         self._waiting.pop(future, None)
         future.resolve(False)

@@ -106,10 +106,10 @@ class Disk:
     def schedule(self, faults: DiskFaults) -> None:
         """Inject faults at random times from now on. This replaces any earlier schedule."""
         self.calm()
-        self._plan(faults.damage_s, self.damage_any)
-        self._plan(faults.tear_s, self.tear_next_crash)
-        self._plan(faults.fill_s, lambda: self._fill_for(faults.full_for_s))
-        self._plan(faults.slow_s, lambda: self._slow_for(faults.slow_for_s))
+        self._schedule_fault(faults.damage_s, self.damage_any)
+        self._schedule_fault(faults.tear_s, self.tear_next_crash)
+        self._schedule_fault(faults.fill_s, lambda: self._fill_for(faults.full_for_s))
+        self._schedule_fault(faults.slow_s, lambda: self._slow_for(faults.slow_for_s))
 
     def calm(self) -> None:
         """Cancel the fault schedule, and restore free space and normal speed. Corrupt blocks stay corrupt."""
@@ -118,7 +118,7 @@ class Disk:
         self._tears = False
         self.free()
 
-    def _plan(self, mean_s: float, fault: Callable[[], object]) -> None:
+    def _schedule_fault(self, mean_s: float, fault: Callable[[], object]) -> None:
         """Run `fault` at random intervals with a mean of `mean_s` (0 for never), until the schedule is replaced."""
         if not mean_s:
             return
@@ -127,7 +127,7 @@ class Disk:
         def happen() -> None:
             if schedule == self._schedules:
                 fault()
-                self._plan(mean_s, fault)
+                self._schedule_fault(mean_s, fault)
 
         self._heap.after(exponential(self._random, seconds(mean_s)), happen)
 
@@ -148,11 +148,11 @@ class Disk:
 
     def crash(self) -> None:
         """Simulate a power failure: the commit in progress is lost, or torn after `tear_next_crash`."""
-        torn = self._torn() if self._tears and self.store.under_way else ()
+        torn = self._tear_commit() if self._tears and self.store.under_way else ()
         self._tears = False
         self.store.crash(torn)
 
-    def _torn(self) -> tuple[bytes, ...]:
+    def _tear_commit(self) -> tuple[bytes, ...]:
         """Tear the commit in progress at random, and return the hashes of the blocks that are written without it.
 
         Returns nothing if the whole commit is written, in which case one of its blocks may be corrupted.

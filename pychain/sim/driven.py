@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from pychain.sim.world import World
 
 
-class _Line:
+class _Connection:
     """One connection of a driven host: the peer's name, and a frame decoder for each direction."""
 
     def __init__(self, name: str, limit: int) -> None:
@@ -42,7 +42,7 @@ class _Line:
         self.sent = FrameReader(limit)
 
 
-class _Dated(BlockTemplate):
+class _FixedTimeTemplate(BlockTemplate):
     """A block template with a fixed timestamp, which ignores the clock."""
 
     def time_at(self, wall_s: int) -> int:
@@ -70,15 +70,15 @@ class DrivenHost(Host):
         self.participant = participant
         self.random = Random(world.seed ^ int.from_bytes(native.sha256d(name.encode())[:8], "big"))
         """The random generator for the participant's choices."""
-        self._lines: dict[int, _Line] = {}
+        self._connections: dict[int, _Connection] = {}
         self._offered: StartMining | None = None
         self._work: Work | None = None
         self._send = self._intercept
         participant.host = self
-        self._questions = Questions()
+        self._peer_requests = Questions()
         self.is_answering = False
         """True while the message passed to `Participant.outgoing` is a response to a request of the peer."""
-        self._heard_of: dict[bytes, None] = {}
+        self._announced: dict[bytes, None] = {}
         self._awaited: dict[bytes, list[Callable[[Entry], None]]] = {}
         """The callbacks of `once_here` that still wait, by block hash."""
 
@@ -87,7 +87,7 @@ class DrivenHost(Host):
     @property
     def peers(self) -> list[str]:
         """The names of the connected hosts, in the order in which they connected."""
-        return list(dict.fromkeys(line.name for line in self._lines.values()))
+        return list(dict.fromkeys(connection.name for connection in self._connections.values()))
 
     def after(self, delay_s: float, action: Callable[[], None]) -> None:
         """Run an action after `delay_s` of virtual time, unless the node crashes or stops first."""
@@ -96,9 +96,9 @@ class DrivenHost(Host):
     def once_here(self, block_hash: bytes, action: Callable[[Entry], None]) -> None:
         """Call `action` with a block's index entry as soon as the node has the block's body, which may be now."""
         self._awaited.setdefault(block_hash, []).append(action)
-        self._look_for(block_hash)
+        self._run_block_callbacks(block_hash)
 
-    def _look_for(self, block_hash: bytes) -> None:
+    def _run_block_callbacks(self, block_hash: bytes) -> None:
         """Run the `once_here` callbacks of a block if the node has its body."""
         entry = self.node.queries.entry(block_hash)
         if entry is not None and entry.has_body:
@@ -111,12 +111,12 @@ class DrivenHost(Host):
 
     def request(self, request: Request) -> None:
         """Send the node a request, such as `SetMining`."""
-        self.after(0, lambda: self._asked(request))
+        self.after(0, lambda: self._send_request(request))
 
     def send(self, peer: str, message: Fields) -> None:
         """Send an extra message to a peer, bypassing the node. Does nothing if the peer is not connected."""
-        for peer_id, line in self._lines.items():
-            if line.name == peer:
+        for peer_id, connection in self._connections.items():
+            if connection.name == peer:
                 self._world.send(peer_id, frame(encode(message)), counted=False)
                 return
 
@@ -134,16 +134,16 @@ class DrivenHost(Host):
         fees = sum([transfer.fee for transfer in transfers])
         return Work(template_on(self.node.queries.rulebook, parent, self.now.wall_s, transfers, fees), recipient)
 
-    def _asked(self, request: Request) -> None:
+    def _send_request(self, request: Request) -> None:
         self.ask(request)
 
     # --- between the node and the world
 
     def start(self) -> None:
         """Reset the state of the previous run, start the node, and notify the participant."""
-        self._lines.clear()
-        self._questions = Questions()
-        self._heard_of.clear()
+        self._connections.clear()
+        self._peer_requests = Questions()
+        self._announced.clear()
         self._awaited.clear()
         self._offered = None
         super().start()
@@ -154,38 +154,40 @@ class DrivenHost(Host):
         match incoming:
             case PeerOpened():
                 limit = frame_limit(self._config.rulebook.spec.largest_block_bytes)
-                self._lines[incoming.peer] = _Line(self._world.other_end(self, incoming.peer), limit)
+                self._connections[incoming.peer] = _Connection(self._world.other_end(self, incoming.peer), limit)
             case PeerClosed():
-                self._lines.pop(incoming.peer, None)
-            case BytesReceived() if (line := self._lines.get(incoming.peer)) is not None:
-                for message in map(decode, _payloads(line.received, incoming.data)):
+                self._connections.pop(incoming.peer, None)
+            case BytesReceived() if (connection := self._connections.get(incoming.peer)) is not None:
+                for message in map(decode, _payloads(connection.received, incoming.data)):
                     if message is not None:
-                        self._questions.received(line.name, message)
-                        self.participant.received(line.name, message)
-                        self._hear(told_of(message))
+                        self._peer_requests.received(connection.name, message)
+                        self.participant.received(connection.name, message)
+                        self._report_announced(told_of(message))
         super().feed(incoming)
         if self._awaited and isinstance(incoming, CommitDone) and self.is_running:
             for block_hash in list(self._awaited):
-                self._look_for(block_hash)
+                self._run_block_callbacks(block_hash)
 
-    def _hear(self, block_hash: bytes | None) -> None:
+    def _report_announced(self, block_hash: bytes | None) -> None:
         """Call `Participant.hears_of` once for an announced block, after the node has processed the announcement."""
-        if block_hash is None or block_hash in self._heard_of:
+        if block_hash is None or block_hash in self._announced:
             return
 
         def tell() -> None:
             entry = self.node.queries.entry(block_hash)
-            if entry is not None and block_hash not in self._heard_of:
-                self._heard_of[block_hash] = None
+            if entry is not None and block_hash not in self._announced:
+                self._announced[block_hash] = None
                 self.participant.hears_of(entry)
 
         self.after(0, tell)
 
     def _intercept(self, peer: int, data: bytes) -> None:
         """Send the node's outgoing bytes, after letting the participant replace, delay or drop each message."""
-        line = self._lines.get(peer)
-        payloads = [] if line is None else _payloads(line.sent, data)
-        decisions = [(payload, *self._decide(line.name, payload)) for payload in payloads if line is not None]
+        connection = self._connections.get(peer)
+        payloads = [] if connection is None else _payloads(connection.sent, data)
+        decisions = [
+            (payload, *self._decide(connection.name, payload)) for payload in payloads if connection is not None
+        ]
         if all(decision is message for _, message, decision in decisions):
             self._world.send(peer, data)
             return
@@ -208,7 +210,7 @@ class DrivenHost(Host):
         message = decode(payload)
         if message is None:
             return None, None
-        self.is_answering = self._questions.are_answered(peer, message)
+        self.is_answering = self._peer_requests.are_answered(peer, message)
         decision = self.participant.outgoing(peer, message)
         block_hash = None if self.is_answering or decision is not message else told_of(message)
         entry = None if block_hash is None else self.node.queries.entry(block_hash)
@@ -230,7 +232,9 @@ class DrivenHost(Host):
         else:
             template, time = self._work.template, self._work.time
             if time is not None:
-                template = _Dated(**{field.name: getattr(template, field.name) for field in fields(template)})
+                template = _FixedTimeTemplate(
+                    **{field.name: getattr(template, field.name) for field in fields(template)}
+                )
                 template = replace(template, time=time)
             super()._start_mining(StartMining(template, self._work.recipient))
 

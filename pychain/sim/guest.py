@@ -29,10 +29,10 @@ class Guest(Host):
         hear: Callable[[Input], None],
     ) -> None:
         super().__init__(world, name, address, config, 0)
-        self._hear = hear
+        self._on_input = hear
 
     def start(self) -> None:
         return
 
     def feed(self, incoming: Input) -> None:
-        self._hear(incoming)
+        self._on_input(incoming)

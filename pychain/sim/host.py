@@ -88,7 +88,7 @@ _TICK: Final = Tick()
 
 
 @dataclass(frozen=True)
-class Odds:
+class _NonceSearch:
     """The target and hash rate of one nonce search.
 
     Searches are compared by identity, so this is not a tuple, which would lose its identity in a compiled build.
@@ -138,8 +138,8 @@ class Host:
         self._node: Node | None = None
         self._life = 0
         """The number of starts. `later` uses it to discard actions that were scheduled before a restart."""
-        self._searched: StartMining | None = None
-        self._odds: Odds | None = None
+        self._mining: StartMining | None = None
+        self._search: _NonceSearch | None = None
         """The search whose block time is scheduled. Actions scheduled for any other object are stale."""
         self._requests = 0
         self._tick_ns = NEVER
@@ -148,10 +148,10 @@ class Host:
         """The node's next deadline, as of its last input."""
         self.drains = Drains(self.later, lambda peer, count: self.feed(BytesDrained(peer, count)))
         """Batches the acknowledgements (`BytesDrained`) of bytes that the node has sent."""
-        self._held: list[Callable[[], None]] | None = None
+        self._deferred: list[Callable[[], None]] | None = None
         """The actions that are deferred while the host is paused, or None if it is not paused."""
         self._send: Callable[[int, bytes], None] = world.send
-        self._carriers: dict[type[Effect], Callable[[Any], None]] = {
+        self._effect_handlers: dict[type[Effect], Callable[[Any], None]] = {
             Dial: self._dial,
             Resolve: lambda effect: world.resolve(self, effect.name, effect.port),
             HangUp: lambda effect: world.hang_up(self, effect.peer, effect.reason),
@@ -161,9 +161,9 @@ class Host:
             ReadBlocks: self._read_blocks,
             StartMining: self._start_mining,
             StopMining: self._stop_mining,
-            Reply: self._take_reply,
+            Reply: self._deliver_reply,
             Publish: self._publish,
-            Stopped: self._ended,
+            Stopped: self._on_stopped,
         }
 
     @property
@@ -267,7 +267,7 @@ class Host:
         self.mocked_s = None
         self._mined_ns = 0
         self.fault = None
-        self._held = None
+        self._deferred = None
         self._tick_ns = NEVER
         self.drains.clear()
         self.disk.mount()
@@ -297,7 +297,7 @@ class Host:
         """Simulate a power failure. Uncommitted data is lost, and all connections are reset."""
         self._node = None
         self._end_search()
-        self._mine(None)
+        self._set_template(None)
         self._replies.clear()
         if self._api is not None:
             self._api.crash()
@@ -307,16 +307,16 @@ class Host:
     @property
     def is_paused(self) -> bool:
         """True between `pause` and `resume`."""
-        return self._held is not None
+        return self._deferred is not None
 
     def pause(self) -> None:
         """Freeze the process, as SIGSTOP does. Its connections stay open, and its inputs are queued until `resume`."""
-        if self._held is None and self.is_running:
-            self._held = []
+        if self._deferred is None and self.is_running:
+            self._deferred = []
 
     def resume(self) -> None:
         """Unfreeze a paused process and deliver its queued inputs."""
-        held, self._held = self._held or [], None
+        held, self._deferred = self._deferred or [], None
         # The miner did not search during the pause, so its block time is drawn again.
         self.set_hash_rate(self.hash_rate)
         for action in held:
@@ -369,8 +369,8 @@ class Host:
         node = self._node
         if node is None:
             return
-        if self._held is not None:
-            self._held.append(partial(self.feed, incoming))
+        if self._deferred is not None:
+            self._deferred.append(partial(self.feed, incoming))
             return
         world, name, clock = self._world, self.name, self._clock
         # This is the hottest path of a simulation, so `Trace.record` and `self.now` are inlined.
@@ -385,7 +385,7 @@ class Host:
             else:
                 what, detail = TRACED[type(effect)]
                 log += (now_ns, name, what, effect if detail is None else detail(effect))
-                self._carriers[type(effect)](effect)
+                self._effect_handlers[type(effect)](effect)
         # An effect may have stopped the node.
         if self._node is node:
             self._deadline = deadline = node.deadline()
@@ -401,7 +401,7 @@ class Host:
         if self._tick_ns != heap.now_ns or self._node is None:
             return  # an earlier tick has superseded this one, or the host is down
         self._tick_ns = NEVER
-        if self._held is not None or (deadline is not None and deadline <= heap.now_ns):
+        if self._deferred is not None or (deadline is not None and deadline <= heap.now_ns):
             self.feed(_TICK)
         elif deadline is not None:
             self._tick_ns = deadline
@@ -413,25 +413,25 @@ class Host:
         It is dropped if the node stops first, and deferred by a pause.
         """
         heap = self._world.heap
-        heap.call_at(heap.now_ns + delay_ns, self._happen, (self._life, action))
+        heap.call_at(heap.now_ns + delay_ns, self._run_scheduled, (self._life, action))
 
-    def _happen(self, planned: tuple[int, Callable[[], None]]) -> None:
+    def _run_scheduled(self, planned: tuple[int, Callable[[], None]]) -> None:
         """Run an action that `later` scheduled, unless the node has stopped or restarted since."""
         life, action = planned
         if life == self._life and self._node is not None:
-            if self._held is None:
+            if self._deferred is None:
                 action()
             else:
-                self._held.append(action)
+                self._deferred.append(action)
 
     # --- effects
 
     def _commit(self, effect: Commit) -> None:
         """Begin writing a batch, and schedule its completion. A crash in between loses or tears the batch."""
         self.store.start(effect.batch)
-        self.later(self.disk.takes_ns(self.disk.commit_ns), lambda: self._committed(effect.job))
+        self.later(self.disk.takes_ns(self.disk.commit_ns), lambda: self._finish_commit(effect.job))
 
-    def _committed(self, job: int) -> None:
+    def _finish_commit(self, job: int) -> None:
         """Make the pending batch durable, and feed the node `CommitDone` or `CommitFailed`."""
         try:
             self.store.finish()
@@ -463,11 +463,11 @@ class Host:
 
     def _read_blocks(self, effect: ReadBlocks) -> None:
         """Read blocks, and feed them to the node after the simulated disk time."""
-        blocks = effect.blocks(self._block_read)
+        blocks = effect.blocks(self._read_block)
         duration_ns = self.disk.takes_ns(len(blocks) * self.disk.read_ns)
         self.later(duration_ns, lambda: self.feed(BlocksRead(effect.job, blocks)))
 
-    def _block_read(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
+    def _read_block(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
         """Return a stored block, decoded or raw. Returns None if it is missing or corrupt."""
         try:
             raw = self.body(block_hash)
@@ -481,56 +481,56 @@ class Host:
         The time of the next block is drawn again. That does not bias it, because mining is memoryless.
         """
         self.hash_rate = hash_rate
-        self._odds = None
-        if self.template is not None and self._searched is not None:
+        self._search = None
+        if self.template is not None and self._mining is not None:
             # Not `self._start_mining`, because a `DrivenHost` would ask its participant to change the work a second
             # time.
-            Host._start_mining(self, self._searched)
+            Host._start_mining(self, self._mining)
 
     def find_block(self) -> Block | None:
         """Mine a block immediately, whatever the hash rate, and submit it. Returns None if the node is not mining."""
-        if self._searched is None or self.template is None:
+        if self._mining is None or self.template is None:
             return None
-        self._odds = None
+        self._search = None
         self.ask(GetTemplate(), self._take_template)
-        return self._solve(self._searched)
+        return self._solve(self._mining)
 
     def _start_mining(self, effect: StartMining) -> None:
         """Mine on a template, and draw the time at which the block is found.
 
         Mining is memoryless, so the time already drawn stays valid if the target and the hash rate are unchanged.
         """
-        self._mine(effect.template)
-        self._searched = effect
+        self._set_template(effect.template)
+        self._mining = effect
         target, rate = effect.template.target, self.hash_rate
-        odds = Odds(target, rate)
-        if odds == self._odds:
+        search = _NonceSearch(target, rate)
+        if search == self._search:
             return
-        self._odds = odds
+        self._search = search
         if rate:
             random = self._world.random
             wait_ns = exponential(random, int(work_from_target(target) * NS / rate))
-            self.later(max(0, wait_ns - random.below(REFRESH_NS)), partial(self._refresh, odds))
-            self.later(wait_ns, partial(self._found, odds))
+            self.later(max(0, wait_ns - random.below(REFRESH_NS)), partial(self._refresh_template, search))
+            self.later(wait_ns, partial(self._finish_search, search))
 
-    def _refresh(self, odds: Odds) -> None:
+    def _refresh_template(self, search: _NonceSearch) -> None:
         """Fetch the template for the block that is about to be found, unless the search is stale.
 
         This runs up to `REFRESH_NS` before the block, so the template is as old as it would be in a daemon.
         """
-        if odds is self._odds:
+        if search is self._search:
             self.ask(GetTemplate(), self._take_template)
 
     def _take_template(self, answer: Answer) -> None:
         """Switch the running search to the template in an answer to `GetTemplate`."""
-        if self._searched is not None and isinstance(answer, BlockTemplate):
-            self._start_mining(StartMining(answer, self._searched.recipient))
+        if self._mining is not None and isinstance(answer, BlockTemplate):
+            self._start_mining(StartMining(answer, self._mining.recipient))
 
-    def _found(self, odds: Odds) -> None:
+    def _finish_search(self, search: _NonceSearch) -> None:
         """Produce the block of a search whose drawn time has come, unless the search is stale."""
-        if odds is self._odds and self._searched is not None:
-            self._odds = None
-            self._solve(self._searched)
+        if search is self._search and self._mining is not None:
+            self._search = None
+            self._solve(self._mining)
 
     def _solve(self, effect: StartMining) -> Block:
         """Find a real nonce for the template, notify the watchers, submit the block to the node, and return it."""
@@ -555,17 +555,17 @@ class Host:
 
     def _stop_mining(self, _: StopMining) -> None:
         self._end_search()
-        self._mine(None)
+        self._set_template(None)
 
     def _end_search(self) -> None:
-        self._searched = self._odds = None
+        self._mining = self._search = None
 
-    def _mine(self, template: BlockTemplate | None) -> None:
+    def _set_template(self, template: BlockTemplate | None) -> None:
         """Set the template that is being mined (None for none), and keep `mining_ns` up to date."""
         self._mined_ns = self.mining_ns - (0 if template is None else self._world.heap.now_ns)
         self.template = template
 
-    def _take_reply(self, effect: Reply) -> None:
+    def _deliver_reply(self, effect: Reply) -> None:
         """Pass an answer to the callback of its request, or store it in `answers` if there is no callback."""
         if then := self._replies.pop(effect.request_id, None):
             then(effect.answer)
@@ -584,11 +584,11 @@ class Host:
         if self._api is not None:
             self._api.publish(effect.event)
 
-    def _ended(self, effect: Stopped) -> None:
+    def _on_stopped(self, effect: Stopped) -> None:
         """Clean up after the node has stopped itself, cleanly or with a fault."""
         self.fault = effect.fault
         self._node = None
-        self._mine(None)
+        self._set_template(None)
         self._replies.clear()
         if self._api is not None:
             self._api.end()

@@ -32,15 +32,15 @@ def tuned_memory() -> Iterator[None]:
     before = gc.get_threshold()
     if 0 < before[0] < THRESHOLDS[0]:
         gc.set_threshold(*THRESHOLDS)
-    gc.callbacks.append(_collected)
+    gc.callbacks.append(_on_collection)
     try:
         yield
     finally:
-        gc.callbacks.remove(_collected)
+        gc.callbacks.remove(_on_collection)
         gc.set_threshold(*before)
 
 
-def _collected(phase: str, info: dict[str, Any]) -> None:
+def _on_collection(phase: str, info: dict[str, Any]) -> None:
     """Request huge pages after each garbage collection, since the new objects fill several of them."""
     if phase == "stop":
         join_pages()

@@ -80,7 +80,7 @@ def play(
     tell: the progress callback of version 0.1, which does not get the event count.
     """
     if tell is not None or not _accepts_events(progress):
-        progress = partial(_tell, tell or progress)
+        progress = partial(_call_old_progress, tell or progress)
     if not 0 <= seed <= MAX_SEED:
         raise ConfigError(f"seed {seed} is not in 0 to 2^63 - 1")
     plugins = tuple(plugins)
@@ -127,7 +127,7 @@ def _accepts_events(progress: Progress) -> bool:
     return True
 
 
-def _tell(tell: Callable[..., None], now_ns: int, events: int, height: int, goal: int) -> None:
+def _call_old_progress(tell: Callable[..., None], now_ns: int, events: int, height: int, goal: int) -> None:
     """Call a progress callback of version 0.1, which takes no event count."""
     tell(now_ns, height, goal)
 

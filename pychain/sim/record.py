@@ -90,21 +90,21 @@ def decode_record(raw: bytes) -> Record:
 
 def difference(record: Record, again: Record) -> str | None:
     """Describe when two runs first diverged, in virtual time and event numbers. Returns None if they are identical."""
-    agreed, apart = _parted(record.marks, again.marks)
+    agreed, apart = _find_divergence(record.marks, again.marks)
     if apart is not None:
-        return f"{_span(agreed, apart)}, {_events_between(agreed, apart)}"
+        return f"{_describe_span(agreed, apart)}, {_events_between(agreed, apart)}"
     return _difference_of_ends(record.marks[-1], again.marks[-1], agreed)
 
 
 def parting(marks: Sequence[Mark], others: Sequence[Mark]) -> range | None:
     """Return a range of event numbers (from 1) that contains the first difference of two runs, or None."""
-    agreed, apart = _parted(marks, others)
+    agreed, apart = _find_divergence(marks, others)
     if apart is None and marks[-1] == others[-1]:
         return None
     return range(agreed.events + 1, (min(marks[-1].events, others[-1].events) if apart is None else apart.events) + 2)
 
 
-def _parted(marks: Sequence[Mark], others: Sequence[Mark]) -> tuple[Mark, Mark | None]:
+def _find_divergence(marks: Sequence[Mark], others: Sequence[Mark]) -> tuple[Mark, Mark | None]:
     """Return the last checkpoint on which two runs agree, and the first on which they differ (None if none does)."""
     known = {mark.events: mark for mark in others}
     agreed = Mark(events=0, virtual_ns=0, digest="")
@@ -112,15 +112,15 @@ def _parted(marks: Sequence[Mark], others: Sequence[Mark]) -> tuple[Mark, Mark |
         other = known.get(mark.events)
         if other is None:
             continue
-        if _digest(other, mark) != _digest(mark, other):
+        if _comparable_digest(other, mark) != _comparable_digest(mark, other):
             return agreed, mark
         agreed = mark
     return agreed, None
 
 
-def _digest(mark: Mark, beside: Mark) -> str:
+def _comparable_digest(mark: Mark, reference: Mark) -> str:
     """Return a checkpoint's digest, cut to the length of another's, because only the final one has a full digest."""
-    return mark.digest[: len(beside.digest)]
+    return mark.digest[: len(reference.digest)]
 
 
 def _difference_of_ends(end: Mark, other: Mark, agreed: Mark) -> str | None:
@@ -128,7 +128,7 @@ def _difference_of_ends(end: Mark, other: Mark, agreed: Mark) -> str | None:
     if end == other:
         return None
     earlier, later = sorted([end, other], key=_events)
-    return f"{_span(agreed, earlier)}: one ends after {earlier.events:,} events, one after {later.events:,}"
+    return f"{_describe_span(agreed, earlier)}: one ends after {earlier.events:,} events, one after {later.events:,}"
 
 
 def _events(mark: Mark) -> int:
@@ -140,6 +140,6 @@ def _events_between(one: Mark, other: Mark) -> str:
     return f"event {first:,}" if first == other.events else f"events {first:,} to {other.events:,}"
 
 
-def _span(one: Mark, other: Mark) -> str:
+def _describe_span(one: Mark, other: Mark) -> str:
     since, until = f"{one.virtual_ns / NS:.6f}", f"{other.virtual_ns / NS:.6f}"
     return (f"at {until} s" if since == until else f"between {since} s and {until} s") + " of virtual time"

@@ -117,41 +117,41 @@ class Geography:
     def __init__(self, regions: Regions, seed: int) -> None:
         self.regions = regions
         self._salt = seed.to_bytes(8, "big")
-        self._places: dict[str, tuple[int, int]] = {}
+        self._locations: dict[str, tuple[int, int]] = {}
         """By host, its region and a random byte that selects the latency variants of its links."""
         self._links: dict[tuple[float, int], LinkModel] = {}
         """The links that hosts have used, by mean round trip and variant."""
 
     def link(self, source: str, target: str) -> LinkModel:
         """Return the link between two hosts. It is the same in both directions."""
-        one, other = self._place(source), self._place(target)
+        one, other = self._locate(source), self._locate(target)
         kind = self.regions.round_trip_ms[one[0]][other[0]], (one[1] ^ other[1]) % VARIANTS
         link = self._links.get(kind)
         if link is None:
-            link = self._links[kind] = _variant(*kind)
+            link = self._links[kind] = _link_variant(*kind)
         return link
 
     def region(self, host: str) -> str:
         """Return the name of a host's region."""
-        return self.regions.names[self._place(host)[0]]
+        return self.regions.names[self._locate(host)[0]]
 
     def bandwidth(self, host: str) -> tuple[int, int]:
         """Return a host's upload and download bandwidth in bytes per second."""
-        region = self._place(host)[0]
+        region = self._locate(host)[0]
         return (
             int(self.regions.up_mbit[region] * MBIT_BYTES),
             int(self.regions.down_mbit[region] * MBIT_BYTES),
         )
 
-    def _place(self, host: str) -> tuple[int, int]:
+    def _locate(self, host: str) -> tuple[int, int]:
         """Return a host's region index and its variant byte, deriving both from its name on first use."""
-        place = self._places.get(host)
-        if place is None:
+        location = self._locations.get(host)
+        if location is None:
             drawn = native.sha256d(self._salt + host.encode())
-            place = self._places[host] = (self._drawn_region(int.from_bytes(drawn[:8], "big")), drawn[8])
-        return place
+            location = self._locations[host] = (self._pick_region(int.from_bytes(drawn[:8], "big")), drawn[8])
+        return location
 
-    def _drawn_region(self, number: int) -> int:
+    def _pick_region(self, number: int) -> int:
         """Map a random number to a region index, weighted by the regions' shares of nodes."""
         number %= sum(self.regions.share)
         region = 0
@@ -161,7 +161,7 @@ class Geography:
         return region
 
 
-def _variant(round_trip_ms: float, variant: int) -> LinkModel:
+def _link_variant(round_trip_ms: float, variant: int) -> LinkModel:
     """Return a link whose one-way delay is 0.5 to 1.5 times half the round trip, depending on `variant`."""
-    way_ns = int(round_trip_ms * MS) // 2 * (2 * variant + 1 + VARIANTS) // (2 * VARIANTS)
-    return LinkModel(latency_ns=way_ns // JITTER, lag_ns=way_ns - way_ns // JITTER)
+    one_way_ns = int(round_trip_ms * MS) // 2 * (2 * variant + 1 + VARIANTS) // (2 * VARIANTS)
+    return LinkModel(latency_ns=one_way_ns // JITTER, lag_ns=one_way_ns - one_way_ns // JITTER)

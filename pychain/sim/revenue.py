@@ -155,7 +155,7 @@ class _Race:
         for turn in range(MAX_ROUNDS):  # in both directions, so that values travel far in few rounds
             change = 0.0
             for at, several in upwards if turn % 2 else downwards:
-                value = max([worth + sum([chance * values[to] for chance, to in after]) for worth, after in several])
+                value = max([worth + sum([p * values[to] for p, to in after]) for worth, after in several])
                 change = max(change, abs(value - values[at]))
                 values[at] = value
             if change < PRECISION:
@@ -167,7 +167,7 @@ class _Race:
         values = self._values
 
         def value(move: _Move) -> float:
-            return own * move.own + honest * move.honest + sum([chance * values[to] for chance, to in move.after])
+            return own * move.own + honest * move.honest + sum([p * values[to] for p, to in move.after])
 
         best = {state: max(self._moves[at], key=value).action for state, at in self._numbers.items()}
 

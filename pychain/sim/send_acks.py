@@ -47,7 +47,7 @@ class Drains:
             drain.limit = REPORTED_BYTES
         else:
             self._waiting.pop(drain, None)
-            self._empty(drain)
+            self._acknowledge(drain)
 
     def clear(self) -> None:
         """Discard all pending acknowledgements, because the node has restarted."""
@@ -58,9 +58,9 @@ class Drains:
     def _report_all(self) -> None:
         waiting, self._waiting = self._waiting, {}
         for drain in waiting:
-            self._empty(drain)
+            self._acknowledge(drain)
 
-    def _empty(self, drain: Drain) -> None:
+    def _acknowledge(self, drain: Drain) -> None:
         """Acknowledge a connection's bytes to the node, and reset its counter."""
         count, drain.count, drain.limit = drain.count, 0, 0
         self._report(drain.peer, count)

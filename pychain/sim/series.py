@@ -57,7 +57,7 @@ class SeriesRecorder:
         self._tips: dict[str, NewTip] = {}
         self._sent: list[int] = []
         self._span_ns = NS
-        self._next: Tap | None = world.tap
+        self._previous_tap: Tap | None = world.tap
         """The world's previous tap, to which all calls are forwarded."""
         world.tap = self
         world.watchers.append(self)
@@ -77,28 +77,28 @@ class SeriesRecorder:
     # --- as a tap
 
     def opened(self, one: Host, other: Host) -> None:
-        if self._next is not None:
-            self._next.opened(one, other)
+        if self._previous_tap is not None:
+            self._previous_tap.opened(one, other)
 
     def closed(self, one: Host, other: Host) -> None:
-        if self._next is not None:
-            self._next.closed(one, other)
+        if self._previous_tap is not None:
+            self._previous_tap.closed(one, other)
 
     def sent(self, target: Host, end: int, size: int) -> None:
         """Add sent bytes to the current traffic bucket, merging buckets if there would be too many."""
         span = self._world.heap.now_ns // self._span_ns
         while span >= MAX_SPANS:
-            self._sent = [sum(self._sent[place : place + 2]) for place in range(0, len(self._sent), 2)]
+            self._sent = [sum(self._sent[at : at + 2]) for at in range(0, len(self._sent), 2)]
             self._span_ns *= 2
             span //= 2
         self._sent.extend([0] * (span + 1 - len(self._sent)))
         self._sent[span] += size
-        if self._next is not None:
-            self._next.sent(target, end, size)
+        if self._previous_tap is not None:
+            self._previous_tap.sent(target, end, size)
 
     def delivered(self, source: Host, target: Host, end: int, data: bytes) -> None:
-        if self._next is not None:
-            self._next.delivered(source, target, end, data)
+        if self._previous_tap is not None:
+            self._previous_tap.delivered(source, target, end, data)
 
     # --- the result
 
@@ -131,8 +131,8 @@ class SeriesRecorder:
         """Return the hashes of the mined blocks in the chain of the highest tip of any node."""
         chain: dict[bytes, None] = {}
         highest = max(self._tips.values(), key=lambda tip: tip.height, default=None)
-        place = None if highest is None else highest.header.hash
-        while place in self._blocks:
-            chain[place] = None
-            place = self._blocks[place][2].header.prev_hash
+        at = None if highest is None else highest.header.hash
+        while at in self._blocks:
+            chain[at] = None
+            at = self._blocks[at][2].header.prev_hash
         return chain

@@ -51,11 +51,11 @@ class Server:
             task = self.backend.run(self._finish(outcome, request, shape))
             return task.ended, task.cancel
         answer: Future[T] = Future()
-        answer.resolve(shape(self._counted(outcome)))
+        answer.resolve(shape(self._count_response(outcome)))
         return answer, lambda: None
 
     async def _finish(self, outcome: Awaitable[Outcome], request: Request, shape: Callable[[Response], T]) -> T:
-        return shape(self._counted(await outcome))
+        return shape(self._count_response(await outcome))
 
     def listen(self, request: Request, sink: Sink) -> Response | None:
         """Open an event stream and connect it to `sink`.
@@ -74,7 +74,7 @@ class Server:
         if isinstance(outcome, EventStream):
             return outcome
         assert isinstance(outcome, Response), "the operator's streams are never faulty"
-        return self._counted(outcome)
+        return self._count_response(outcome)
 
     def connect(self, stream: EventStream, sink: Sink) -> None:
         """Start sending a stream's events to `sink`."""
@@ -114,7 +114,7 @@ class Server:
         limit = endpoint.route.body_limit
         return too_large(limit) if limit is not None and len(request.body) > limit else endpoint.route.serve(request)
 
-    def _counted(self, outcome: Outcome) -> Response:
+    def _count_response(self, outcome: Outcome) -> Response:
         """Count a response by its status and return it.
 
         Raises CutError for a cut-off answer, and ValueError for a stream.

@@ -346,7 +346,7 @@ class World:
         connection = self._connections.get(peer)
         if connection is not None and connection.open:
             if self.bulk is not None:
-                data = self._load(self.bulk, connection, data, counted=counted)
+                data = self._send_padding(self.bulk, connection, data, counted=counted)
             if self.tap is not None:
                 self.tap.sent(connection.other, connection.other_peer, len(data))
             if counted:
@@ -355,18 +355,18 @@ class World:
                 self.trace.note(self.heap.now_ns, connection.host.name, "Send", Send(peer, data))
                 connection.stream.send(data, partial(connection.arrived, counted=False))
 
-    def _load(self, bulk: Bulk, connection: _Connection, data: bytes, *, counted: bool) -> bytes:
+    def _send_padding(self, bulk: Bulk, connection: _Connection, data: bytes, *, counted: bool) -> bytes:
         """Send the block padding that precedes `data`, and return the bytes to send in place of `data`."""
-        loaded, besides = bulk.load(data, connection.host, connection.other)
-        if besides:
-            connection.stream.fill(besides, partial(connection.other.came, connection.other_peer))
+        rewritten, padding = bulk.load(data, connection.host, connection.other)
+        if padding:
+            connection.stream.fill(padding, partial(connection.other.came, connection.other_peer))
             if self.tap is not None:
-                self.tap.sent(connection.other, NO_END, besides)
+                self.tap.sent(connection.other, NO_END, padding)
         # The node expects an acknowledgement for every byte that it wrote, including those that were removed.
-        if counted and len(loaded) < len(data):
-            connection.count += len(data) - len(loaded)
+        if counted and len(rewritten) < len(data):
+            connection.count += len(data) - len(rewritten)
             connection.host.drains.look(connection)
-        return loaded
+        return rewritten
 
     def other_end(self, host: Host, peer: int) -> str:
         """Return the name of the host at the other end of the connection end `peer`.

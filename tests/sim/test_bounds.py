@@ -19,7 +19,7 @@ def test_events_and_answers_do_not_pile_up() -> None:
     world, (host, _) = line_world(1, 2)
     world.start()
     for number in range(5 * MAX_EVENTS):
-        host._carriers[Publish](Publish(Notice("info", str(number))))
+        host._effect_handlers[Publish](Publish(Notice("info", str(number))))
         host.ask(PingPeers())
         assert len(host.events) <= 2 * MAX_EVENTS
         assert len(host.answers) <= MAX_EVENTS
@@ -32,12 +32,12 @@ def test_events_of_a_life_are_those_since_the_start() -> None:
     world, (host, _) = line_world(1, 2)
     world.start()
     for _ in range(2 * MAX_EVENTS - 1):
-        host._carriers[Publish](Publish(Notice("info", "earlier")))
+        host._effect_handlers[Publish](Publish(Notice("info", "earlier")))
     host.crash()
     host.start()
     started = len(host.events_of_life)
     for number in range(MAX_EVENTS - started):
-        host._carriers[Publish](Publish(Notice("info", "later")))
+        host._effect_handlers[Publish](Publish(Notice("info", "later")))
         assert len(host.events_of_life) == started + number + 1
     assert Notice("info", "earlier") not in host.events_of_life
 
@@ -49,8 +49,8 @@ def test_new_templates_do_not_make_a_miner_slower_or_faster() -> None:
     world.start()
     for _ in range(6 * 400):
         world.run_for(10)
-        assert host._searched is not None
-        host._carriers[StartMining](host._searched)
+        assert host._mining is not None
+        host._effect_handlers[StartMining](host._mining)
     assert abs(host.mined - 400) < 5 * 20  # five standard deviations of a Poisson number
 
 

@@ -51,13 +51,13 @@ class BestChainChecker:
                 offer = offers.get(link)
                 # The deadline restarts when the node has caught up, and whenever a fault has disturbed the link.
                 if offer is None or offer.block.weight <= tip.weight or not self._links.is_calm(link, offer.since_ns):
-                    offer = self._offer(oracle, link, tip)
+                    offer = self._best_offer(oracle, link, tip)
                 elif offer.due_ns <= self._case.now_ns:
                     self._report(link, tip, offer)
                 if offer is not None:
                     self._offers[link] = offer
 
-    def _offer(self, oracle: Oracle, link: Link, tip: Judged) -> _Offer | None:
+    def _best_offer(self, oracle: Oracle, link: Link, tip: Judged) -> _Offer | None:
         """Return the peer's best block by the node's rules, with a deadline, if it is heavier than `tip`."""
         if not _is_ordinary(link.other):
             return None

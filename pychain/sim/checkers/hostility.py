@@ -15,7 +15,7 @@ PATIENCE_NS = 10 * NS
 """The time allowed from sending the offending message until the disconnection, including validation and link delays."""
 
 
-class _Proof(Struct):
+class _Offence(Struct):
     """A record that a peer has sent a message that no honest node would send."""
 
     link: Link
@@ -29,7 +29,7 @@ class HostilityChecker:
     def __init__(self, case: Case, links: Links) -> None:
         self._case = case
         self._links = links
-        self._proofs: deque[_Proof] = deque()
+        self._offences: deque[_Offence] = deque()
 
     def proved(self, hostile: str, victim: Host, what: str) -> None:
         """Record that host `hostile` is sending `victim` an invalid message, which `what` describes.
@@ -38,12 +38,12 @@ class HostilityChecker:
         """
         for link in self._links.of(victim):
             if link.other.name == hostile and link.inbound:
-                self._proofs.append(_Proof(link, self._case.now_ns, what))
+                self._offences.append(_Offence(link, self._case.now_ns, what))
 
     def look(self) -> None:
         """Report each offender that is still connected after `PATIENCE_NS`, unless a fault has disturbed its link."""
-        while self._proofs and self._proofs[0].since_ns + PATIENCE_NS <= self._case.now_ns:
-            proof = self._proofs.popleft()
+        while self._offences and self._offences[0].since_ns + PATIENCE_NS <= self._case.now_ns:
+            proof = self._offences.popleft()
             if self._links.is_calm(proof.link, proof.since_ns):
                 text = f"it stays connected to {proof.link.other.name}, which has sent it {proof.what}"
                 self._case.accuse("hostile-peer-believed", proof.link.host, text)

@@ -51,7 +51,7 @@ class Inspector:
         """Set it before the start to also check accepted payments, the best chain and penalties. These checks visit
         every link and every pending payment, which is too slow for large networks."""
         if self._distance_ns:
-            scene.heap.after(self._distance_ns, self._look_again)
+            scene.heap.after(self._distance_ns, self._run_periodically)
 
     def _report(self, violation: Violation) -> None:
         """Keep a violation if it is the first of its rule and host, up to `MAX_VIOLATIONS`."""
@@ -80,9 +80,9 @@ class Inspector:
 
     # --- periodic checks
 
-    def _look_again(self) -> None:
+    def _run_periodically(self) -> None:
         self.look()
-        self._scene.heap.after(self._distance_ns, self._look_again)
+        self._scene.heap.after(self._distance_ns, self._run_periodically)
 
     def look(self) -> None:
         """Run one round of the periodic checks on all hosts."""

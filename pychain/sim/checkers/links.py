@@ -45,7 +45,7 @@ class Links:
     def __init__(self, case: Case) -> None:
         self._case = case
         self._links: dict[str, dict[int, Link]] = {}
-        self._troubled_ns: dict[str, int] = {}
+        self._disturbed_ns: dict[str, int] = {}
         """When a host was last seen down, paused, or with a slow or full disk."""
         self._caught_up_ns: dict[str, int] = {}
         """When a host was last syncing, or moved by several blocks at once. Nodes ignore transfers while they sync."""
@@ -82,7 +82,7 @@ class Links:
         now_ns = self._case.now_ns
         for host in hosts:
             if not host.is_running or host.is_paused or host.disk.store.full or host.disk.takes_ns(1) > 1:
-                self._troubled_ns[host.name] = now_ns
+                self._disturbed_ns[host.name] = now_ns
             elif (queries := host.node.queries).best_header is not queries.tip and queries.sync().behind:
                 self._caught_up_ns[host.name] = now_ns
         if self._case.scene.network.has_cuts:
@@ -122,7 +122,7 @@ class Links:
     def _is_undisturbed(self, host: Host, since_ns: int) -> bool:
         """Return True if a host has been running since before `since_ns`, without a fault or a cut link since then."""
         was_cut = any(host.name in ends and at_ns >= since_ns for ends, at_ns in self._cut_ns.items())
-        return 0 < host.started_ns + 1 <= since_ns and self._troubled_ns.get(host.name, -1) < since_ns and not was_cut
+        return 0 < host.started_ns + 1 <= since_ns and self._disturbed_ns.get(host.name, -1) < since_ns and not was_cut
 
     def was_behind(self, host: Host, since_ns: int) -> bool:
         """Return True if a host may have been syncing or reorganising at any time since `since_ns`."""
@@ -138,7 +138,7 @@ class Links:
             and one.started_ns == link.life_ns
             and link.peer in self._links[one.name]
             and other.started_ns <= since_ns
-            and self._troubled_ns.get(one.name, -1) < since_ns
-            and self._troubled_ns.get(other.name, -1) < since_ns
+            and self._disturbed_ns.get(one.name, -1) < since_ns
+            and self._disturbed_ns.get(other.name, -1) < since_ns
             and self._cut_ns.get((one.name, other.name), -1) < since_ns
         )

@@ -17,7 +17,7 @@ PER_PEER = 100_000
 """The memory budget of a node in bytes: a base amount, plus an amount per known block, transfer and peer."""
 IDLE_GROWTH = 10_000
 """The bytes by which an idle node may grow. Nodes without a leak stay within 5,000."""
-PER_TRANSFER_AT_REST = 500
+PER_PENDING_TRANSFER = 500
 """The approximate memory of one pending transfer."""
 SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType)
 
@@ -40,28 +40,30 @@ class MemoryChecker:
 
     def __init__(self, case: Case) -> None:
         self._case = case
-        self._at_rest: dict[str, tuple[int, int]] = {}
+        self._idle_start: dict[str, tuple[int, int]] = {}
         """By host name, the node's start time and its size without the mempool when the idle period began."""
 
-    def _weigh(self, host: Host) -> int:
+    def _node_bytes(self, host: Host) -> int:
         """Return the size of a host's node in bytes, without its store and the objects that all hosts share."""
         rulebook = self._case.scene.rulebook
         return weigh(host.node, without=(host.store, rulebook, rulebook.spec, host.node.config.codec))
 
-    def _own(self, host: Host) -> int:
+    def _bytes_without_mempool(self, host: Host) -> int:
         """Return the size of a node without its mempool, which rebroadcast transfers can grow even while idle."""
-        return self._weigh(host) - PER_TRANSFER_AT_REST * len(host.node.queries.mempool)
+        return self._node_bytes(host) - PER_PENDING_TRANSFER * len(host.node.queries.mempool)
 
     def rest(self, hosts: Iterable[Host]) -> None:
         """Record the size of these nodes at the start of an idle period, for `check_idle_growth`."""
-        self._at_rest = {host.name: (host.started_ns, self._own(host)) for host in hosts if host.is_running}
+        self._idle_start = {
+            host.name: (host.started_ns, self._bytes_without_mempool(host)) for host in hosts if host.is_running
+        }
 
     def wake(self) -> None:
         """Report nodes that have grown by more than `IDLE_GROWTH` since `begin_idle`."""
-        for name, (life_ns, before) in self._at_rest.items():
+        for name, (life_ns, before) in self._idle_start.items():
             host = self._case.scene.hosts[name]
             if host.is_running and host.started_ns == life_ns:
-                grown = self._own(host) - before
+                grown = self._bytes_without_mempool(host) - before
                 if grown > IDLE_GROWTH:
                     self._case.accuse("bounded-memory", host, f"its node grew by {grown} bytes while nothing happened")
 
@@ -70,7 +72,7 @@ class MemoryChecker:
         queries, oracle = host.node.queries, self._case.oracle
         peers = len(list(queries.peers()))
         bound = BASE + PER_BLOCK * queries.known_headers + PER_TRANSFER * oracle.known_transfers + PER_PEER * peers
-        held = self._weigh(host)
+        held = self._node_bytes(host)
         if held > bound:
             text = f"its node holds {held} bytes, but {bound} are enough for its blocks, transfers and {peers} peers"
             self._case.accuse("bounded-memory", host, text)

@@ -50,7 +50,7 @@ class _Accepted(Struct, eq=False):
     had_old_rules: bool = False
 
 
-class _Books(Struct, eq=False):
+class _NodePayments(Struct, eq=False):
     """The transfers that one node has accepted from its user.
 
     unmined: the accepted transfers that are not in the node's chain.
@@ -70,19 +70,19 @@ class PaymentChecker:
     def __init__(self, case: Case) -> None:
         self._case = case
         self._history = History(case.oracle)
-        self._books: dict[str, _Books] = {}
+        self._nodes: dict[str, _NodePayments] = {}
         self._holders: dict[bytes, dict[str, None]] = {}
         """By txid, the nodes that have accepted a transfer into their mempools or from their users."""
 
     @property
     def accepted(self) -> int:
         """The number of transfers that nodes have accepted."""
-        return sum([len(books.accepted) for books in self._books.values()])
+        return sum([len(tracked.accepted) for tracked in self._nodes.values()])
 
     @property
     def dropped(self) -> int:
         """The number of accepted transfers that are currently reported as dropped."""
-        return sum([each.reason is not None for books in self._books.values() for each in books.unmined.values()])
+        return sum([each.reason is not None for tracked in self._nodes.values() for each in tracked.unmined.values()])
 
     # --- what users do
 
@@ -93,9 +93,9 @@ class PaymentChecker:
 
         def answered(answer: Answer) -> None:
             if not isinstance(answer, Refused):
-                books = self._books_of(host)
+                tracked = self._payments_of(host)
                 accepted = _Accepted(transfer, self._case.now_ns, host.started_ns)
-                books.accepted[transfer.txid] = books.unmined[transfer.txid] = accepted
+                tracked.accepted[transfer.txid] = tracked.unmined[transfer.txid] = accepted
                 self._holders.setdefault(transfer.txid, {})[host.name] = None
             then(not isinstance(answer, Refused))
 
@@ -105,30 +105,30 @@ class PaymentChecker:
         """Drop a submitted transfer as the node's operator would. `then` is called when the node has answered."""
         transfer = self._history.get(txid)
         assert transfer is not None, "only what was submitted here is cancelled"
-        self._books_of(host).cancelled[slot_of(transfer)] = None
+        self._payments_of(host).cancelled[slot_of(transfer)] = None
         host.ask(DropTransfer(txid), lambda answer: then())
 
-    def _books_of(self, host: Host) -> _Books:
-        if host.name not in self._books:
-            self._books[host.name] = _Books(host, ChainView(self._case.oracle.genesis))
-        return self._books[host.name]
+    def _payments_of(self, host: Host) -> _NodePayments:
+        if host.name not in self._nodes:
+            self._nodes[host.name] = _NodePayments(host, ChainView(self._case.oracle.genesis))
+        return self._nodes[host.name]
 
     # --- events
 
     def published(self, host: Host, event: Event) -> None:
         """Track mempool entries and drops, and schedule a check soon after a reorganisation."""
-        books = self._books.get(host.name)
+        tracked = self._nodes.get(host.name)
         if isinstance(event, TransferAccepted):
-            self._entered(host, event.transfer.txid, event.transfer.raw)
-        elif books is None:
+            self._on_mempool_entry(host, event.transfer.txid, event.transfer.raw)
+        elif tracked is None:
             return
-        elif isinstance(event, TransferDropped) and (accepted := books.accepted.get(event.transfer.txid)):
+        elif isinstance(event, TransferDropped) and (accepted := tracked.accepted.get(event.transfer.txid)):
             accepted.reason, accepted.is_checked, accepted.came_back = event.reason, False, False
             accepted.had_old_rules = not host.has_todays_rules
         elif isinstance(event, NewTip) and event.disconnected:
-            host.later(SOON_NS, partial(self._check, books))
+            host.later(SOON_NS, partial(self._check, tracked))
 
-    def _entered(self, host: Host, txid: bytes, raw: bytes) -> None:
+    def _on_mempool_entry(self, host: Host, txid: bytes, raw: bytes) -> None:
         """Record that a transfer has entered a host's mempool, and whether that host had dropped it before."""
         if self._history.get(txid) is None:
             try:
@@ -136,96 +136,96 @@ class PaymentChecker:
             except BrokenRuleError:  # the transfer checker reports that
                 return
         self._holders.setdefault(txid, {})[host.name] = None
-        books = self._books.get(host.name)
-        if books is not None and (accepted := books.accepted.get(txid)) and accepted.reason is not None:
+        tracked = self._nodes.get(host.name)
+        if tracked is not None and (accepted := tracked.accepted.get(txid)) and accepted.reason is not None:
             accepted.came_back = True
 
     # --- at regular intervals
 
     def look(self) -> None:
         """Check that each node accounts for every transfer that it has accepted."""
-        for books in self._books.values():
-            self._check(books)
+        for tracked in self._nodes.values():
+            self._check(tracked)
 
-    def _check(self, books: _Books) -> None:
+    def _check(self, tracked: _NodePayments) -> None:
         """Check that each unmined transfer of one node is now mined, is rightly pending, or is rightly dropped."""
-        if not self._update(books):
+        if not self._follow_tip(tracked):
             return
-        pending = books.host.node.queries.pending
-        for txid, accepted in list(books.unmined.items()):
+        pending = tracked.host.node.queries.pending
+        for txid, accepted in list(tracked.unmined.items()):
             transfer = accepted.transfer
-            if books.chain.has(transfer):
-                del books.unmined[txid]
+            if tracked.chain.has(transfer):
+                del tracked.unmined[txid]
                 accepted.reason = None
             elif pending.get(txid) is not None:
-                self._check_pending(books, accepted)
+                self._check_pending(tracked, accepted)
             else:
-                self._check_dropped(books, accepted)
+                self._check_dropped(tracked, accepted)
 
-    def _update(self, books: _Books) -> bool:
+    def _follow_tip(self, tracked: _NodePayments) -> bool:
         """Update the view of a node's chain, and mark disconnected transfers as unmined.
 
         Returns False if the node cannot be checked now.
         """
-        host = books.host
+        host = tracked.host
         if not host.is_running or host.is_paused or not is_honest(host) or host.node.queries.is_settling:
             return False
         tip = self._case.oracle.blocks.get(host.node.queries.tip.hash)
         if tip is None or tip.fault is not None:
             return False
         self._history.index_new_blocks()
-        for transfer, depth in books.chain.move_to(tip):
-            if (accepted := books.accepted.get(transfer.txid)) is None:
+        for transfer, depth in tracked.chain.move_to(tip):
+            if (accepted := tracked.accepted.get(transfer.txid)) is None:
                 continue
             if depth < KEPT_DEPTH:
-                books.unmined[transfer.txid] = accepted
+                tracked.unmined[transfer.txid] = accepted
             else:
-                books.unmined.pop(transfer.txid, None)
+                tracked.unmined.pop(transfer.txid, None)
         return True
 
-    def _check_pending(self, books: _Books, accepted: _Accepted) -> None:
+    def _check_pending(self, tracked: _NodePayments, accepted: _Accepted) -> None:
         """Report a pending transfer that was revived after a drop, conflicts, or has its sequence offered again."""
-        transfer, host = accepted.transfer, books.host
+        transfer, host = accepted.transfer, tracked.host
         pending = host.node.queries.pending
         if accepted.reason is not None:
             others = [name for name in self._holders[transfer.txid] if name != host.name]
             if not (self._history.blocks_with(transfer) or (others and accepted.came_back)):
-                self._accuse(
+                self._report(
                     "dropped-payment-offered", host, transfer, f"was dropped ({accepted.reason}) and is pending"
                 )
             # It is a peer's transfer now, for which the node owes nothing.
-            del books.unmined[transfer.txid], books.accepted[transfer.txid]
-        elif books.chain.conflicts_with(transfer):
-            self._accuse("payment-not-dropped", host, transfer, "is pending, though it conflicts with the chain")
+            del tracked.unmined[transfer.txid], tracked.accepted[transfer.txid]
+        elif tracked.chain.conflicts_with(transfer):
+            self._report("payment-not-dropped", host, transfer, "is pending, though it conflicts with the chain")
         elif pending.next_sequence(transfer.sender) <= transfer.sequence:
-            self._accuse("payment-lost", host, transfer, "is pending, but its sequence is offered for the next payment")
+            self._report("payment-lost", host, transfer, "is pending, but its sequence is offered for the next payment")
 
-    def _check_dropped(self, books: _Books, accepted: _Accepted) -> None:
+    def _check_dropped(self, tracked: _NodePayments, accepted: _Accepted) -> None:
         """Report a transfer that is neither mined nor pending, unless the node gives a true reason for dropping it."""
-        transfer, host = accepted.transfer, books.host
+        transfer, host = accepted.transfer, tracked.host
         record = host.node.queries.dropped(transfer.txid)
         if record is None:
             text = "is neither mined nor pending, and the node gives no reason"
-            self._accuse("payment-lost", host, transfer, text)
+            self._report("payment-lost", host, transfer, text)
         elif not accepted.is_checked or record.reason != accepted.reason:
             accepted.reason, accepted.is_checked = record.reason, True
-            if not self._is_true(books, accepted, record.reason):
-                self._accuse("false-drop-reason", host, transfer, f"is dropped as '{record.reason}', which is not true")
+            if not self._is_true_reason(tracked, accepted, record.reason):
+                self._report("false-drop-reason", host, transfer, f"is dropped as '{record.reason}', which is not true")
 
     # --- reasons
 
-    def _is_true(self, books: _Books, accepted: _Accepted, reason: str) -> bool:
+    def _is_true_reason(self, tracked: _NodePayments, accepted: _Accepted, reason: str) -> bool:
         """Return True if the history of the run supports a node's reason for dropping a transfer.
 
         A reason that holds for an earlier transfer of the same sender counts too, because later transfers depend on it.
         """
         transfer, history = accepted.transfer, self._history
-        limits = books.host.node.queries.mempool.limits
+        limits = tracked.host.node.queries.mempool.limits
         earlier = history.up_to(transfer)
         match reason:
             case "replaced":
                 rivals = [rival for each in earlier for rival in history.rivals(each) if rival.fee > each.fee]
-                return any(books.host.name in self._holders.get(rival.txid, ()) for rival in rivals)
+                return any(tracked.host.name in self._holders.get(rival.txid, ()) for rival in rivals)
             case "conflict" | "bad-tx-sequence-used":
                 # The node need not have the block any more, since a crash may have come before its commit. Blocks
                 # of a node with old rules are invalid for the oracle, which therefore does not know their transfers.
@@ -234,11 +234,13 @@ class PaymentChecker:
             case "bad-tx-balance":
                 return bool(history.funding(transfer)) and any(map(history.is_contested, history.ancestry(transfer)))
             case "dropped":
-                return any(slot_of(each) in books.cancelled for each in earlier)
+                return any(slot_of(each) in tracked.cancelled for each in earlier)
             case "mempool-full":
                 return history.bytes > limits.max_bytes
             case "expired":
-                oldest_ns = min([books.accepted[each.txid].at_ns for each in earlier if each.txid in books.accepted])
+                oldest_ns = min(
+                    [tracked.accepted[each.txid].at_ns for each in earlier if each.txid in tracked.accepted]
+                )
                 return self._case.now_ns - oldest_ns >= limits.expiry_s * NS
         return False
 
@@ -247,44 +249,46 @@ class PaymentChecker:
     def waiting(self, hosts: Iterable[Host]) -> list[tuple[Host, Payment]]:
         """Return the accepted transfers that these nodes have neither mined nor dropped, without an excuse."""
         found = []
-        for books in [self._books[host.name] for host in hosts if host.name in self._books]:
-            self._check(books)
-            kept = [each for each in books.unmined.values() if each.reason is None]
-            found += [(books.host, each.transfer) for each in kept if not self._may_wait(books, each)]
+        for tracked in [self._nodes[host.name] for host in hosts if host.name in self._nodes]:
+            self._check(tracked)
+            kept = [each for each in tracked.unmined.values() if each.reason is None]
+            found += [(tracked.host, each.transfer) for each in kept if not self._may_wait(tracked, each)]
         return found
 
-    def _may_wait(self, books: _Books, accepted: _Accepted) -> bool:
+    def _may_wait(self, tracked: _NodePayments, accepted: _Accepted) -> bool:
         """Return True if the node reports a sequence gap or missing funds for a transfer, and is not to blame."""
-        obstacle = books.host.node.queries.pending.obstacle(accepted.transfer.txid)
+        obstacle = tracked.host.node.queries.pending.obstacle(accepted.transfer.txid)
         if obstacle == GAP:
-            return self._has_lost_predecessor(books, accepted.transfer)
-        return obstacle == UNFUNDED and self._has_lost_funding(books, accepted)
+            return self._has_lost_predecessor(tracked, accepted.transfer)
+        return obstacle == UNFUNDED and self._has_lost_funding(tracked, accepted)
 
-    def _has_lost_predecessor(self, books: _Books, transfer: Payment) -> bool:
+    def _has_lost_predecessor(self, tracked: _NodePayments, transfer: Payment) -> bool:
         """Return True if the node dropped the sender's next transfer for a rival that is not in the chain either."""
-        sequence = self._case.oracle.state(books.chain.tip).account(transfer.sender).sequence
-        missing = [books.unmined.get(each.txid) for each in self._history.up_to(transfer) if each.sequence == sequence]
+        sequence = self._case.oracle.state(tracked.chain.tip).account(transfer.sender).sequence
+        missing = [
+            tracked.unmined.get(each.txid) for each in self._history.up_to(transfer) if each.sequence == sequence
+        ]
         reasons = [each.reason for each in missing if each is not None]
         return bool(reasons) and all(reason in ("replaced", "conflict") for reason in reasons)
 
-    def _has_lost_funding(self, books: _Books, accepted: _Accepted) -> bool:
+    def _has_lost_funding(self, tracked: _NodePayments, accepted: _Accepted) -> bool:
         """Return True if a transfer has lost its funding in a way that its node cannot be expected to notice.
 
         A node need not notice that another node has dropped the funding, a conflict while it was down, or a conflict of
         the funding's funding.
         """
-        transfer, history, host = accepted.transfer, self._history, books.host
+        transfer, history, host = accepted.transfer, self._history, tracked.host
         funding = history.funding(transfer)
-        if all(map(books.chain.has, funding)):
+        if all(map(tracked.chain.has, funding)):
             return False
-        if accepted.life_ns == host.started_ns and all(map(books.chain.conflicts_with, funding)):
+        if accepted.life_ns == host.started_ns and all(map(tracked.chain.conflicts_with, funding)):
             return False
         sources = [each for source in funding for each in history.ancestry(source)]
         return any(history.is_contested(each) or self._is_dropped(each) for each in sources)
 
     def _is_dropped(self, transfer: Payment) -> bool:
         """Return True if any node that accepted a transfer has reported it as dropped."""
-        accepted = [books.unmined.get(transfer.txid) for books in self._books.values()]
+        accepted = [tracked.unmined.get(transfer.txid) for tracked in self._nodes.values()]
         return any(each is not None and each.reason is not None for each in accepted)
 
     def examine(self, hosts: Iterable[Host], blocks: int) -> None:
@@ -293,10 +297,10 @@ class PaymentChecker:
         `blocks` is the number of blocks with free space that did not include it.
         """
         for host, transfer in self.waiting(hosts):
-            self._accuse(
+            self._report(
                 "payment-not-mined", host, transfer, f"is still pending after {blocks} blocks with room for it"
             )
 
-    def _accuse(self, rule: str, host: Host, transfer: Payment, text: str) -> None:
+    def _report(self, rule: str, host: Host, transfer: Payment, text: str) -> None:
         which = f"{shown(transfer.txid)} (account {transfer.sender.hex()[:8]}, sequence {transfer.sequence})"
         self._case.accuse(rule, host, f"its accepted transfer {which} {text}")

@@ -33,7 +33,7 @@ LINKS_A_TRANSFER = 256
 """The approximate number of links to check per transfer. In larger networks only a sample of transfers is checked."""
 
 
-class _News(Struct):
+class _PendingRelay(Struct):
     """A block or transfer that a host has had since `since_ns`, and that its peers should receive."""
 
     host: Host
@@ -50,19 +50,19 @@ class RelayChecker:
         self._links = links
         self._chains = chains
         self._transfers = transfers
-        self._blocks: deque[_News] = deque()
-        self._news: deque[_News] = deque()
+        self._blocks: deque[_PendingRelay] = deque()
+        self._pending_transfers: deque[_PendingRelay] = deque()
 
     def published(self, host: Host, event: Event) -> None:
         """Start the deadline for an honest node's new tip, or for a sampled transfer that it has accepted."""
         if not is_honest(host):
             return
         if isinstance(event, NewTip):
-            self._blocks.append(_News(host, self._case.now_ns, self._chains.tip(host)))
+            self._blocks.append(_PendingRelay(host, self._case.now_ns, self._chains.tip(host)))
         elif isinstance(event, TransferAccepted):
             strides = 1 + 8 * len(self._case.scene.hosts) // LINKS_A_TRANSFER
             if event.transfer.txid[0] % strides == 0:
-                self._news.append(_News(host, self._case.now_ns, txid=event.transfer.txid))
+                self._pending_transfers.append(_PendingRelay(host, self._case.now_ns, txid=event.transfer.txid))
 
     def look(self) -> None:
         """Check the blocks and transfers whose relay deadline has passed."""
@@ -72,47 +72,50 @@ class RelayChecker:
         is_shared = getattr(network.new_stream, "func", None) is not Stream or network.usual_link is not None
         if is_shared or self._case.scene.bulk is not None or any(host.processor is not None for host in hosts):
             self._blocks.clear()
-            self._news.clear()
+            self._pending_transfers.clear()
             return
         link = self._case.scene.network.link
         slack_ns = DELAYS * (link.latency_ns + link.lag_ns + link.jitter_ns)
         while self._blocks and self._blocks[0].since_ns + BLOCK_NS + slack_ns <= self._case.now_ns:
             self._check_block(self._blocks.popleft())
-        while self._news and self._news[0].since_ns + TRANSFER_NS + slack_ns <= self._case.now_ns:
-            self._check_transfer(self._news.popleft())
+        while (
+            self._pending_transfers
+            and self._pending_transfers[0].since_ns + TRANSFER_NS + slack_ns <= self._case.now_ns
+        ):
+            self._check_transfer(self._pending_transfers.popleft())
 
-    def _check_block(self, news: _News) -> None:
+    def _check_block(self, pending: _PendingRelay) -> None:
         """Report each peer that is still on a lighter tip than a valid block, unless it has an excuse."""
-        block = news.block
-        if block is None or block.fault is not None or not news.host.is_running:
+        block = pending.block
+        if block is None or block.fault is not None or not pending.host.is_running:
             return
-        for link in self._links.of(news.host):
+        for link in self._links.of(pending.host):
             lacks = self._chains.tip(link.other).weight < block.weight
             if (
                 lacks
-                and self._should_know(link, news.since_ns)
-                and not self._chains.was_early(link.other, block, news.since_ns)
+                and self._should_have_received(link, pending.since_ns)
+                and not self._chains.was_early(link.other, block, pending.since_ns)
             ):
-                late_s = (self._case.now_ns - news.since_ns) / NS
-                text = f"it still lacks a block that its peer {news.host.name} has had for {late_s:.1f} s"
+                late_s = (self._case.now_ns - pending.since_ns) / NS
+                text = f"it still lacks a block that its peer {pending.host.name} has had for {late_s:.1f} s"
                 self._case.accuse("block-relay", link.other, text, block)
 
-    def _check_transfer(self, news: _News) -> None:
+    def _check_transfer(self, pending: _PendingRelay) -> None:
         """Report each peer that still lacks a pending transfer, unless it has an excuse."""
         # Transfers that return from disconnected blocks are not announced again.
-        is_back = self._links.was_behind(news.host, news.since_ns - NS)
-        if is_back or not news.host.is_running or not self._transfers.is_wanted(news.host, news.txid):
+        is_back = self._links.was_behind(pending.host, pending.since_ns - NS)
+        if is_back or not pending.host.is_running or not self._transfers.is_wanted(pending.host, pending.txid):
             return
-        for link in self._links.of(news.host):
+        for link in self._links.of(pending.host):
             other = link.other
-            if self._links.was_behind(other, news.since_ns) or not self._transfers.lacks(other, news.txid):
+            if self._links.was_behind(other, pending.since_ns) or not self._transfers.lacks(other, pending.txid):
                 continue
-            if self._should_know(link, news.since_ns) and _relays(link):
-                late_s = (self._case.now_ns - news.since_ns) / NS
-                text = f"it still lacks transfer {shown(news.txid)}, which its peer {news.host.name} has had"
+            if self._should_have_received(link, pending.since_ns) and _relays_transfers(link):
+                late_s = (self._case.now_ns - pending.since_ns) / NS
+                text = f"it still lacks transfer {shown(pending.txid)}, which its peer {pending.host.name} has had"
                 self._case.accuse("transfer-relay", other, f"{text} for {late_s:.1f} s")
 
-    def _should_know(self, link: Link, since_ns: int) -> bool:
+    def _should_have_received(self, link: Link, since_ns: int) -> bool:
         """Return True if the peer is honest, and the link is fast, lossless and undisturbed since `since_ns`."""
         network, ends = self._case.scene.network, (link.host.name, link.other.name)
         usual_ns = network.link.latency_ns + network.link.lag_ns
@@ -121,6 +124,6 @@ class RelayChecker:
         return is_honest(link.other) and not is_slow and self._links.is_calm(link, since_ns)
 
 
-def _relays(link: Link) -> bool:
+def _relays_transfers(link: Link) -> bool:
     """Return True if a link relays transfers, and False for a blocks-only connection."""
     return all(peer.role.relays for peer in link.host.node.queries.peers() if peer.peer_id == link.peer)

@@ -55,23 +55,23 @@ class DoubleSpender(Withholding):
             return self.host.work_on(self._branch, work.recipient)
         parent = self.host.node.queries.entry(work.template.prev_hash)
         assert parent is not None
-        return self.host.work_on(parent, work.recipient, (self._pay(self._purchase.key.public_key),))
+        return self.host.work_on(parent, work.recipient, (self._sign_payment(self._purchase.key.public_key),))
 
     def found(self, block: Block) -> bool:
         self.hide(block.hash)
-        self.host.after(0, lambda: self._grew(block.hash))
+        self.host.after(0, lambda: self._extend_branch(block.hash))
         return True
 
     def public_grew(self, entry: Entry) -> None:
         self._decide()
 
-    def _pay(self, recipient: bytes) -> Transfer:
+    def _sign_payment(self, recipient: bytes) -> Transfer:
         """Sign this attempt's payment to `recipient`. Both of its versions have the same sequence, so they conflict."""
         payment = Payment(recipient, self._purchase.amount, self._purchase.fee)
         genesis_hash = self.host.node.queries.spec.genesis_hash
         return sign_transfer(self._purchase.key, genesis_hash, self._attempts, payment)
 
-    def _grew(self, block_hash: bytes) -> None:
+    def _extend_branch(self, block_hash: bytes) -> None:
         """Make a newly mined block the private tip.
 
         After the first block of an attempt, broadcast the merchant's payment.
@@ -80,7 +80,7 @@ class DoubleSpender(Withholding):
         self._branch = self.host.node.queries.entry(block_hash)
         if is_first:
             for peer in self.host.peers:
-                self.host.send(peer, Txs((self._pay(self._purchase.merchant).raw,)))
+                self.host.send(peer, Txs((self._sign_payment(self._purchase.merchant).raw,)))
         self._decide()
         self.host.mine()
 

@@ -39,7 +39,7 @@ class FeatherForker(Participant):
 
     def found(self, block: Block) -> bool:
         if self._fork is not None:
-            self.host.after(0, lambda: self._continue(block.hash))
+            self.host.after(0, lambda: self._extend_fork(block.hash))
         return True
 
     def heard(self, event: Event) -> None:
@@ -56,7 +56,7 @@ class FeatherForker(Participant):
             self._fork = None
         self.host.mine()
 
-    def _continue(self, block_hash: bytes) -> None:
+    def _extend_fork(self, block_hash: bytes) -> None:
         """Make the block that this host has just mined the tip of the fork."""
         self._fork = self.host.node.queries.entry(block_hash)
         self.host.mine()

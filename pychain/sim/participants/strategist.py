@@ -39,7 +39,7 @@ class Strategist(Withholding):
 
     def found(self, block: Block) -> bool:
         self.hide(block.hash)
-        self.host.after(0, lambda: self._own_grew(block.hash))
+        self.host.after(0, lambda: self._extend_branch(block.hash))
         return True
 
     def announcement(self, peer: str, message: Headers | Inv | CompactBlock) -> Fields | None:
@@ -49,7 +49,7 @@ class Strategist(Withholding):
         self._is_active = False
         self._decide(entry, Fork.RELEVANT)
 
-    def _own_grew(self, block_hash: bytes) -> None:
+    def _extend_branch(self, block_hash: bytes) -> None:
         """Make a newly mined block the tip of the private branch, and apply the strategy."""
         self._tip = self.host.node.queries.entry(block_hash)
         public = self.host.node.queries.entry(self.public[1]) or self.host.node.queries.at(0)
@@ -59,8 +59,8 @@ class Strategist(Withholding):
     def _decide(self, public: Entry, fork: Fork) -> None:
         """Ask the strategy what to do at the current lengths of both branches, do it, and resume mining."""
         tip = self._tip or public
-        parted = parting(tip, public)
-        own, others = tip.height - parted.height, public.height - parted.height
+        fork_point = parting(tip, public)
+        own, others = tip.height - fork_point.height, public.height - fork_point.height
         if own or others:
             self._act(self._strategy(own, others, fork), tip, public)
         self.host.mine()

@@ -8,7 +8,7 @@ from pychain.p2p.limits import ADDRS_RATE, MAX_RELAYED_ADDRS
 from pychain.p2p.messages import AddressEntry, Addrs, Block, BlockTxs, CompactBlock, Fields, Headers, Inv
 from pychain.sim.participants.participant import Participant
 
-NAMING_S = MAX_RELAYED_ADDRS * ADDRS_RATE.period_ns / 1e9
+ADVERTISE_S = MAX_RELAYED_ADDRS * ADDRS_RATE.period_ns / 1e9
 """The seconds between two address messages. A peer's rate limit would ignore more frequent ones."""
 
 
@@ -23,19 +23,19 @@ class Sybil(Participant):
         self._next = 0
 
     def started(self) -> None:
-        self.host.after(1, self._name_some)
+        self.host.after(1, self._advertise_allies)
 
     def outgoing(self, peer: str, message: Fields) -> Fields | None:
         if isinstance(message, Addrs):
             return self._addresses()
         return None if isinstance(message, (Headers, Inv, Block, BlockTxs, CompactBlock)) else message
 
-    def _name_some(self) -> None:
+    def _advertise_allies(self) -> None:
         """Send the next batch of ally addresses to each peer, and schedule the next round."""
         if self._allies:
             for peer in self.host.peers:
                 self.host.send(peer, self._addresses())
-            self.host.after(NAMING_S, self._name_some)
+            self.host.after(ADVERTISE_S, self._advertise_allies)
 
     def _addresses(self) -> Addrs:
         """Return an address message with the next batch of allies, marked as recently seen."""

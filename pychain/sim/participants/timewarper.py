@@ -34,19 +34,19 @@ class TimeWarper(Participant):
         if self._tip is not None:
             work = self.host.work_on(self._tip, work.recipient)
         template = work.template
-        windows, place = divmod(template.height, self._window)
-        if place == self._window - 1:
+        windows, position = divmod(template.height, self._window)
+        if position == self._window - 1:
             steady = self._began + self._window * self.host.node.queries.spec.spacing_s
             latest = template.max_time
             return work._replace(time=min(latest, steady) if windows < self._patience else latest)
-        if place == 0 or template.height == 1:
+        if position == 0 or template.height == 1:
             self._began = template.min_time
         return work._replace(time=template.min_time)
 
     def found(self, block: Block) -> bool:
-        self.host.after(0, lambda: self._follow(block.hash))
+        self.host.after(0, lambda: self._set_tip(block.hash))
         return True
 
-    def _follow(self, block_hash: bytes) -> None:
+    def _set_tip(self, block_hash: bytes) -> None:
         self._tip = self.host.node.queries.entry(block_hash)
         self.host.mine()

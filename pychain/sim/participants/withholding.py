@@ -36,8 +36,8 @@ class Withholding(Participant):
 
         Without `peer`, return True unless it was released to all peers.
         """
-        told = self._hidden.get(block_hash)
-        return told is not None and (peer is None or peer not in told)
+        released_to = self._hidden.get(block_hash)
+        return released_to is not None and (peer is None or peer not in released_to)
 
     def release(self, entry: Entry, peers: Iterable[str] | None = None) -> None:
         """Announce a hidden block and its hidden ancestors to `peers`, by default to all peers.
@@ -47,7 +47,7 @@ class Withholding(Participant):
         """
         if not self.is_hidden(entry.hash) and entry.hash == self.host.node.queries.tip.hash:
             for each in list(self._hidden):
-                if self._follows(each, entry):
+                if self._may_become_child(each, entry):
                     self.host.once_here(each, lambda found: self.release(found, peers))
         for peer in self.host.peers if peers is None else list(peers):
             headers = []
@@ -63,7 +63,7 @@ class Withholding(Participant):
             while at is not None and self._hidden.pop(at.hash, None) is not None:
                 at = at.parent
 
-    def _follows(self, block_hash: bytes, tip: Entry) -> bool:
+    def _may_become_child(self, block_hash: bytes, tip: Entry) -> bool:
         """Return True if a hidden block is a child of `tip`, or is so new that the node has not indexed it yet."""
         entry = self.host.node.queries.entry(block_hash)
         return entry is None or entry.parent is tip

@@ -52,7 +52,7 @@ class Crashes:
         self._over = False
         self.count = 0
         self.kept = 0
-        self._plan()
+        self._schedule_crash()
 
     def end(self) -> None:
         """End the crashes, and restart all nodes."""
@@ -61,7 +61,7 @@ class Crashes:
             if not host.is_running:
                 self._start(host)
 
-    def _plan(self) -> None:
+    def _schedule_crash(self) -> None:
         self._stage.world.heap.after(exponential(self._stage.random, self._up_ns), self._crash)
 
     def _crash(self) -> None:
@@ -75,7 +75,7 @@ class Crashes:
             self.count += 1
             back_ns = exponential(self._stage.random, self._down_ns)
             self._stage.world.heap.after(back_ns, partial(self._start, victim))
-        self._plan()
+        self._schedule_crash()
 
     def _start(self, host: Host) -> None:
         """Restart a node, and check that it has every tip that it had published and has lost no work."""

@@ -59,12 +59,12 @@ class _Host:
 
     def __init__(self, number: int, random: Random) -> None:
         self.name: PeerId = peer_id(number.to_bytes(32, "big"))
-        self.router = Gossipsub(None, Random(random.u64()), _by_data)
+        self.router = Gossipsub(None, Random(random.u64()), _message_id)
         self.links: dict[PeerId, tuple[_Host, int]] = {}
         self.heard: dict[bytes, None] = {}
 
 
-def _by_data(message: Message) -> bytes:
+def _message_id(message: Message) -> bytes:
     """Return the id of a message, which is the hash of its data."""
     return sha256(message.data).digest()
 
@@ -88,7 +88,7 @@ class _Network:
                 self._connect(host, self.hosts[self._random.below(number)])
         for host in self.hosts:
             host.router.subscribe(TOPIC, self.heap.now_ns)
-            self.heap.after(self._random.below(NS), partial(self._beat, host))
+            self.heap.after(self._random.below(NS), partial(self._heartbeat, host))
 
     def _connect(self, dialler: _Host, other: _Host) -> None:
         """Connect two hosts, unless they are connected, with a delay of 0.5 to 1.5 times the mean."""
@@ -99,11 +99,11 @@ class _Network:
             one.links[two.name] = two, delay_ns
             one.router.connected(two.name, f"host of {two.name}", PROTOCOLS[0], outbound=outbound)
 
-    def _beat(self, host: _Host) -> None:
+    def _heartbeat(self, host: _Host) -> None:
         """Run a router's heartbeat, and schedule the next one."""
         host.router.poll(self.heap.now_ns)
         self._send(host)
-        self.heap.at(host.router.deadline() or 0, partial(self._beat, host))
+        self.heap.at(host.router.deadline() or 0, partial(self._heartbeat, host))
 
     def publish(self, number: int) -> None:
         """Publish a unique message from a random host."""
@@ -128,10 +128,10 @@ class _Network:
             self.copies += len(decode_rpc(rpc).messages)
             for event in host.router.receive(sender, rpc, self.heap.now_ns):
                 if isinstance(event, Arrived):
-                    self.heap.after(int(self._gossip.judging * MS), partial(self._judge, host, event))
+                    self.heap.after(int(self._gossip.judging * MS), partial(self._accept, host, event))
         self._send(host)
 
-    def _judge(self, host: _Host, arrived: Arrived) -> None:
+    def _accept(self, host: _Host, arrived: Arrived) -> None:
         """Record a message's propagation delay and accept it, so that the router forwards it."""
         host.heard[arrived.data] = None
         self.delays_ns.append(self.heap.now_ns - self._published[arrived.data])

@@ -77,16 +77,16 @@ def play(stage: Stage, upgrade: UpgradeParameters) -> UpgradeFigures:
     slowest = upgrade.interval * upgrade.nodes * PATIENCE
     world.start()
     stage.pay(followers, upgrade.transfers)
-    stage.until(lambda: _has(followers, upgrade.height), slowest * upgrade.height)
+    stage.until(lambda: _all_reached(followers, upgrade.height), slowest * upgrade.height)
     old: dict[bytes, str] = {}
     if late or never:
         end = upgrade.height + upgrade.after
-        stage.until(lambda: _has(late or never, end), slowest * end)
+        stage.until(lambda: _all_reached(late or never, end), slowest * end)
         branch = stage.chronicle.chain((late or never)[0])[upgrade.height - 1 :]
         old = {block: stage.chronicle.finder[block] for block in branch}
         for host in late:
-            _follow(stage, host)
-    stage.until(lambda: _has(followers, upgrade.height + upgrade.blocks), slowest * upgrade.blocks)
+            _upgrade_host(stage, host)
+    stage.until(lambda: _all_reached(followers, upgrade.height + upgrade.blocks), slowest * upgrade.blocks)
     for host in never:
         host.ask(SetMining(None))
     stage.settle([*followers, *late], upgrade.interval)
@@ -104,12 +104,12 @@ def play(stage: Stage, upgrade: UpgradeParameters) -> UpgradeFigures:
     )
 
 
-def _has(hosts: Sequence[Host], height: int) -> bool:
+def _all_reached(hosts: Sequence[Host], height: int) -> bool:
     """Return True if all hosts have reached a height."""
     return min([host.node.queries.tip.height for host in hosts]) >= height
 
 
-def _follow(stage: Stage, host: Host) -> None:
+def _upgrade_host(stage: Stage, host: Host) -> None:
     """Stop a node, switch it to the world's consensus rules, and start it again."""
     host.stop()
     stage.until(lambda: not host.is_running, 60)

@@ -18,15 +18,15 @@ class Faults:
         self._world = world
         self._hosts = hosts
         self._random = random
-        self._lots = [name for name, weight in zip(FAULTS, weights, strict=True) for _ in range(weight)]
+        self._weighted_names = [name for name, weight in zip(FAULTS, weights, strict=True) for _ in range(weight)]
         self.happened: dict[str, int] = {}
         """The number of times that each fault was injected."""
 
     def next(self) -> str:
         """Inject one random fault, or undo one, and return its name. Returns "rest" if all weights are 0."""
-        if not self._lots:
+        if not self._weighted_names:
             return "rest"
-        name = self._lots[self._random.below(len(self._lots))]
+        name = self._weighted_names[self._random.below(len(self._weighted_names))]
         FAULTS[name](self, self._hosts[self._random.below(len(self._hosts))])
         self.happened[name] = self.happened.get(name, 0) + 1
         return name

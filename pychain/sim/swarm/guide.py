@@ -38,17 +38,17 @@ class Guide:
         fresh = Configuration(self._random.below(MAX_SEED))
         if not self._corpus or self._random.below(2):
             return fresh
-        parent = self._chosen()
+        parent = self._pick_parent()
         genes = parse_genes(parent.genes)
         for _ in range(1 + self._random.below(2)):
             genes[GENES[self._random.below(len(GENES))]] = self._random.below(MAX_SEED)
         return Configuration(parent.seed, "/".join([f"{name}:{seed}" for name, seed in sorted(genes.items())]))
 
-    def _chosen(self) -> Configuration:
+    def _pick_parent(self) -> Configuration:
         """Pick a configuration from the corpus, favouring recent ones and those that reached more new features."""
-        lots = [min(news, 8) * (1 + place) for place, (_, news) in enumerate(self._corpus)]
-        lot = self._random.below(sum(lots))
-        for (configuration, _), share in zip(self._corpus, lots, strict=True):
+        weights = [min(news, 8) * (1 + position) for position, (_, news) in enumerate(self._corpus)]
+        lot = self._random.below(sum(weights))
+        for (configuration, _), share in zip(self._corpus, weights, strict=True):
             lot -= share
             if lot < 0:
                 return configuration

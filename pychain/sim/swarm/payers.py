@@ -72,9 +72,9 @@ class Wallet:
         if host.node.queries.account(key.public_key).balance:
             transfer = self._payers.sign(key, host.node.queries.pending.next_sequence(key.public_key), payment)
             self._asked_life_ns = host.started_ns
-            self._payers.checker.submit(host, transfer.raw, partial(self._answered, transfer))
+            self._payers.checker.submit(host, transfer.raw, partial(self._on_answer, transfer))
 
-    def _answered(self, transfer: Transfer, is_accepted: bool) -> None:
+    def _on_answer(self, transfer: Transfer, is_accepted: bool) -> None:
         """Handle the node's answer, and go on to the next payment if this one was accepted."""
         self._asked_life_ns = None
         if is_accepted:
@@ -144,9 +144,9 @@ class Payers:
 
     def spend_at_once(self, size: int) -> None:
         """Pass coins through a chain of new accounts, each of which spends them as soon as they are confirmed."""
-        self._pass_on(self._rich.pop(), 1 + self._random.below(3), size)
+        self._pay_through_hops(self._rich.pop(), 1 + self._random.below(3), size)
 
-    def _pass_on(self, source: PrivateKey, hops: int, size: int) -> Wallet:
+    def _pay_through_hops(self, source: PrivateKey, hops: int, size: int) -> Wallet:
         """Move funds from `source` through `hops` new accounts.
 
         Returns the last one's wallet, which makes several payments.
@@ -161,7 +161,7 @@ class Payers:
     def undo_funding(self, size: int) -> None:
         """Reorganise away the funding of a payment. In half of the cases the new branch double-spends that funding."""
         source, conflicts = self._rich.pop(), self._random.below(2)
-        wallet = self._pass_on(source, 1 + self._random.below(2), size)
+        wallet = self._pay_through_hops(source, 1 + self._random.below(2), size)
 
         def reorganise() -> None:
             if not self.is_over:

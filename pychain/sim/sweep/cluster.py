@@ -30,7 +30,7 @@ CONNECT_S = 10
 """Time for the scheduler to answer, and for a worker to join a cluster that has none."""
 _LOADING = Lock()
 """Ensures that a user's file is executed once, even on a worker with several threads."""
-LOOK_S = 1.0
+CHECK_S = 1.0
 """A worker checks this often whether its run is still wanted, and a sweep whether the cluster still has workers."""
 _POLL_S = 0.02
 
@@ -39,7 +39,7 @@ class OtherCodeError(PychainError):
     """A worker has different pychain code than the process that sent it a run."""
 
 
-class _UnwantedError(BaseException):
+class _RunCancelledError(BaseException):
     """The run was cancelled. This is not an Exception, because `play` would report that as a failure of the run."""
 
 
@@ -78,7 +78,7 @@ def _run_all(client: Client, cells: Sequence[Cell], done: Callable[[Report], Non
 
     sources = {origin.file: source_of(origin) for cell in cells[:1] for origin in cell.plugins}
     futures = client.map(run_there, cells, sources=sources, code=own_code(), pure=False)
-    waited = {future.key: (place, future) for place, future in enumerate(futures)}
+    waited = {future.key: (index, future) for index, future in enumerate(futures)}
     results = as_completed(futures, loop=client.loop)
     del futures  # workers keep results while their futures exist, and recompute them if a worker dies
     finished: dict[int, Outcome] = {}
@@ -90,26 +90,26 @@ def _run_all(client: Client, cells: Sequence[Cell], done: Callable[[Report], Non
                     f"other joined within {CONNECT_S} s: start a worker and run the sweep again"
                 )
             future = next(results)
-            place, _ = waited.pop(future.key)
-            outcome = finished[place] = future.result()
+            index, _ = waited.pop(future.key)
+            outcome = finished[index] = future.result()
             done(outcome.report)
     except KilledWorker as error:
         raise RunFailedError(f"several workers died in one run, perhaps for lack of memory: {error}") from None
     finally:
         client.cancel([future for _, future in waited.values()])
-    return [finished[place] for place in range(len(cells))]
+    return [finished[index] for index in range(len(cells))]
 
 
 def _wait_for_result(client: Client, results: as_completed) -> bool:
     """Wait until a run has ended. Returns False if the cluster has lost all its workers, because Dask would wait for
     ever."""
-    check_at = time.monotonic() + LOOK_S
+    check_at = time.monotonic() + CHECK_S
     while not results.has_ready():
         time.sleep(_POLL_S)
         if time.monotonic() >= check_at:
             if not _wait_for_worker(client):
                 return False
-            check_at = time.monotonic() + LOOK_S
+            check_at = time.monotonic() + CHECK_S
     return True
 
 
@@ -144,13 +144,13 @@ def run_there(cell: Cell, sources: Mapping[str, Source], code: Code) -> Outcome:
         for origin in cell.plugins:
             load_again(origin, *REGISTRIES, given=sources[origin.file])
     tasks, key = get_worker().state.tasks, thread_state.key
-    looked = time.monotonic()
+    checked_at = time.monotonic()
 
     def progress(now_ns: int, events: int, height: int, goal: int) -> None:
-        nonlocal looked
-        if time.monotonic() >= looked + LOOK_S:
-            looked = time.monotonic()
+        nonlocal checked_at
+        if time.monotonic() >= checked_at + CHECK_S:
+            checked_at = time.monotonic()
             if key not in tasks or tasks[key].state != "executing":
-                raise _UnwantedError
+                raise _RunCancelledError
 
     return run_cell(cell, sources, progress)

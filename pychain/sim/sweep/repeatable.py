@@ -34,20 +34,20 @@ def check_repeatable(cell: Cell) -> None:
     """
     if not any(origin.attribute for origin in cell.plugins):  # data files contain no code
         return
-    first, *others = _traced(cell, HASH_SEEDS, range(0))
+    first, *others = _trace_with_hash_seeds(cell, HASH_SEEDS, range(0))
     for hash_seed, other in zip(HASH_SEEDS[1:], others, strict=True):
         apart = parting(first.marks, other.marks)
         if apart is not None:
-            one, another = [run.events for run in _traced(cell, (HASH_SEEDS[0], hash_seed), apart)]
+            one, another = [run.events for run in _trace_with_hash_seeds(cell, (HASH_SEEDS[0], hash_seed), apart)]
             number = next((each for each in apart if one.get(each) != another.get(each)), apart.start)
             raise RunFailedError(
-                f"seed {cell.seed} gives different runs, first at event {number:,}: {_told(one.get(number))}, or "
-                f"{_told(another.get(number))}. A plug-in depends on the order of a set (sort it), or on something "
-                "outside the run"
+                f"seed {cell.seed} gives different runs, first at event {number:,}: "
+                f"{_describe_event(one.get(number))}, or {_describe_event(another.get(number))}. "
+                "A plug-in depends on the order of a set (sort it), or on something outside the run"
             )
 
 
-def _traced(cell: Cell, hash_seeds: Sequence[str], wanted: range) -> list[Traced]:
+def _trace_with_hash_seeds(cell: Cell, hash_seeds: Sequence[str], wanted: range) -> list[Traced]:
     """Run a cell once per hash seed, each in a new process, and return the traces with the `wanted` events."""
     with ExitStack() as stack:
         runs = []
@@ -71,7 +71,7 @@ def trace(cell: Cell, wanted: range) -> Traced:
     return Traced(marks, {number: (*event[:3], str(event[3])) for number, event in kept.items()})
 
 
-def _told(event: Event | None) -> str:
+def _describe_event(event: Event | None) -> str:
     """Describe a trace event for an error message. None stands for the end of the run."""
     if event is None:
         return "the end"

@@ -101,7 +101,7 @@ def summed(choice: Choice, seeds: range, reports: Sequence[Report], against: str
                 runs=len(group),
                 failed=sum([bool(report.failures) for report in group]),
                 figures=dict(_measures(group)),
-                adjusted=_adjusted(scenario, plugins, group),
+                adjusted=_adjust_headline(scenario, plugins, group),
                 difference={} if against is None or reference is group else _differences(group, reference),
             )
         )
@@ -111,8 +111,8 @@ def summed(choice: Choice, seeds: range, reports: Sequence[Report], against: str
 
 def groups(runs: Sequence[T], seeds: range) -> Iterator[Sequence[T]]:
     """Split the runs of a sweep into one group per combination of parameters, with one run per seed."""
-    for place in range(0, len(runs), len(seeds)):
-        yield runs[place : place + len(seeds)]
+    for first in range(0, len(runs), len(seeds)):
+        yield runs[first : first + len(seeds)]
 
 
 def measure(values: Sequence[float], known_margin: float | None = None) -> Measure:
@@ -134,7 +134,9 @@ def _student(freedom: int) -> float:
     return STUDENT_T[freedom - 1] if freedom <= len(STUDENT_T) else NORMAL_T + 2.4 / freedom
 
 
-def _adjusted(scenario: Scenario[Any], plugins: Sequence[Plugin], reports: Sequence[Report]) -> dict[str, Measure]:
+def _adjust_headline(
+    scenario: Scenario[Any], plugins: Sequence[Plugin], reports: Sequence[Report]
+) -> dict[str, Measure]:
     """Return the first headline metric corrected by the scenario's control variate, if that is possible."""
     ended = [asdict(report.figures) for report in reports if report.figures is not None]
     if scenario.luck is None or len(ended) < MIN_ADJUSTED:

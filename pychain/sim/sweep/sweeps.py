@@ -93,11 +93,11 @@ def run_all(cells: Sequence[Cell], jobs: int, done: Callable[[Report], None]) ->
     finished: dict[int, Outcome] = {}
     with worker_pool(min(jobs, len(cells))) as pool:
         with starting_workers():
-            places = {pool.submit(run_cell, cell): place for place, cell in enumerate(cells)}
-        for future in as_completed(places):
-            outcome = finished[places[future]] = future.result()
+            indexes = {pool.submit(run_cell, cell): index for index, cell in enumerate(cells)}
+        for future in as_completed(indexes):
+            outcome = finished[indexes[future]] = future.result()
             done(outcome.report)
-    return [finished[place] for place in range(len(cells))]
+    return [finished[index] for index in range(len(cells))]
 
 
 @contextmanager
@@ -121,7 +121,7 @@ def worker_pool(count: int) -> Iterator[ProcessPoolExecutor]:
 @contextmanager
 def starting_workers() -> Iterator[None]:
     """Workers that start in this block are isolated, and delay Ctrl-C until `_begin_worker` has run."""
-    with _held_interrupts(), isolated_workers():
+    with _block_interrupts(), isolated_workers():
         yield
 
 
@@ -154,7 +154,7 @@ def play_cell(
 
 
 @contextmanager
-def _held_interrupts() -> Iterator[None]:
+def _block_interrupts() -> Iterator[None]:
     """Block SIGINT inside this context, so that new workers cannot be interrupted before `_begin_worker` has run."""
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
