@@ -21,10 +21,10 @@ MODULES = MappingProxyType(
         "p2p": "address_table addresses announcement_log buckets compact fees framing gossip header_sync inv_window "
         "network_warnings own_transfers peer peers ping protocol relay requests serving slots sources sync timers "
         "transfer_announcer transfer_gossip transfer_recovery",
-        "sim": "access clock driven send_acks entropy events guest host network shared world",
+        "sim": "access driven entropy events host network send_acks shared world",
     }
 )
-"""By package. None of them has classes from which others derive, or records that msgspec decodes."""
+"""The modules to compile, by package. No uncompiled class may derive from theirs, and msgspec may decode none."""
 
 
 def are_wanted() -> bool:

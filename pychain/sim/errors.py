@@ -1,4 +1,7 @@
-"""Errors of simulations."""
+"""The error of a simulation that times out.
+
+It is not in `world`, because mypyc compiles that module and cannot compile a subclass of AssertionError.
+"""
 
 from __future__ import annotations
 

@@ -12,15 +12,17 @@ searches for a real nonce only when that time has come.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from operator import attrgetter
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Final, get_args
 
 from pychain import native
 from pychain.base.deadlines import NEVER
 from pychain.base.entropy import exponential
-from pychain.base.time import NS, Now
+from pychain.base.time import MAX_WALL_S, NS, Now, wall_time
 from pychain.chain.block import Block, decode_block
 from pychain.chain.target import work_from_target
 from pychain.chain.transaction import Coinbase
@@ -46,18 +48,22 @@ from pychain.node.effects import (
     VerifyBlocks,
     VerifyTransfers,
 )
-from pychain.node.events import Event
+from pychain.node.events import Event, TransferAccepted
 from pychain.node.inputs import (
     Asked,
+    AskedTogether,
     BlockMined,
     BlocksRead,
     BlocksVerified,
     BodyDamaged,
     BytesDrained,
+    BytesReceived,
     CommitDone,
     CommitFailed,
     DialFailed,
     Input,
+    NameResolved,
+    PeerOpened,
     Start,
     Stop,
     Tick,
@@ -66,13 +72,11 @@ from pychain.node.inputs import (
 from pychain.node.node import Node
 from pychain.node.requests import Answer, GetTemplate, Request
 from pychain.p2p.netaddress import NetAddress
-from pychain.sim.clock import WallClock
 from pychain.sim.disk import Disk
 from pychain.sim.entropy import SeededEntropy
 from pychain.sim.events import FULL_LOG
 from pychain.sim.processor import Processor
 from pychain.sim.send_acks import Drains
-from pychain.sim.traced import TRACED
 
 if TYPE_CHECKING:
     from pychain.sim.api import HostApi
@@ -85,6 +89,71 @@ EXTRA_BYTES = 32
 MAX_EVENTS = 256
 """A host keeps between this many and twice as many of its node's events, and this many unclaimed answers."""
 _TICK: Final = Tick()
+
+
+def _event_details(event: Event) -> object:
+    """Return what the trace records of a published event: the txid of an accepted transfer, or else the whole event."""
+    return event.transfer.txid if type(event) is TransferAccepted else event
+
+
+_TRACE_DETAILS: Mapping[type[Input] | type[Effect], Callable[[Any], object]] = MappingProxyType(
+    {
+        BytesReceived: attrgetter("peer"),  # the bytes are traced when they are sent
+        Publish: lambda published: _event_details(published.event),
+        PeerOpened: lambda opened: (opened.peer, str(opened.endpoint)),
+        DialFailed: lambda failed: str(failed.endpoint),
+        NameResolved: lambda resolved: resolved.name,
+        Dial: lambda dial: str(dial.endpoint),
+        BlocksVerified: lambda verified: verified.job,
+        BlocksRead: lambda read: read.job,
+        Asked: lambda asked: asked.request_id,
+        Commit: lambda commit: (commit.batch.tip, len(commit.batch.accounts)),
+        Reply: lambda reply: reply.request_id,
+        StartMining: lambda start: (start.template.prev_hash, start.template.coinbase_amount),
+        VerifyBlocks: lambda verify: {"job": verify.job, "raws": verify.raws},
+        AskedTogether: lambda together: len(together.asked),
+    }
+)
+"""What the trace records of inputs and effects that have redundant fields, or fields that MessagePack cannot encode."""
+TRACED: Final[dict[type[Input] | type[Effect], tuple[str, Callable[[Any], object] | None]]] = {
+    kind: (kind.__name__, _TRACE_DETAILS.get(kind)) for kind in (*get_args(Input), *get_args(Effect))
+}
+"""Maps each input and effect type to its name in the trace, and to a function that extracts the data to record (None to
+record the whole object).
+"""
+
+
+class WallClock:
+    """The wall clock of a simulated machine, which may be offset or frozen.
+
+    It is read for every input but changes only once a second, so `wall_s` caches the reading until `until_ns`.
+    """
+
+    __slots__ = ("_start_s", "mocked_s", "offset_s", "until_ns", "wall_s")
+
+    def __init__(self, start_s: Callable[[], int]) -> None:
+        """start_s: returns the correct Unix time at virtual time 0."""
+        self._start_s = start_s
+        self.offset_s = 0
+        self.mocked_s: int | None = None
+        self.wall_s = 0
+        """The last reading."""
+        self.until_ns = 0
+
+    def set(self, offset_s: int, mocked_s: int | None) -> None:
+        """Set the machine's clock offset and the node's frozen time (None for none), and invalidate the cache."""
+        self.offset_s, self.mocked_s, self.until_ns = offset_s, mocked_s, 0
+
+    def machine_s(self, now_ns: int) -> int:
+        """Return the machine's Unix time at a virtual time, ignoring `mocked_s`."""
+        return self._start_s() + now_ns // NS + self.offset_s
+
+    def read(self, now_ns: int) -> int:
+        """Return the node's Unix time at a virtual time, and cache it until the next full second."""
+        wall_s = self.machine_s(now_ns) if self.mocked_s is None else self.mocked_s
+        self.wall_s = wall_s if 0 <= wall_s <= MAX_WALL_S else wall_time(wall_s)
+        self.until_ns = now_ns - now_ns % NS + NS
+        return self.wall_s
 
 
 @dataclass(frozen=True)

@@ -34,7 +34,6 @@ from pychain.sim.directory import Directory
 from pychain.sim.driven import DrivenHost
 from pychain.sim.errors import NotReachedError
 from pychain.sim.events import EventHeap, Trace
-from pychain.sim.guest import Guest
 from pychain.sim.host import Host
 from pychain.sim.memory import tuned_memory
 from pychain.sim.network import DIAL_TIMEOUT_NS, RESOLVE_NS, RESOLVE_TIMEOUT_NS, LinkModel, Network, Nowhere
@@ -88,6 +87,30 @@ class Tap(Protocol):
     def delivered(self, source: Host, target: Host, end: int, data: bytes) -> None:
         """Called when bytes arrive at a connection end of `target`, in the order in which they were sent."""
         ...
+
+
+class Guest(Host):
+    """A host without a node, on which code outside the simulation acts as a peer.
+
+    Its inputs go to the callback `hear`.
+    """
+
+    def __init__(
+        self,
+        world: World,
+        name: str,
+        address: NetAddress,
+        config: NodeConfig,
+        hear: Callable[[Input], None],
+    ) -> None:
+        super().__init__(world, name, address, config, 0)
+        self._on_input = hear
+
+    def start(self) -> None:
+        return
+
+    def feed(self, incoming: Input) -> None:
+        self._on_input(incoming)
 
 
 class _Connection(Drain):
