@@ -212,9 +212,9 @@ def test_parameters_that_do_not_fit_are_refused() -> None:
     race = SCENARIOS.named("race")
     for given, line in [
         ({"colour": "red"}, "has no parameter 'colour'"),
-        ({"nodes": "many"}, "nodes=many does not fit"),
+        ({"nodes": "many"}, "nodes=many is invalid"),
         ({"nodes": "0"}, "nodes=0 is invalid"),
-        ({"interval": "nan"}, "interval=nan does not fit"),
+        ({"interval": "nan"}, "interval=nan is invalid"),
     ]:
         with pytest.raises(ConfigError, match=line):
             race.read(given)
