@@ -1,9 +1,14 @@
-"""The address table: addresses that we heard of (new), and those that answered a dial of ours (tried), in buckets.
+"""The address table: "new" addresses that we have only learnt of, and "tried" addresses that we have dialled
+successfully.
 
-After Bitcoin Core's `addrman`. A secret key decides which bucket an address belongs to: for new ones by the network
-group of who told us and that of the address, so a source reaches few buckets, however many addresses it names and
-however often it returns. A full bucket keeps the addresses that the key ranks first, so repeating them changes nothing.
-Addresses are drawn by bucket and not by number, so a source that fills its buckets is not drawn more often than others.
+The design follows Bitcoin Core's `addrman`, and keeps an attacker from filling the table with its own addresses:
+
+- A secret key assigns each address to a bucket. A new address's bucket depends on the network groups of its source and
+  of the address, so one source reaches only a few buckets, however many addresses it sends.
+- A full bucket keeps the addresses that the key ranks first, so sending an address repeatedly does not help it.
+- Addresses are drawn bucket by bucket, so a source that fills its buckets is not drawn more often than others.
+
+Every known address is either in one tried bucket, or in up to `ADDRESS_BUCKETS` new buckets.
 """
 
 from __future__ import annotations
@@ -19,7 +24,7 @@ from pychain.p2p.saved_addresses import SavedAddress, SavedAddress1, SavedTable
 
 
 class Known:
-    """A known address. Times are Unix seconds, 0 for never."""
+    """An entry of the address table. Times are Unix seconds, and 0 means never."""
 
     __slots__ = ("address", "buckets", "failures", "last_seen", "last_success", "last_try", "services")
 
@@ -28,7 +33,7 @@ class Known:
         self.services = services
         self.last_seen = last_seen
         self.buckets: tuple[int, ...] = ()
-        """Its buckets among the new ones; none once it is a tried one."""
+        """The numbers of the new buckets that hold this address. Empty once the address is in a tried bucket."""
         self.failures = 0
         """Consecutive dials that did not lead to a hello."""
         self.last_try = 0
@@ -36,31 +41,36 @@ class Known:
 
     @property
     def is_tried(self) -> bool:
-        """Whether it has answered a dial, and its place among the tried ones is its own."""
+        """Whether the address is in a tried bucket."""
         return not self.buckets
 
     def may_be_dialled(self, wall_s: int) -> bool:
-        """Whether the wait since the last dial is over. There is a short wait after a success too, or a node that
-        closes each connection at once would be dialled in a loop. Setting the clock back does not prolong the wait."""
+        """Whether the retry delay since the last dial has passed. The delay doubles with each failure."""
         if self.last_try == 0:
             return True
+        # There is a delay even after a success, or a node that closes every connection at once would be dialled in a
+        # loop.
         wait = min(limits.ADDRESS_RETRY_BASE_S << max(self.failures - 1, 0), limits.ADDRESS_RETRY_MAX_S)
+        # With `abs`, setting the clock back cannot block the address for a long time.
         return abs(wall_s - self.last_try) >= wait
 
     def is_stale(self, wall_s: int) -> bool:
-        """Whether it is not worth telling others, and is replaced first."""
+        """Whether the address has failed repeatedly or was last seen long ago.
+
+        It is then not shared, and replaced first.
+        """
         return self.failures >= limits.ADDRESS_STALE_FAILURES or self.last_seen < wall_s - limits.ADDRESS_HORIZON_S
 
 
 _Buckets = dict[int, dict[NetAddress, int]]
-"""The buckets that are not empty: their addresses, with the rank of each."""
+"""Maps the number of each non-empty bucket to its addresses and their ranks."""
 
 
 class AddressTable:
-    """Bounded by its buckets: 4,096 new and 1,024 tried addresses."""
+    """A table of peer addresses, which holds at most 4,096 new and 1,024 tried addresses."""
 
     def __init__(self, key: bytes, random: Random, defences: Defences = ALL_DEFENCES) -> None:
-        """`key`: 32 secret bytes."""
+        """Create an empty table. `key` is 32 secret bytes that decide the buckets."""
         self._key = key
         self._defences = defences
         self._random = random
@@ -78,14 +88,15 @@ class AddressTable:
         return self._known.get(address)
 
     def rows(self) -> Iterator[Known]:
-        """All of them, in no meaningful order."""
+        """Iterate over all entries, in no meaningful order."""
         return iter(self._known.values())
 
     # --- adding and removing
 
     def add(self, address: NetAddress, services: int, last_seen: int, source: str, wall_s: int) -> bool:
-        """Add a new address that a network group named, or refresh a known one; True where it is in the table now and
-        was not before. Another group may earn it another bucket, each next one with half the chance.
+        """Add an address to the new buckets, or refresh it if it is known. Returns True if it was added.
+
+        source: the network group of the peer that sent the address.
         """
         known = self._known.get(address)
         if known is None:
@@ -94,12 +105,16 @@ class AddressTable:
             known.last_seen = last_seen
             known.services = services
         count = len(known.buckets)
+        # An address that several sources report may get more buckets. Each further one is half as likely, as in Core.
         if 0 < count < limits.ADDRESS_BUCKETS and self._random.below(1 << count) == 0:
             self._put_new(known, self._new_bucket(address, source), wall_s)
         return False
 
     def _put_new(self, known: Known, number: int, wall_s: int) -> bool:
-        """Put an address into a bucket, unless that is full of fresh ones that rank before it."""
+        """Insert an address into the new bucket `number`. Returns False if it is already there or loses its slot.
+
+        A full bucket evicts a stale address, or else its worst-ranked address if the new one ranks better.
+        """
         address = known.address
         bucket = self._new.setdefault(number, {})
         if address in bucket:
@@ -118,15 +133,17 @@ class AddressTable:
         return True
 
     def _take_out(self, known: Known, number: int) -> None:
-        """Take a new address out of one bucket; it is forgotten with its last one."""
+        """Remove an address from the new bucket `number`, and from the table if that was its last bucket."""
         _remove(self._new, number, known.address)
         known.buckets = tuple([each for each in known.buckets if each != number])
         if not known.buckets:
             del self._known[known.address]
 
     def answered(self, known: Known, wall_s: int) -> None:
-        """A dial led to a hello: the address belongs to the tried ones, unless its bucket is full of addresses that
-        answered lately. One that is replaced is new again.
+        """Move an address to its tried bucket after a successful handshake.
+
+        A full bucket moves its least recently successful address back to the new buckets. If even that address answered
+        recently, nothing changes.
         """
         if known.is_tried:
             return
@@ -142,7 +159,7 @@ class AddressTable:
             _remove(self._new, each, known.address)
         known.buckets = ()
         self._tried.setdefault(number, {})[known.address] = 0
-        if replaced is not None:  # last, since in a full bucket it could have pushed out the address that answered
+        if replaced is not None:  # done last, or it could evict the promoted address from a full new bucket
             self._put_new(replaced, self._new_bucket(replaced.address, replaced.address.netgroup), wall_s)
 
     def forget(self, address: NetAddress) -> None:
@@ -158,7 +175,9 @@ class AddressTable:
     # --- drawing
 
     def draw(self, *, tried: bool) -> Iterator[Known]:
-        """Different addresses of one kind in random order, a bucket as often as any other."""
+        """Yield the tried or the new addresses in random order, without repeats, taking one from each bucket in
+        turn.
+        """
         buckets = self._tried if tried else self._new
         left = [list(bucket) for bucket in self._random.shuffled(list(buckets.values()))]
         seen: dict[NetAddress, None] = {}
@@ -173,15 +192,20 @@ class AddressTable:
     # --- buckets
 
     def _hash(self, text: str) -> int:
+        """Returns a 64-bit hash of `text`, keyed with the table's secret."""
         return int.from_bytes(blake2b(text.encode(), digest_size=8, key=self._key).digest(), "big")
 
     def _new_bucket(self, address: NetAddress, source: str) -> int:
+        """Returns the new bucket for an address from the network group `source`, one of `BUCKETS_A_SOURCE` for that
+        group.
+        """
         if not self._defences.buckets:
             return self._hash(f"new\0{address}") % limits.NEW_BUCKETS
         part = self._hash(f"part\0{source}\0{address.netgroup}") % limits.BUCKETS_A_SOURCE
         return self._hash(f"new\0{source}\0{part}") % limits.NEW_BUCKETS
 
     def _tried_bucket(self, address: NetAddress) -> int:
+        """Returns the tried bucket of an address, one of `BUCKETS_A_SOURCE` for the address's network group."""
         if not self._defences.buckets:
             return self._hash(f"tried\0{address}") % limits.TRIED_BUCKETS
         part = self._hash(f"part\0{address}") % limits.BUCKETS_A_SOURCE
@@ -190,7 +214,7 @@ class AddressTable:
     # --- persistence
 
     def dump(self) -> bytes:
-        """The table for the disk, with its key."""
+        """Serialise the table and its secret key for storage."""
         rows = [
             SavedAddress(
                 address=str(known.address),
@@ -206,7 +230,10 @@ class AddressTable:
         return saved_addresses.dump(SavedTable(self._key, tuple(rows)))
 
     def load(self, data: bytes) -> None:
-        """Add a dumped table. Raises `DecodeError` on any damage, and then changes nothing."""
+        """Load a table that `dump` serialised, merging it with any addresses that are already known.
+
+        Raises `DecodeError`, and changes nothing, if the data is damaged.
+        """
         table = saved_addresses.load(data)
         if isinstance(table, SavedTable) and not self._known:
             self._replace_by(table)
@@ -214,7 +241,7 @@ class AddressTable:
             self._merge(table.rows if isinstance(table, SavedTable) else table)
 
     def _replace_by(self, table: SavedTable) -> None:
-        """Take over a table with its key and buckets."""
+        """Fill this empty table from a saved one, adopting its key and its bucket assignments."""
         addresses = [NetAddress.parse(row.address) for row in table.rows]
         self._key = table.key
         for row, address in zip(table.rows, addresses, strict=True):
@@ -231,23 +258,26 @@ class AddressTable:
                 self._known[address] = known
 
     def _merge(self, rows: Sequence[SavedAddress | SavedAddress1]) -> None:
-        """Add addresses without their buckets, which format 1 did not have: first those that answered last."""
+        """Insert saved addresses under this table's own key. Those that answered most recently go first."""
         wall_s = max((row.last_seen for row in rows), default=0)
         for row in sorted(rows, key=lambda row: -row.last_success):
             try:
                 address = NetAddress.parse(row.address)
-            except AddressError:  # a name that we no longer look up
+            except AddressError:  # a kind of name that is no longer supported
                 continue
             source, known = "", _known_in(row, address)
             if isinstance(row, SavedAddress1):
                 source = row.source
-                known.failures = known.last_try = 0  # perhaps only since the other one was updated first
+                known.failures = known.last_try = 0  # the dials may have failed only because the peer upgraded first
             bucket = self._new_bucket(address, source or address.source_group)
             if address not in self._known and self._put_new(known, bucket, wall_s) and known.last_success:
                 self.answered(known, wall_s)
 
     def _restore(self, buckets: _Buckets, number: int, address: NetAddress) -> bool:
-        """Put an address into its bucket; False where that is full, as only a forged file can make it."""
+        """Put a saved address back into its bucket.
+
+        Returns False if that is full, which only a forged file can cause.
+        """
         bucket = buckets.setdefault(number, {})
         if len(bucket) >= limits.ADDRESS_BUCKET_SIZE:
             return False

@@ -1,5 +1,7 @@
-"""The exchange of addresses: learned from peers within limits, told to them, relayed while they are new, and drawn from
-the table (`address_table`) to dial.
+"""Address exchange: learns addresses from peers, answers `get_addrs`, relays new addresses, and picks addresses to
+dial.
+
+The addresses are stored in an `AddressTable`.
 """
 
 from __future__ import annotations
@@ -23,19 +25,19 @@ from pychain.p2p.wire import Wire
 
 
 class _Talker:
-    """A peer as a source and a receiver of addresses."""
+    """The state of the address exchange with one peer."""
 
     __slots__ = ("answered", "asked", "bucket")
 
     def __init__(self, mono_ns: int) -> None:
         self.answered = False
         self.asked = False
-        """Whether its answer to our get_addrs is pending."""
+        """Whether we are waiting for the peer's response to our `get_addrs`."""
         self.bucket = TokenBucket(limits.ADDRS_RATE, mono_ns, initial=1)
 
 
 class AddressManager(Manager):
-    """Fills the table, deterministically: the same calls with the same random numbers make the same table."""
+    """Exchanges addresses with peers and maintains the address table. It is deterministic for given random numbers."""
 
     talks = frozenset((GetAddrs, Addrs))
     polls_to_talk = True
@@ -43,8 +45,11 @@ class AddressManager(Manager):
     def __init__(
         self, wire: Wire, random: Random, key: bytes, *, relays: bool = True, defences: Defences = ALL_DEFENCES
     ) -> None:
-        """`key`: 32 secret bytes. `relays`: whether new addresses are relayed; a node that dials only configured peers
-        need not."""
+        """Create the manager with an empty table.
+
+        key: 32 secret bytes for the table.
+        relays: whether to relay new addresses. A node that dials only configured peers need not.
+        """
         self._wire = wire
         self._relays = relays
         self._defences = defences
@@ -53,7 +58,10 @@ class AddressManager(Manager):
         self._talkers: dict[int, _Talker] = {}
         self._relay = AddressRelay(wire, random, self.wake)
         self.additions = 0
-        """Number of additions so far: while it stays the same, looking again for an address to dial is useless."""
+        """Counts the additions to the table.
+
+        While it is unchanged, a failed search for an address need not be repeated.
+        """
         self.on_addition: Callable[[], None] = lambda: None
         """Called after each addition, so that the slots can look for an address to dial."""
 
@@ -64,7 +72,7 @@ class AddressManager(Manager):
         return address in self._table
 
     def known(self) -> Iterator[Known]:
-        """All known addresses, in no meaningful order; for display."""
+        """Iterate over all entries of the table, in no meaningful order."""
         return self._table.rows()
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
@@ -73,8 +81,10 @@ class AddressManager(Manager):
     # --- connections
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
-        """Add the peer's listen address; ask an outbound peer for more addresses. Peers for blocks only take no
-        part."""
+        """Record a new peer's listening address. If the peer is outbound, mark it as tried and request its addresses.
+
+        Block-relay-only and feeler connections are marked as tried, but exchange no addresses.
+        """
         assert peer.hello is not None
         if not peer.role.relays:
             self._answered(peer.address, now)
@@ -90,11 +100,12 @@ class AddressManager(Manager):
         if not peer.inbound:
             self._answered(peer.address, now)
             talker.asked = True
+            # We asked for the response, so it must not count against the limit for unrequested addresses.
             talker.bucket.add(limits.MAX_ADDRS, now.mono_ns)
             self._wire.send(peer.peer_id, GetAddrs())
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """The peer's address was alive until now."""
+        """Forget a peer, and record that its address was last seen now."""
         talker = self._talkers.pop(peer.peer_id, None)
         self._relay.peer_closed(peer.peer_id)
         known = self._table.get(peer.address)
@@ -103,10 +114,13 @@ class AddressManager(Manager):
         if talker is not None:
             known.last_seen = now.wall_s
         elif peer.goodbye_sent is not None and peer.goodbye_sent.code == GoodbyeCode.OLD_PROTOCOL:
-            known.failures = min(known.failures, limits.ADDRESS_STALE_FAILURES)  # until it is updated
+            known.failures = min(known.failures, limits.ADDRESS_STALE_FAILURES)  # keep it for when it upgrades
 
     def tried(self, address: NetAddress, now: Now) -> None:
-        """A dial begins. It counts as failed until the peer is ready."""
+        """Record that a dial of `address` has begun. It counts as a failure until the handshake completes.
+
+        The address is dropped after `ADDRESS_MAX_FAILURES` failures in a row.
+        """
         known = self._table.get(address)
         if known is None:
             return
@@ -116,6 +130,7 @@ class AddressManager(Manager):
             self.forget(address)
 
     def _answered(self, address: NetAddress, now: Now) -> None:
+        """Record a successful connection to a known address, and move it to the tried buckets if possible."""
         known = self._table.get(address)
         if known is not None:
             known.failures = 0
@@ -125,8 +140,11 @@ class AddressManager(Manager):
     # --- exchange
 
     def on_get_addrs(self, peer: Peer, message: GetAddrs, now: Now) -> None:
-        """Answer inbound peers, once per connection, so that nobody can scrape the table, or use it to recognise us
-        behind another address (as Core)."""
+        """Send a random sample of our addresses, but only to an inbound peer and once for each connection.
+
+        As in Core, these limits keep a peer from scraping the table, or from using it to recognise us at another
+        address.
+        """
         talker = self._talkers.get(peer.peer_id)
         if talker is None or talker.answered or not peer.inbound:
             return
@@ -143,8 +161,10 @@ class AddressManager(Manager):
         self._wire.send(peer.peer_id, Addrs(tuple(entries)))
 
     def on_addrs(self, peer: Peer, addrs: Addrs, now: Now) -> None:
-        """Add the entries that a peer sends, within its rate limit. Unusable entries are skipped: they may be of a
-        newer kind."""
+        """Add the addresses that a peer has sent, within its rate limit, and relay those that are new and fresh.
+
+        Unusable entries are skipped without a penalty, because they may be of a kind that a newer version supports.
+        """
         talker = self._talkers.get(peer.peer_id)
         if talker is None:
             return
@@ -185,8 +205,11 @@ class AddressManager(Manager):
     def add(
         self, address: NetAddress, now: Now, *, services: int = 0, last_seen: int | None = None, source: str = ""
     ) -> bool:
-        """Add or refresh an address; True when it is new. `source`: the network group that named it, empty where that
-        is the address itself, a seed or the operator."""
+        """Add an address to the table, or refresh it. Returns True if it was added.
+
+        source: the network group of the peer that sent it. Empty if it came from that node itself, a seed or the
+            operator.
+        """
         seen = now.wall_s if last_seen is None else last_seen
         if not self._table.add(address, services, seen, source or address.source_group, now.wall_s):
             return False
@@ -199,8 +222,12 @@ class AddressManager(Manager):
         self._table.forget(address)
 
     def select(self, now: Now, refuse: Callable[[NetAddress], bool], *, only_new: bool = False) -> NetAddress | None:
-        """Draw an address to dial that `refuse` does not refuse, or None. New and tried ones have the same chance (as
-        in Core), so that neither alone decides which peers we get; `only_new`: one that was never reached."""
+        """Pick a random address that is due for a dial and that `refuse` does not reject. Returns None if there is
+        none.
+
+        only_new: pick only from the new buckets.
+        """
+        # New and tried addresses are equally likely, as in Core, so that neither kind decides all our peers.
         tried_first = self._random.below(2) == 0
         for tried in (False,) if only_new else (tried_first, not tried_first):
             for known in islice(self._table.draw(tried=tried), limits.ADDRESS_DRAWS):
@@ -211,34 +238,37 @@ class AddressManager(Manager):
     # --- persistence
 
     def dump(self) -> bytes:
-        """The table for the disk."""
+        """Serialise the address table for storage."""
         return self._table.dump()
 
     def load(self, data: bytes) -> None:
-        """Replace the table by a dumped one. Raises `DecodeError` on any damage, and then changes nothing."""
+        """Load the addresses that `dump` serialised.
+
+        Raises `DecodeError`, and changes nothing, if the data is damaged.
+        """
         self._table.load(data)
         self.additions += 1
         self.on_addition()
 
 
-# Address relay: passing on addresses that are new to us, so that old nodes hear of new ones.
+# Address relay: forwards addresses that are new to us, so that established nodes learn of new ones.
 #
-# As in Bitcoin Core, each address goes to two peers, which do the same if it is new to them. It is first held back for
-# a random time and batched with others, so that a receiver learns little about who met the node, and no peer gets more
-# messages than it accepts, however many nodes join.
+# As in Bitcoin Core, each address goes to two peers, which forward it if it is new to them. It is first delayed by a
+# random time and batched with others. So a receiver learns little about who saw the node first, and no peer's rate
+# limit is exceeded, however many nodes join.
 
 
 class AddressRelay:
-    """Queues addresses for each peer."""
+    """Queues new addresses for each peer, and sends them in delayed batches."""
 
     def __init__(self, wire: Wire, random: Random, wake: Wake) -> None:
-        """`wake`: how to ask for a poll."""
+        """Create the relay. `wake` schedules a call of `poll`."""
         self._wire = wire
         self._wake = wake
         self._random = random
         self._peers: dict[int, Peer] = {}
         self._allowed: dict[int, TokenBucket] = {}
-        """What each peer still accepts; it would drop further addresses."""
+        """Our copy of each peer's rate limit for addresses. The peer would drop addresses beyond it."""
         self._waiting: dict[int, list[AddressEntry]] = {}
         self._timers: Timers[int] = Timers()
 
@@ -253,7 +283,10 @@ class AddressRelay:
         self._timers.cancel(peer_id)
 
     def pass_on(self, address: NetAddress, last_seen: int, services: int, source: Peer, now: Now) -> None:
-        """Queue an address that came from `source` for two peers. A peer whose queue is full is skipped."""
+        """Queue an address that came from `source` for two other random peers.
+
+        A peer whose queue is full is skipped.
+        """
         for peer in self._drawn(address, source):
             waiting = self._waiting.setdefault(peer.peer_id, [])
             if not waiting:
@@ -264,7 +297,7 @@ class AddressRelay:
                 waiting.append(AddressEntry(str(address), last_seen, services))
 
     def _drawn(self, address: NetAddress, source: Peer) -> Iterator[Peer]:
-        """Peers that an address of `source` goes to, drawn from those to which it means something."""
+        """Yield up to two random peers that could reach `address`, other than `source` and the address's owner."""
         left, count = list(self._peers.values()), 0
         while left and count < limits.ADDRESS_RELAY_PEERS:
             peer = left.pop(self._random.below(len(left)))

@@ -1,4 +1,7 @@
-"""Where this node is reached, as it tells libp2p programs: to each what means something there, signed."""
+"""The addresses that this node advertises to libp2p peers.
+
+Each peer gets a signed record with those that it can reach.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +14,14 @@ from pychain.p2p.netaddress import NetAddress
 
 
 class Whereabouts:
-    """New connections tell what is here when they begin; the node changes it when it learns more."""
+    """This node's current libp2p addresses. New connections read them, and the node updates them as it learns more."""
 
     def __init__(self, identity: Identity, direct: Iterable[Multiaddr] = (), sequence: int = 0) -> None:
-        """direct: where it can be dialled. sequence: of the signed records; later ones have higher numbers."""
+        """Create the set of addresses.
+
+        direct: the addresses at which this node can be dialled directly.
+        sequence: the sequence number of the signed records. Receivers prefer a record with a higher number.
+        """
         self._identity = identity
         self.direct = tuple(direct)
         self.relayed: tuple[Multiaddr, ...] = ()
@@ -27,33 +34,36 @@ class Whereabouts:
         return *self.direct, *self.relayed
 
     def change(self, direct: tuple[Multiaddr, ...], relayed: tuple[Multiaddr, ...], wall_s: int) -> bool:
-        """Set other addresses; whether they are others."""
+        """Replace the addresses. Returns True if they changed."""
         if (direct, relayed) == (self.direct, self.relayed):
             return False
         self.direct, self.relayed = direct, relayed
+        # Following the clock keeps the sequence number increasing across restarts.
         self._sequence = max(self._sequence, wall_s) + 1
         self._records.clear()
         return True
 
     def concerning(self, reader: NetAddress) -> tuple[Multiaddr, ...]:
-        """The addresses that mean something to a program at that one."""
+        """Returns our addresses without the loopback and private ones that a peer at `reader` could not reach."""
         return tuple([address for address in self.all if concerns(address, reader)])
 
     def towards(self, reader: NetAddress) -> tuple[Multiaddr, ...]:
-        """The same, but none if all are of the other version of IP, which the program may lack: what it is told
-        replaces the address that it has dialled."""
+        """Returns the addresses to advertise to a peer at `reader`, or none if all use the other IP version.
+
+        The peer may lack that IP version, and what we advertise replaces the working address that it has dialled.
+        """
         found = self.concerning(reader)
         other = "ip6" if reader.ip is not None and reader.ip.version == 4 else "ip4"
         return () if all(address.parts[0][0] == other for address in found) else found
 
     def record(self, addresses: tuple[Multiaddr, ...]) -> bytes:
-        """The signed record with some of these addresses; empty for none."""
+        """Returns the signed peer record for `addresses`, or empty bytes if there are none. Records are cached."""
         if addresses and addresses not in self._records:
             self._records[addresses] = sealed_record(self._identity, self._sequence, addresses)
         return self._records.get(addresses, b"")
 
 
 def concerns(address: Multiaddr, reader: NetAddress) -> bool:
-    """Whether an address means the same to a reader as to us, whatever its transport is."""
+    """Whether a multiaddr is meaningful to a peer at `reader`. Loopback and private IPs are so only to local peers."""
     protocol, host = address.parts[0]
     return protocol not in ("ip4", "ip6") or NetAddress(host, 0).concerns(reader)

@@ -1,6 +1,6 @@
-"""The tables behind the announcements of transactions, which all peers share.
+"""The tables for announcing transactions.
 
-So a new transaction costs the same with one peer as with a hundred.
+All peers share them, so storing a transaction costs the same for any number of peers.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 _SWEPT_AT_ONCE: Final = 2_000
-"""Entries that one sweep checks beside those for the new ones: a fraction of a millisecond."""
+"""How many entries a sweep checks, plus two for each new entry. They take a fraction of a millisecond."""
 _SPARE: Final = 256
-"""Obsolete entries that are not worth a sweep."""
+"""Up to this many obsolete entries are not worth a sweep."""
 
 
 class AnnouncementLog:
@@ -35,13 +35,13 @@ class AnnouncementLog:
         self.end = 0
         """The number of the next transaction."""
         self.last = b""
-        """The latest transaction."""
+        """The txid that was added last."""
 
     def __len__(self) -> int:
         return len(self._txids)
 
     def add(self, txids: Sequence[bytes]) -> None:
-        """Append at least one transaction."""
+        """Append txids to the log, and sweep some obsolete entries if there are many. `txids` must not be empty."""
         for txid in txids:
             self._numbers.append(self.end)
             self._latest_number[txid] = self.end
@@ -64,7 +64,9 @@ class AnnouncementLog:
         return self._current(first, last), stop
 
     def _current(self, first: int, last: int) -> list[bytes]:
-        """The transactions at these indexes that are pending and have no later entry."""
+        """Returns the txids at the indexes from `first` to before `last` that are in the mempool and have no later
+        entry.
+        """
         current = []
         for index, txid in enumerate(self._txids[first:last], first):
             if txid in self._pending and self._latest_number.get(txid) == self._numbers[index]:
@@ -72,7 +74,7 @@ class AnnouncementLog:
         return current
 
     def _sweep(self, count: int) -> None:
-        """Remove the obsolete entries among the next `count`."""
+        """Remove the obsolete entries among the next `count` entries. Each sweep continues where the last one ended."""
         first, last = self._swept, self._swept + count
         reaches_end = last >= len(self._txids)
         current = self._current(first, last)
@@ -97,19 +99,19 @@ class Holders:
         self._young: dict[bytes, int] = {}
         self._old: dict[bytes, int] = {}
         self._used = 0
-        """The bits of all peers."""
+        """The mask of the bits that are assigned to peers."""
 
     def __len__(self) -> int:
         return len(self._young) + len(self._old)
 
     def join(self) -> int:
-        """The bit of a new peer, which has nothing yet."""
+        """Allocate the lowest free bit for a new peer, and return it as a mask."""
         bit = ~self._used & (self._used + 1)
         self._used |= bit
         return bit
 
     def leave(self, bit: int) -> None:
-        """A peer is gone; another one may get its bit."""
+        """Free the bit of a disconnected peer, and clear it in all entries so that it can be reused."""
         self._used &= ~bit
         for generation in (self._young, self._old):
             for txid, holders in generation.items():
@@ -117,7 +119,10 @@ class Holders:
                     generation[txid] = holders ^ bit
 
     def add(self, txids: Iterable[bytes], bit: int) -> list[bytes]:
-        """A peer has these. Returns those that it was not known to have, each once."""
+        """Record that the peer with `bit` has these transactions.
+
+        Returns the txids that were not yet recorded for it.
+        """
         young, new = self._young, []
         for txid in txids:
             if txid in young:
@@ -139,12 +144,12 @@ class Holders:
                 self._old.pop(txid, None)
 
     def of(self, txid: bytes) -> int:
-        """The bits of the peers that have a transaction."""
+        """Returns the mask of the peers that are known to have a transaction."""
         holders = self._young.get(txid)
         return self._old.get(txid, 0) if holders is None else holders
 
     def of_all(self, txids: Iterable[bytes]) -> int:
-        """The bits of the peers that have all of these."""
+        """Returns the mask of the peers that are known to have all of these transactions."""
         holders = self._used
         for txid in txids:
             holders &= self._young.get(txid) or self.of(txid)

@@ -1,4 +1,4 @@
-"""Message rates: what a peer may send of each kind of message."""
+"""Rate limits for the messages that a peer sends, by message type."""
 
 from __future__ import annotations
 
@@ -40,8 +40,11 @@ MESSAGE_RATES: Final[dict[int, Rate]] = {
     MessageType.GET_MEMPOOL: limits.GET_MEMPOOL_RATE,
     MessageType.INV_ACK: limits.INV_ACK_RATE,
 }
-"""The state table lets hello and goodbye come only once. Blocks in any form are bounded by our requests; unrequested
-ones are charged to the bucket of all kinds."""
+"""The rate limit of each message type.
+
+Hello and goodbye need none, because the state table allows each only once. Blocks in any form are bounded by our
+requests, and their handlers charge unrequested ones to the overall bucket.
+"""
 
 _Bucket = tuple[int, int, int, Callable[[Any], Sized] | None]
 """Its number among those of a peer, the time in which a token comes, the time in which all come, and what costs a token
@@ -55,9 +58,9 @@ def _bucket(number: int, rate: Rate, objects: str | None = None) -> _Bucket:
 
 
 _OBJECTS: Final[dict[type, str]] = {Inv: "hashes", Want: "hashes", Missing: "hashes", Txs: "transactions"}
-"""The fields with objects that each mean work for us."""
+"""For these messages, each item of the named field costs a token, because each item causes work."""
 _ALL: Final = _bucket(0, limits.MESSAGE_RATE)
-"""All kinds of messages together. Those of an unknown or private type are charged to this bucket alone."""
+"""The overall bucket, for all message types together. Unknown and private types are charged only to this bucket."""
 _MESSAGE_NS: Final = _ALL[1]
 _BUCKETS: Final[dict[type, _Bucket]] = {
     message: _bucket(number, MESSAGE_RATES[number], _OBJECTS.get(message))
@@ -66,14 +69,14 @@ _BUCKETS: Final[dict[type, _Bucket]] = {
 }
 _CHARGED_BY_HANDLER: Final = frozenset((Block, CompactBlock, BlockTxs))
 _OVERHEAD: Final = _bucket(1 + max(MESSAGE_RATES), OVERHEAD_RATE)
-"""The work that a channel makes beside carrying messages."""
+"""The bucket for a channel's own traffic, such as libp2p pings and new streams."""
 
 
 class Buckets:
-    """The token buckets of one peer. A message over its rate is to be ignored and counted as flooding.
+    """The token buckets of one peer. The caller ignores a message that exceeds its rate, and counts it as flooding.
 
-    As each message is charged twice, a bucket is one number: when it will be full again. (ITU-T I.371 calls this the
-    generic cell rate algorithm.)
+    Each message is charged to two buckets, so a bucket has to be cheap. It is stored as one number, the time at which
+    it will be full again. This is the generic cell rate algorithm of ITU-T I.371.
     """
 
     __slots__ = ("_full_at",)
@@ -82,8 +85,9 @@ class Buckets:
         self._full_at = [0] * (_OVERHEAD[0] + 1)
 
     def allow(self, message: Fields | None, mono_ns: int) -> bool:
-        """Charge a message that just came (None: of an unknown type); False when it exceeds the rate of its kind, or of
-        all kinds, which no honest peer does.
+        """Charge a received message to its type's bucket and to the overall bucket. None stands for an unknown type.
+
+        Returns False if the message exceeds either rate limit, which never happens with an honest peer.
         """
         bucket = _BUCKETS.get(type(message))
         if bucket is None:
@@ -92,17 +96,20 @@ class Buckets:
         full_at, count = self._full_at, 1 if objects is None else len(objects(message))
         if full_at[0] > mono_ns or full_at[number] > mono_ns:
             return self._take(_ALL, 1, mono_ns) and self._take(bucket, count, mono_ns)
-        # Both are full, as nearly always, and no message costs a whole bucket.
+        # Fast path: both buckets are full, and no single message can cost more than a full bucket.
         full_at[0] = mono_ns + _MESSAGE_NS
         full_at[number] = mono_ns + count * token_ns
         return True
 
     def allow_overhead(self, count: int, mono_ns: int) -> bool:
-        """Charge the overhead of the peer's channel (`Channel.take_overhead`)."""
+        """Charge `count` units of channel overhead (`Channel.take_overhead`).
+
+        Returns False if they exceed the limit.
+        """
         return self._take(_OVERHEAD, count, mono_ns)
 
     def _take(self, bucket: _Bucket, count: int, mono_ns: int) -> bool:
-        """Take tokens from a bucket, if all are there."""
+        """Spend `count` tokens from a bucket. Returns False, and spends nothing, if it has too few."""
         number, token_ns, full_ns, _ = bucket
         full_at_ns = max(self._full_at[number], mono_ns) + count * token_ns
         if full_at_ns - mono_ns > full_ns:

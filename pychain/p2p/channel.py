@@ -1,8 +1,8 @@
 """The channel: the layer between a peer's byte stream and its frames, which may encrypt and authenticate.
 
-A channel does no I/O. Bytes of the stream go in and plaintext comes out; its own handshake bytes are taken from
-`output`. Once established, it knows the remote identity, if its handshake proves one. The owner enforces the limits of
-a handshake: `limits.CHANNEL_TIMEOUT_NS`, and `Channel.handshake_limit`.
+A channel does no I/O. `receive` turns bytes of the stream into plaintext, `seal` does the reverse, and `output` returns
+the channel's own handshake bytes. The owner enforces the limits of a handshake, which are `limits.CHANNEL_TIMEOUT_NS`
+and `Channel.handshake_limit`.
 """
 
 from __future__ import annotations
@@ -18,84 +18,92 @@ from pychain.p2p.limits import MAX_CHANNEL_HANDSHAKE
 
 
 class ChannelError(DecodeError):
-    """The remote side does not speak this channel's protocol, or has the wrong identity."""
+    """The remote side has broken the channel's protocol, does not support it, or has the wrong identity."""
 
 
 class Channel(Protocol):
-    """One end of a connection's channel. `ChannelBase` has the parts that only some kinds need."""
+    """One end of a connection's channel. `ChannelBase` has defaults for the members that only some channels need."""
 
     @property
     def transport(self) -> str:
-        """The kind of channel, in a word for people."""
+        """The name of this kind of channel, for display."""
         ...
 
     @property
     def established(self) -> bool:
-        """Whether the handshake is complete: `seal` may be called."""
+        """Whether the handshake is complete, so that `seal` may be called."""
         ...
 
     @property
     def remote(self) -> PeerId | None:
-        """The identity that the remote side has proved; None before that, and where the channel proves nothing."""
+        """The peer id that the remote side has proved. None before that, or if the channel does not authenticate."""
         ...
 
     @property
     def protocols(self) -> tuple[str, ...]:
-        """The other protocols of the remote side on this connection, if it tells them."""
+        """The other protocols that the remote side has advertised on this connection."""
         ...
 
     @property
     def handshake_limit(self) -> int:
-        """Bytes that the remote side may send before the channel is established."""
+        """The most bytes that the remote side may send before the channel is established."""
         ...
 
     @property
     def is_bare(self) -> bool:
-        """Whether it carries frames and nothing else: it has no output and no overhead, and holds nothing."""
+        """Whether the channel passes bytes through unchanged, with no output, overhead or buffer of its own."""
         ...
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the remote side began none, and is only to be told why we part."""
+        """Whether the remote side uses plaintext although we require encryption. It only gets a goodbye."""
         ...
 
     @property
     def held(self) -> int:
-        """Bytes that were sealed, and wait here until the remote side has room for them."""
+        """The number of sealed bytes that flow control holds back until the remote side can accept them."""
         ...
 
     def opened(self, remote: Endpoint) -> None:
-        """The connection is open, to this remote end. Called first."""
+        """Notify the channel that the connection to `remote` is open. This is called before any other method."""
         ...
 
     def receive(self, data: bytes) -> bytes:
-        """Take bytes of the stream, cut anywhere; returns the plaintext that they complete. Raises `ChannelError` where
-        they break the channel's protocol."""
+        """Consume bytes of the stream, which may be split anywhere, and return the plaintext that they complete.
+
+        Raises `ChannelError` if they break the channel's protocol.
+        """
         ...
 
     def seal(self, plaintext: bytes) -> bytes:
-        """Turn plaintext into bytes for the stream. Only once the channel is established."""
+        """Turn plaintext into bytes for the stream. The channel must be established."""
         ...
 
     def output(self) -> bytes:
-        """Take the channel's own bytes to send now. Called when the connection opens and after each `receive`."""
+        """Remove and return the bytes that the channel itself has to send.
+
+        Called on opening and after each `receive`.
+        """
         ...
 
     def settled(self) -> Channel:
-        """The channel to use from now on: this one, unless it only finds out which kind the other side begins."""
+        """Returns the channel to use from now on.
+
+        That is `self`, unless this channel only detects the peer's protocol.
+        """
         ...
 
     def leave(self, *, is_fault: bool) -> bytes:
-        """Bytes that end the channel, where it has a word for that. is_fault: the remote side broke the rules."""
+        """Returns the bytes that close the channel, if it has any. `is_fault` means that the peer broke the rules."""
         ...
 
     def take_overhead(self) -> int:
-        """Work that the remote side has made since the last call beside carrying frames, in small messages."""
+        """Return and reset the count of control messages that the remote side has sent, for rate limiting."""
         ...
 
 
 class ChannelBase:
-    """The parts of a channel that carries frames and nothing else."""
+    """Defaults for a channel that carries only frames."""
 
     transport = "plain"
     is_bare = False
@@ -127,11 +135,11 @@ class ChannelBase:
 
 
 ChannelFactory = Callable[[bool, Entropy], Channel]
-"""Makes the channel of a new connection, given whether we dialled, and a source of entropy."""
+"""Creates the channel of a new connection. The arguments are whether we dialled, and a source of entropy."""
 
 
 class PlainChannel(ChannelBase):
-    """No handshake, no secrecy, no identity: the stream itself."""
+    """A channel without a handshake, encryption or authentication. It passes bytes through unchanged."""
 
     established = True
     is_bare = True
@@ -148,17 +156,16 @@ class PlainChannel(ChannelBase):
 
 
 class OutdatedChannel(PlainChannel):
-    """The stream of a peer that speaks plainly where that is not allowed, as version 0.1 does. It is heard only to be
-    told why we part."""
+    """The plaintext channel to a peer that cannot encrypt, such as version 0.1. It is used only to send a goodbye."""
 
     is_outdated = True
 
 
 def plain_channel(dialled: bool, entropy: Entropy) -> Channel:
-    """A `ChannelFactory`."""
+    """Create a `PlainChannel`. This is a `ChannelFactory`."""
     return PlainChannel()
 
 
 def outdated_channel(dialled: bool, entropy: Entropy) -> Channel:
-    """A `ChannelFactory`."""
+    """Create an `OutdatedChannel`. This is a `ChannelFactory`."""
     return OutdatedChannel()

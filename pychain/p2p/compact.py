@@ -1,8 +1,23 @@
-"""Compact blocks (BIP 152): a block as its header and 6 bytes for each transaction, from which a node that has the
-transactions can make it.
+"""Compact block relay (BIP 152): a block is sent as its header and a 6-byte short id for each transaction.
 
-https://github.com/bitcoin/bips/blob/master/bip-0152.mediawiki; the differences are that a short id comes from a txid of
-this chain, and that positions are absolute.
+The receiver rebuilds the block from its mempool, and requests the missing transactions with `get_block_txs`. If that
+fails or takes too long, `sync` downloads the full block. So a compact block can only speed a block up; no block depends
+on it.
+
+We ask up to three peers to push new blocks to us unannounced (BIP 152's high-bandwidth mode), namely the peers that
+most recently delivered a new block first. We push to every peer that asks.
+
+Invariants:
+
+- The mempool is searched only for a block whose header is valid, so an attacker needs proof of work to cause a search.
+- A rebuilt block is used only if its body matches its header. A mismatch is not penalised, because short ids can
+  collide.
+- A block is pushed after its header and body commitment are checked, but before its signatures are. So a peer is not
+  penalised for pushing a block that later proves invalid.
+- At most one block is pushed for each height. Other blocks are announced by their headers.
+
+See https://github.com/bitcoin/bips/blob/master/bip-0152.mediawiki. Unlike there, short ids are computed from this
+chain's txids, and positions are absolute instead of differential.
 """
 
 from __future__ import annotations
@@ -41,14 +56,17 @@ from pychain.p2p.tip_announcer import TipAnnouncer
 SHORT_ID_BYTES = 6
 _SIP_KEY_BYTES = 16
 _LATEST = 500
-"""The search for short ids begins with this many more transactions than are wanted, and goes on with twice as many."""
+"""The first pass of the mempool search covers this many more transactions than are missing. Each later pass doubles."""
 _NOT_FOUND = -1
-"""The answer of `match_short_ids` for a short id that no transaction has."""
+"""The result of `match_short_ids` for a short id that matches no transaction."""
 
 
 def compact_block(block: Block, nonce: int, unknown: Iterable[int] = ()) -> CompactBlock:
-    """The compact form of a block. The coinbase is always sent along, and of the transactions at the `unknown`
-    positions after it, ascending, as many as fit in `PREFILLED_BYTES`.
+    """Build the compact form of a block.
+
+    nonce: the salt of the short ids.
+    unknown: the ascending positions (above 0) of transactions that the receiver probably lacks. They are prefilled as
+        long as they fit in `PREFILLED_BYTES`. The coinbase is always prefilled.
     """
     prefilled: list[Prefilled] = []
     size = 0
@@ -70,10 +88,13 @@ def compact_block(block: Block, nonce: int, unknown: Iterable[int] = ()) -> Comp
 
 
 class PartialBlock:
-    """A block that is being made from its compact form."""
+    """A block that is being rebuilt from its compact form."""
 
     def __init__(self, compact: CompactBlock, likely: Header | None = None) -> None:
-        """Raises `DecodeError` where this is no compact block. `likely`: a header that saves hashing its own."""
+        """Place the prefilled transactions. Raises `DecodeError` if the compact block is malformed.
+
+        likely: a decoded header that is reused if it is this block's, which saves hashing it again.
+        """
         self.header = likely if likely is not None and likely.raw == compact.header else decode_header(compact.header)
         self._nonce = compact.nonce
         self._short_ids = compact.short_ids
@@ -89,16 +110,20 @@ class PartialBlock:
             self._transactions[last] = prefilled.raw
 
     def fill(self, txids: bytes | bytearray, raw_of: Callable[[bytes], bytes | None]) -> bool:
-        """Take the transactions that are at hand: `txids` are the ids of some, 32 bytes each, the latest last. False
-        where two of the block have the same short id, so that only the whole block helps.
+        """Fill in the block's transactions from the mempool, by matching short ids.
 
-        The latest are looked at first, and no more once all are found: a block takes most of what came since the one
-        before it, so this takes no longer where many cheaper ones have been waiting. An older one with the same short
-        id as one that was found goes unseen, as in Bitcoin Core; then the body does not match.
+        txids: the mempool's txids, concatenated, with the newest last.
+        raw_of: returns the bytes of the transaction with a given txid, or None.
+
+        Returns False if the block has two equal short ids, in which case the full block must be downloaded. Otherwise
+        returns True, even if transactions are still `missing`.
         """
         if not self._short_ids:
             return True
         wanted, short_ids, key = self.missing, self._short_ids, sip_key(self.header.raw, self._nonce)
+        # Search from the newest transaction backwards, and stop once all are found. A block mostly holds recent
+        # transactions, so a backlog of old, cheap ones adds no time. The search can miss a collision with an older
+        # transaction, as in Bitcoin Core. A wrong match is caught by the body check in `block`.
         end, length = len(txids), HASH_BYTES * (len(wanted) + _LATEST)
         while True:
             start = max(0, end - length)
@@ -110,6 +135,7 @@ class PartialBlock:
                 if index >= 0:
                     at = start + HASH_BYTES * index
                     self._transactions[position] = raw_of(bytes(txids[at : at + HASH_BYTES]))
+            # A short id that matched several transactions is not searched for again. It stays missing.
             left = [number for number, index in enumerate(found) if index == _NOT_FOUND]
             if start == 0 or not left:
                 return True
@@ -119,11 +145,11 @@ class PartialBlock:
 
     @property
     def missing(self) -> list[int]:
-        """The positions of the transactions that are not here yet."""
+        """The positions in the block of the transactions that are still missing."""
         return [position for position, raw in enumerate(self._transactions) if raw is None]
 
     def complete(self, transactions: Sequence[bytes]) -> None:
-        """Take the transactions that were missing, in order. Raises `DecodeError` where they are not as many."""
+        """Fill in the missing transactions, given in block order. Raises `DecodeError` if their number is wrong."""
         missing = self.missing
         if len(transactions) != len(missing):
             raise DecodeError(f"{len(transactions)} transactions of a block came, {len(missing)} were requested")
@@ -131,15 +157,16 @@ class PartialBlock:
             self._transactions[position] = raw
 
     def block(self) -> Block | None:
-        """The block, once nothing is missing; None where these are not the transactions to which its header commits: a
-        short id meant another one, or the sender lies.
+        """Assemble the block. Call this only when no transaction is missing.
+
+        Returns None if the body does not match the header, because of a short id collision or a dishonest sender.
         """
         raws = [raw for raw in self._transactions if raw is not None]
         return matching_block(self.header.raw + compact_size(len(raws)) + b"".join(raws), self.header)
 
 
 def matching_block(raw: bytes, header: Header | None = None) -> Block | None:
-    """The decoded block, None where its body is not the one to which its header commits."""
+    """Decode a block. Returns None if it is malformed, or if its body does not match its header."""
     try:
         block = decode_block(raw, header)
         check_body(block)
@@ -149,28 +176,23 @@ def matching_block(raw: bytes, header: Header | None = None) -> Block | None:
 
 
 def sip_key(header: bytes, nonce: int) -> bytes:
-    """The key of the short ids of a compact block."""
+    """Returns the SipHash key from which the short ids of a compact block are computed."""
     return sha256(header + nonce.to_bytes(8, "little")).digest()[:_SIP_KEY_BYTES]
 
 
-# Compact blocks: new blocks go from node to node in one hop, mostly without their transactions (BIP 152).
-#
-# We ask up to three peers to push new blocks to us: those that lately brought us blocks first. Whoever asks us gets
-# them pushed, once header rules, proof of work and body are checked, and before signatures are: so a block that proves
-# invalid later is not held against the peer that pushed it. One block a height is pushed; all others are announced by
-# their headers.
+# --- relay of compact blocks
 
 PUSHED_BLOCKS = 4
-"""The last blocks that we pushed: peers ask for their transactions before they are verified here."""
+"""How many pushed blocks are kept. Peers request their transactions before we have verified and stored them."""
 MAX_INCOMPLETE = 8
-"""Blocks that are being completed at the same time; there is rarely more than one."""
+"""The most blocks that wait for missing transactions at the same time. There is rarely more than one."""
 
 
 class CompactBlocks(Manager):
-    """Makes blocks from compact ones, and pushes blocks."""
+    """Rebuilds the compact blocks that peers send, and pushes new blocks to the peers that asked for that."""
 
     talks = frozenset((CompactBlock, GetBlockTxs, BlockTxs, PushBlocks))
-    """A new header or a complete block wakes those who have to do with it."""
+    """These messages need no full turn. A new header or a completed block requests one through the ledger."""
 
     def __init__(
         self,
@@ -195,13 +217,12 @@ class CompactBlocks(Manager):
         self._requests = TokenBucket(limits.GET_BLOCK_TXS_PACE, 0)
         self._changes = TokenBucket(limits.PUSH_BLOCKS_PACE, 0)
         self._incomplete: dict[bytes, dict[int, PartialBlock]] = {}
-        """Blocks whose missing transactions are requested: by hash, then by the peer that is asked."""
+        """The blocks whose missing transactions are requested, by block hash and then by the peer that was asked."""
         self._timers: Timers[bytes] = Timers()
         self._pushing: dict[int, bool] = {}
-        """Peers that we asked to push blocks to us, the one that did so first least recently first; True if
-        outbound."""
+        """The peers that we asked to push blocks, mapped to True if outbound. The most recent to deliver is last."""
         self._listeners: dict[int, Peer] = {}
-        """Peers that asked us to push."""
+        """The peers that asked us to push blocks to them."""
         self._pushed: dict[bytes, Block] = {}
         self._pushed_height = 0
 
@@ -214,6 +235,7 @@ class CompactBlocks(Manager):
         }
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
+        """Forget a peer. A block whose transactions were requested only from that peer is downloaded in full."""
         self._pushing.pop(peer.peer_id, None)
         self._listeners.pop(peer.peer_id, None)
         for block_hash in [block_hash for block_hash, sources in self._incomplete.items() if peer.peer_id in sources]:
@@ -224,7 +246,9 @@ class CompactBlocks(Manager):
     # --- from peers
 
     def _on_compact_block(self, peer: Peer, message: CompactBlock, now: Now) -> None:
-        partial = PartialBlock(message, self._tree.best_header.header)  # several peers push each block
+        """Handle a compact block: rebuild it if its header is known, and otherwise queue the header for validation."""
+        # Several peers push each block, so this header is often our best header already.
+        partial = PartialBlock(message, self._tree.best_header.header)
         header = partial.header
         asked = peer.peer_id in self._pushing or self._sync.was_asked(header.hash, peer.peer_id)
         if not asked and self._misbehaviour.floods(peer, "compact blocks that were not asked for", now):
@@ -237,7 +261,7 @@ class CompactBlocks(Manager):
             self._take(entry, peer, partial, now)
 
     def headers_checked(self, checked: Iterable[HeaderList], now: Now) -> None:
-        """Go on with the compact blocks whose headers are valid."""
+        """Start to rebuild the compact blocks that were waiting for their headers, if those headers were accepted."""
         for headers in checked:
             if isinstance(headers.attachment, PartialBlock) and headers.peer is not None:
                 peer, entry = self._peers.get(headers.peer), self._tree.get(headers.headers[-1].hash)
@@ -245,13 +269,21 @@ class CompactBlocks(Manager):
                     self._take(entry, peer, headers.attachment, now)
 
     def gossiped(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
-        """A compact block came another way, and its header is valid. Only a full peer can be asked for the rest."""
+        """Start to rebuild a compact block that arrived over gossipsub. Its header must be valid.
+
+        peer: the peer to ask for missing transactions. It must support the peer protocol.
+        """
         self._take(entry, peer, partial, now)
 
     def _take(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
-        """Make the block, or request what is missing, unless the block is of no use."""
+        """Rebuild a compact block from the mempool, and request its missing transactions from `peer`.
+
+        Falls back to downloading the full block. Does nothing if the block is not needed.
+        """
         if self._ledger.bodies.is_settled(entry) or entry.invalid:
             return
+        # Searching the mempool is expensive. An unrequested block is worth it only if it could become our tip right
+        # away, which needs more work than the tip and the bodies of all its ancestors.
         leads_on = self._tree.outweighs_tip(entry) and (parent := entry.parent) is not None and parent.linked
         if not (leads_on or self._sync.was_asked(entry.hash, peer.peer_id)):
             return
@@ -263,61 +295,79 @@ class CompactBlocks(Manager):
         elif not self._has_place(entry.hash, peer):
             return
         elif not self._requests.take(1, now.mono_ns):
+            # Another `get_block_txs` could exceed the peer's rate limit. Download the full block instead, unless some
+            # peer has been asked already.
             if entry.hash not in self._incomplete:
                 self._sync.fetch_whole(entry.hash)
         else:
             self._incomplete.setdefault(entry.hash, {})[peer.peer_id] = partial
+            # Keep sync from requesting the full block in the meantime.
             self._ledger.bodies.expect(entry.hash)
+            # The timeout runs from the first request, so further peers cannot extend it.
             if entry.hash not in self._timers:
                 self._timers.set(entry.hash, now.mono_ns + limits.COMPACT_TIMEOUT_NS)
                 self.wake(now.mono_ns + limits.COMPACT_TIMEOUT_NS)
             self._peers.send(peer.peer_id, GetBlockTxs(entry.hash, tuple(missing)))
 
     def _raw(self, txid: bytes) -> bytes | None:
+        """Returns the bytes of a mempool transaction, or None if it is not in the mempool."""
         pending = self._mempool.get(txid)
         return None if pending is None else pending.transfer.raw
 
     def _has_place(self, block_hash: bytes, peer: Peer) -> bool:
-        """Whether this peer may be asked for what a block lacks: one place of three is kept for an outbound peer."""
+        """Whether `peer` may be asked for the missing transactions of a block.
+
+        Up to `COMPACT_SOURCES` peers are asked for each block, each of them once.
+        """
         sources = self._incomplete.get(block_hash)
         if sources is None:
             return len(self._incomplete) < MAX_INCOMPLETE
         others = [other for peer_id in sources if (other := self._peers.get(peer_id)) is not None]
+        # One slot is reserved for an outbound peer, so that an attacker's inbound connections cannot take all slots and
+        # stall the block.
         has_outbound = not peer.inbound or any(not other.inbound for other in others)
         return peer.peer_id not in sources and len(sources) < limits.COMPACT_SOURCES - (not has_outbound)
 
     def _on_block_txs(self, peer: Peer, message: BlockTxs, now: Now) -> None:
+        """Complete a compact block with the transactions that we requested from this peer."""
         entry = self._tree.get(message.block)
         partial = self._incomplete.get(message.block, {}).get(peer.peer_id)
-        if entry is None or partial is None:  # too late, probably
+        # Another peer has probably completed the block first, so the message only counts against the rate limit.
+        if entry is None or partial is None:
             self._misbehaviour.floods(peer, "transactions of a block that were not asked for", now)
             return
         partial.complete(message.transactions)
         self._complete(entry, peer, partial, now)
 
     def _complete(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
-        """Every transaction is here: push the block on, and verify it."""
+        """Assemble a block that has all its transactions, push it to peers, and queue it for verification."""
         block = partial.block()
         self._settle(entry.hash)
         if block is None:
+            # This may be a short id collision, so the peer is not penalised.
             self._sync.fetch_whole(entry.hash)
             return
+        # Push before verifying, so that signature checks do not add a delay at every hop.
         self._push(entry, block, now)
+        # `asked` exempts the peer from a penalty if the block is invalid, because it may have pushed the block
+        # unverified too.
         self._ledger.bodies.verify(entry, block.raw, peer.peer_id, asked=True)
         self._sync.block_arrived(entry.hash, len(block.raw), peer.peer_id)
 
     def _settle(self, block_hash: bytes) -> None:
+        """Stop waiting for the missing transactions of a block."""
         self._incomplete.pop(block_hash, None)
         self._timers.cancel(block_hash)
         self._ledger.bodies.no_longer_expect(block_hash)
 
     def _give_up(self, block_hash: bytes) -> None:
+        """Stop rebuilding a block and download it in full. The peers that did not respond count as stalled."""
         stalled = list(self._incomplete.get(block_hash, ()))
         self._settle(block_hash)
         self._sync.fetch_whole(block_hash, stalled)
 
     def poll(self, now: Now) -> None:
-        """Give up blocks that are not complete in time."""
+        """Download in full the blocks whose missing transactions have not arrived in time."""
         for block_hash in self._timers.due(now.mono_ns):
             self._give_up(block_hash)
 
@@ -333,7 +383,10 @@ class CompactBlocks(Manager):
             self._listeners.pop(peer.peer_id, None)
 
     def offer(self, entry: Entry, raw: bytes, now: Now) -> None:
-        """A whole block with a valid header came in, or was mined here: push it if it leads on and its body matches."""
+        """Handle a full block with a valid header, received or mined here.
+
+        Stops rebuilding its compact form. Pushes the block if it could become our tip and its body matches its header.
+        """
         self._settle(entry.hash)
         if self._may_push(entry) and entry.parent is not None and entry.parent.linked:
             block = matching_block(raw, entry.header)
@@ -341,48 +394,58 @@ class CompactBlocks(Manager):
                 self._push(entry, block, now)
 
     def _may_push(self, entry: Entry) -> bool:
+        """Whether a block is worth pushing: it outweighs the tip, is higher than the last pushed block, and we are
+        synced.
+        """
         if not self._listeners or entry.height <= self._pushed_height or self._ledger.is_behind():
             return False
         return self._tree.outweighs_tip(entry)
 
     def _push(self, entry: Entry, block: Block, now: Now) -> None:
+        """Send a block in compact form to the peers that asked for pushes, unless they have it or lack its parent."""
         rules = rules_at(self._tree.rulebook.spec, entry.height)
         if not self._may_push(entry) or len(block.raw) > rules.max_block_bytes:
             return
         if later_rule(rules, block) is not None:
-            return  # peers of our version could not use it, and older ones would punish us
+            return  # peers of our version could not use the block, and older ones would penalise us
         if not self._pushes.take(1, now.mono_ns):
-            return  # it is announced by its header
+            return  # over the rate limit, so the block will be announced by its header instead
         self._pushed_height = entry.height
         self._pushed[entry.hash] = block
         if len(self._pushed) > PUSHED_BLOCKS:
             del self._pushed[next(iter(self._pushed))]
         txids = block.txid_list()
+        # Peers probably lack the transactions that our own mempool lacks. Prefilling them saves a round trip.
         unknown = [position for position in range(1, block.count) if txids[position] not in self._mempool]
         message = self.compact(block, unknown)
         extends_announced = entry.parent is self._announcer.announced
         for peer_id, peer in self._listeners.items():
-            # A peer that lacks the parent's header counts the block as an offence, and would not hear of it again when
-            # it becomes our tip.
+            # A peer that lacks the parent's header counts the block as an offence, and we would not announce it again
+            # when it becomes our tip.
             has_parent = not peer.header_gap and (extends_announced or self._relay.knows(peer_id, entry.prev_hash))
             if has_parent and not self._relay.knows(peer_id, entry.hash):
                 self._peers.send(peer_id, message)
                 self._relay.learned_blocks(peer_id, (entry.hash,))
 
     def restart(self) -> None:
-        """The tree has forgotten headers: others may come at their heights."""
+        """Forget the pushed blocks after the block tree has dropped headers, so that those heights are free again."""
         self._pushed.clear()
         self._pushed_height = self._tree.tip.height
 
     def pushed(self, block_hash: bytes) -> Block | None:
-        """A block that we pushed lately, verified or not."""
+        """Returns a recently pushed block, which may not be verified yet, or None."""
         return self._pushed.get(block_hash)
 
     def compact(self, block: Block, unknown: Sequence[int] = ()) -> CompactBlock:
-        """The compact form of a block; transactions at the `unknown` positions are probably new to others."""
+        """Build the compact form of a block with a random nonce, prefilling transactions at the `unknown` positions."""
         return compact_block(block, int.from_bytes(self._entropy.bytes(8), "big"), unknown)
 
     def _on_get_block_txs(self, peer: Peer, request: GetBlockTxs, now: Now) -> None:
+        """Send the requested transactions of a recent block, or `missing` if it is not cached or the peer's queue is
+        full.
+
+        Raises `DecodeError` if a position is out of range.
+        """
         block = self._pushed.get(request.block) or self._ledger.bodies.recent(request.block)
         if block is None or self._peers.is_paused(peer):
             self._peers.send(peer.peer_id, Missing(Kind.BLOCK, (request.block,)))
@@ -393,8 +456,9 @@ class CompactBlocks(Manager):
         self._peers.send(peer.peer_id, BlockTxs(request.block, tuple(raws)))
 
     def brought_block(self, peer: Peer, now: Now) -> None:
-        """A peer brought us a new block first: ask it to push the next ones, instead of the one that did so longest
-        ago. One outbound peer stays, since others choose to connect to us.
+        """Ask a peer that delivered a new block first to push future blocks to us.
+
+        If that makes too many pushing peers, the one whose last delivery is the oldest is asked to stop.
         """
         if self._pushing.pop(peer.peer_id, None) is None:
             if not self._changes.take(1, now.mono_ns):
@@ -402,6 +466,7 @@ class CompactBlocks(Manager):
             self._peers.send(peer.peer_id, PushBlocks(on=True))
         self._pushing[peer.peer_id] = not peer.inbound
         if len(self._pushing) > limits.PUSHING_PEERS:
+            # The last outbound peer is never replaced, because an attacker can open inbound connections at will.
             is_last_outbound = sum(self._pushing.values()) == 1
             oldest = next(peer_id for peer_id, outbound in self._pushing.items() if not (outbound and is_last_outbound))
             del self._pushing[oldest]

@@ -1,7 +1,7 @@
-"""Defences against an eclipse: an attacker that becomes all peers of a node, and decides what it hears.
+"""Defences against an eclipse attack, in which an attacker controls all peers of a node and so all that it receives.
 
-They are those of Heilman, Kendler, Zohar and Goldberg, "Eclipse Attacks on Bitcoin's Peer-to-Peer Network" (USENIX
-Security 2015). All are on; simulations switch them off to see what each is worth.
+They come from Heilman, Kendler, Zohar and Goldberg, "Eclipse Attacks on Bitcoin's Peer-to-Peer Network" (USENIX
+Security 2015). All are on by default. Simulations switch them off to measure the effect of each.
 """
 
 from __future__ import annotations
@@ -12,11 +12,15 @@ from msgspec import Struct
 
 
 class Defences(Struct, frozen=True):
-    """own_dials: an address counts as tried once it has answered a dial of this node, and not when its host connects to
-    it. buckets: who names an address decides which few buckets it can be in. feelers: new addresses are tested now and
-    then, so that the tried ones stay many. test_before_eviction: a tried address that answered lately keeps its place.
+    """Switches for the defences against eclipse attacks.
 
-    Anchors, which are dialled again after a restart, are the connections for blocks only: without these there are none.
+    own_dials: an address counts as tried only after we have dialled it successfully, not when its host connects to us.
+    buckets: the source of an address limits it to a few buckets of the address table.
+    feelers: new addresses are tested periodically, which keeps the tried table full.
+    test_before_eviction: a tried address that answered recently is not evicted.
+
+    Anchors have no switch. They are the block-relay-only connections, dialled again after a restart, so a node without
+    such connections has no anchors.
     """
 
     own_dials: bool = True

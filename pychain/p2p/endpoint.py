@@ -1,4 +1,4 @@
-"""Endpoints: where a node is reached, and which node should answer there.
+"""Endpoints: a node's address, together with the identity that is expected there.
 
 An endpoint is an address and, optionally, the peer id of the node expected there. It is written as a multiaddr,
 `/ip4/192.0.2.1/tcp/30700/p2p/12D3KooW...`, or as `host:port`
@@ -19,15 +19,17 @@ _CIRCUIT: Final = "/p2p-circuit"
 
 
 class Endpoint(Struct, frozen=True):
-    """An address, and the peer id that must answer there (None: any)."""
+    """A network address, and the peer id that the node there must prove. A `peer_id` of None accepts any node."""
 
     address: NetAddress
     peer_id: PeerId | None = None
 
     @classmethod
     def parse(cls, text: str, default_port: int | None = None) -> Endpoint:
-        """Read what `NetAddress.parse` reads, and keep the peer id. Blanks around it, as they are pasted, do not count.
-        Raises `AddressError`."""
+        """Parse `host:port` or a multiaddr, which may end in a peer id. Surrounding whitespace is ignored.
+
+        Raises `AddressError` if the text is invalid.
+        """
         address, peer_id = split_peer(text.strip())
         if _P2P in address and not address.startswith("/"):
             raise AddressError(f"{text[:80]!r} is not an address: only a multiaddr can name a peer id")
@@ -43,14 +45,17 @@ class Endpoint(Struct, frozen=True):
 
 
 class RelayedEndpoint(Struct, frozen=True):
-    """A node that is reached through a relay, which another program is: `<relay>/p2p-circuit/p2p/12D3KooW...`."""
+    """The address of a node behind a libp2p circuit relay: `<relay>/p2p-circuit/p2p/12D3KooW...`."""
 
     relay: Endpoint
     peer_id: PeerId
 
     @classmethod
     def parse(cls, text: str) -> RelayedEndpoint:
-        """Raises `AddressError`."""
+        """Parse a relayed multiaddr.
+
+        Raises `AddressError` if it is invalid, or lacks the relay's or the node's peer id.
+        """
         relay, _, end = text.strip().partition(_CIRCUIT)
         endpoint, (rest, peer_id) = Endpoint.parse(relay), split_peer(_CIRCUIT + end)
         if endpoint.peer_id is None or peer_id is None or rest != _CIRCUIT:

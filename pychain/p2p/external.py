@@ -1,8 +1,9 @@
-"""Our public address: behind a NAT a node knows only its private one.
+"""Discovers this node's public address. Behind a NAT, a node knows only its private address.
 
-The operator names it (`--external`), a router says it that forwards a port, or peers do: each side tells the other
-where it sees it. We believe peers that we dialled, and only what several network groups say: a stranger could name any
-address. What one peer says is told to that peer alone.
+The public address comes from the operator (`--external`), from a router that forwards a port, or from peers, which
+report the address at which they see us. A peer can report any address. So we count only outbound peers, and adopt an
+address only if several network groups agree on it. An address that a single peer reports is advertised only to that
+peer.
 """
 
 from __future__ import annotations
@@ -24,19 +25,23 @@ from pychain.p2p.wire import Wire
 
 
 class _Sight(Struct, frozen=True):
-    """Where a peer sees us."""
+    """The address at which one peer sees this node."""
 
     peer: Peer
     address: NetAddress
-    """Where it reaches us, as far as it knows: what it dialled, or our host with the port of our hello."""
+    """The address that the peer dialled or, for an outbound peer, our observed host with the port of our hello."""
 
 
 class ExternalAddress(Manager):
-    """Tells peers where we see them, counts what they say of us, and tells them of an address that they cannot see."""
+    """Exchanges observed addresses with peers, derives our public addresses from them, and advertises those."""
 
     def __init__(self, wire: Wire, ours: OurSide, named: Sequence[NetAddress] = (), *, learns: bool = True) -> None:
-        """`ours` has the port where this node listens, 0 for nowhere. named: by the operator; then nothing is learnt.
-        learns: False behind a proxy, whose address others would see."""
+        """Create the manager.
+
+        ours: our hello, which has the listening port (0 if this node does not listen).
+        named: the public addresses that the operator configured. If there are any, none are learnt.
+        learns: False behind a proxy, because peers would report the proxy's address.
+        """
         self._wire = wire
         self._ours = ours
         self._named = tuple(named)
@@ -46,27 +51,28 @@ class ExternalAddress(Manager):
         self._peers: dict[int, Peer] = {}
         self._sights: dict[int, _Sight] = {}
         self._learnt: dict[int, str] = {}
-        """By IP version, the host on which peers have agreed."""
+        """For each IP version, the host on which peers agree."""
         self.addresses = self._named
-        """Where others can probably dial us."""
+        """The public addresses at which other nodes can probably dial us."""
         self.on_change: Callable[[Now], None] = lambda now: None
-        """Called when they are others."""
+        """Called when `addresses` has changed."""
         self.on_new_line: Callable[[Now], None] = lambda now: None
-        """Called when others see us elsewhere than before: what was found of the old line says nothing of the new one.
-        """
+        """Called when our public address or port mapping has changed, which invalidates earlier reachability tests."""
         if learns:
             for address in reversed(self._named):
                 self._forward(address)
 
     def _forward(self, address: NetAddress) -> None:
+        """Make our hello advertise the port of `address` to peers of the same IP version."""
         self._ours.forwarded[4 if address.ip is None else address.ip.version] = address.port
 
-    # --- what we hear
+    # --- reports from peers and the router
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Observed: self._on_observed}
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Send a new peer the address at which we see it, if that address is public and the peer relays addresses."""
         if not peer.role.relays:
             return
         self._peers[peer.peer_id] = peer
@@ -78,6 +84,10 @@ class ExternalAddress(Manager):
         self._sights.pop(peer.peer_id, None)
 
     def _on_observed(self, peer: Peer, message: Observed, now: Now) -> None:
+        """Record the address at which a peer sees us, and send it our public addresses.
+
+        An invalid address is ignored.
+        """
         try:
             self._on_seen(peer, NetAddress.parse(message.address), now)
         except AddressError:
@@ -85,6 +95,7 @@ class ExternalAddress(Manager):
         self._tell(peer, now)
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
+        """Record the address at which a libp2p peer sees us, when its identify message arrives."""
         for event in events:
             if isinstance(event, Identified):
                 seen = self.seen_by(peer, channel)
@@ -92,7 +103,10 @@ class ExternalAddress(Manager):
                     self._on_seen(peer, seen, now)
 
     def seen_by(self, peer: Peer, channel: Libp2pChannel) -> NetAddress | None:
-        """Where a libp2p program probably reaches us, by its own words: fit to be told to that program."""
+        """Returns our address as a libp2p peer has reported it through identify, or None if it is unusable.
+
+        The address is not verified, so it may be advertised only to that peer.
+        """
         observed = channel.connection.about.observed
         try:
             seen = None if observed is None else NetAddress.parse(str(observed))
@@ -102,19 +116,24 @@ class ExternalAddress(Manager):
         return self._reached(peer, seen) if seen is not None and is_fit else None
 
     def _reached(self, peer: Peer, seen: NetAddress) -> NetAddress | None:
-        """A peer that dialled us saw the address that leads here; others see only the host, and a port of no use."""
+        """Returns the dialable address that follows from a peer's observation `seen`, or None if it is not public."""
+        # An inbound peer saw the port that it dialled. An outbound peer saw only our ephemeral source port.
         port = seen.port if peer.inbound else self._ours.port_towards(seen)
         is_public = seen.ip is not None and seen.is_usable and not seen.is_local
         return NetAddress(seen.host, port) if is_public and port else None
 
     def _on_seen(self, peer: Peer, seen: NetAddress, now: Now) -> None:
+        """Store a peer's observation of our address, if it is usable, and recompute our public addresses."""
         address = self._reached(peer, seen)
         if address is not None:
             self._sights[peer.peer_id] = _Sight(peer, address)
             self._settle(now)
 
     def mapped(self, address: NetAddress | None, port: int, now: Now) -> None:
-        """A router forwards a port to us, at an address of its own if that is known."""
+        """Record that a router forwards `port` to us. `address` is the router's external address, if known.
+
+        This is ignored if the operator has configured the public addresses.
+        """
         if not self._named:
             self._ours.forwarded[4] = port
             is_public = address is not None and not address.is_local
@@ -122,24 +141,25 @@ class ExternalAddress(Manager):
             self.new_line(now)
 
     def found_reachable(self, reached: bool, now: Now) -> None:
-        """Others have tried to dial us where they see us."""
+        """Record whether other nodes could dial us. Learnt addresses are not advertised while we are unreachable."""
         self._is_reachable = reached
         self._settle(now)
 
     def new_line(self, now: Now) -> None:
-        """This node is connected in another way: whether others reach it is open again."""
+        """Assume again that this node is reachable, because its network connection has changed."""
         self._is_reachable = True
         self.on_new_line(now)
         self._settle(now)
 
-    # --- what follows
+    # --- our public addresses
 
     def _settle(self, now: Now) -> None:
-        """Draw the conclusion, and tell everybody if it is a new one."""
+        """Recompute our public addresses, and advertise them to all peers if they have changed."""
         before = dict(self._learnt)
         for version in (4, 6):
             self._agree(version)
         if any(self._learnt.get(version) != host for version, host in before.items()):
+            # The reset calls this method again, and that call finishes the update.
             self.new_line(now)
             return
         found = self._named
@@ -153,7 +173,11 @@ class ExternalAddress(Manager):
             self.on_change(now)
 
     def _agree(self, version: int) -> None:
-        """A host stands until peers agree on another one, or nobody sees it any more and somebody sees another."""
+        """Update our learnt host for one IP version from the observations of outbound peers.
+
+        A host is adopted once `EXTERNAL_WITNESSES` network groups report it. It is dropped when peers report only other
+        hosts.
+        """
         groups: dict[str, dict[str, None]] = {}
         for sight in reversed(self._sights.values()):
             ip = sight.address.ip
@@ -166,7 +190,7 @@ class ExternalAddress(Manager):
             self._learnt.pop(version, None)
 
     def _tell(self, peer: Peer, now: Now) -> None:
-        """Tell a peer where we are reached, unless its connection and our hello say the same."""
+        """Send a peer our public addresses, except one that it can derive from the connection and our hello."""
         sight = self._sights.get(peer.peer_id)
         known = None if sight is None else sight.address
         entries = [

@@ -1,4 +1,4 @@
-"""Fee filters: telling peers which transactions our mempool would reject anyway."""
+"""Fee filters (BIP 133): ask peers not to announce transactions that our mempool would reject for their fee."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ class FeeFilterManager(Manager):
         self._told: dict[int, int] = {}
         """The last value sent to each peer; 0 at first."""
         self._timers: Timers[int] = Timers()
-        """Runs for a peer while it must not be sent another one."""
+        """A peer's timer runs while it must not be sent another filter."""
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Send our fee filter to a new peer. A peer that must not relay transactions gets a filter that blocks all."""
         if not peer.role.relays:
             self._wire.send(peer.peer_id, FeeFilter(NO_TRANSACTIONS))
             return
@@ -50,6 +51,7 @@ class FeeFilterManager(Manager):
         return self._timers.deadline()
 
     def _tell(self, peer_id: int, now: Now) -> None:
+        """Send a peer the current minimum fee if it differs from the last one sent, and start the peer's timer."""
         if self._told[peer_id] == self._floor:
             return
         self._told[peer_id] = self._floor

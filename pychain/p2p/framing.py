@@ -9,11 +9,11 @@ from pychain.p2p.limits import LENGTH_BYTES
 
 
 class FrameError(DecodeError):
-    """The byte stream is not a sequence of frames within the limit; nothing more can be read from it."""
+    """A frame has an invalid length. Nothing more can be read from the stream."""
 
 
 def frame(payload: bytes) -> bytes:
-    """Frame a payload, which holds at least the type byte."""
+    """Returns `payload` with its length prefix. The payload must hold at least the type byte."""
     assert payload, "a frame holds at least a type byte"
     return len(payload).to_bytes(LENGTH_BYTES, "big") + payload
 
@@ -39,7 +39,7 @@ class FrameReader:
 
     @property
     def pending(self) -> int:
-        """Bytes held of an incomplete frame."""
+        """The number of buffered bytes of an incomplete frame."""
         return len(self._head) + len(self._body)
 
     def feed(self, data: bytes | bytearray | memoryview) -> Iterator[bytes]:
@@ -80,6 +80,7 @@ class FrameReader:
         self.is_between = self._length is None and not self._head
 
     def _checked_length(self) -> int:
+        """Returns the length in the buffered prefix. Raises `FrameError` if it is zero or over the limit."""
         length = int.from_bytes(self._head, "big")
         if 0 < length <= self.limit:
             return length

@@ -1,8 +1,18 @@
-"""Gossip: blocks from peers enter the node here, and their outcomes lead to messages to peers.
+"""Block gossip: passes headers and blocks from peers to the ledger, and reacts to the ledger's results.
 
-The handlers in the first half pass the messages about blocks to the intakes. After each turn, `react` reads the
-outcomes and acts on them: request more, ask other peers, announce, and penalise a peer for its faults.
-`transfer_gossip` does the same for transfers.
+Validation is asynchronous, so this module has two halves. The message handlers do the cheap checks and queue the data
+in the ledger. After the ledger has worked, `on_outcomes` continues the sync, announces the new tip and penalises
+senders. `transfer_gossip` does the same for transfers.
+
+Invariants:
+
+- A body is verified only after its header is accepted.
+- An unrequested body is verified only if it has more work than our tip, so an attacker cannot fill the disk with cheap
+  forks.
+- Every response that `SyncManager.on_headers_response` accepts is followed by one `on_headers_checked`. Otherwise
+  header sync with that peer would never continue.
+- A peer is penalised for an invalid block only if it sent the full block unrequested. A body that does not match its
+  header is always the sender's fault.
 """
 
 from __future__ import annotations
@@ -34,18 +44,21 @@ from pychain.p2p.tip_announcer import TipAnnouncer
 from pychain.p2p.transfer_gossip import TransferGossip
 
 COMPETING_DEPTH = 16
-"""A competing branch with as much work as the tip is fetched at once if at most this many bodies are missing."""
+"""A competing branch with as much work as the tip is downloaded if at most this many of its bodies are missing."""
 MAX_UNASKED = 256
-"""Unrequested blocks whose senders are remembered until they are connected; the senders of older ones go unpunished."""
+"""How many unrequested blocks have their sender recorded until they connect.
+
+Senders of older ones are not penalised.
+"""
 _BLOCK: Final = Kind.BLOCK
-"""Reading a member of an enum costs as much as a call."""
+"""Cached, because reading an enum member costs as much as a function call."""
 
 
 class Gossip(Manager):
-    """Connects the managers of relay and sync with the intakes of the node."""
+    """Connects block relay and sync with the ledger's validation of headers and bodies."""
 
     talks = frozenset((Inv, Missing, Headers))
-    """The intake of headers asks for a turn when it needs one."""
+    """These messages need no full turn. The ledger requests one when it has headers to check."""
 
     def __init__(
         self,
@@ -68,7 +81,7 @@ class Gossip(Manager):
         self._compact = compact
         self._transfers = transfers
         self._unasked: dict[bytes, int] = {}
-        """Unrequested blocks that have not been connected yet -> the peer that sent them."""
+        """Maps the hash of each unrequested block that is not connected yet to the peer that sent it."""
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {
@@ -79,7 +92,7 @@ class Gossip(Manager):
         }
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
-        """Tell the peer of our tip, if it moved since our hello."""
+        """Announce our tip to a new peer, if the tip has changed since we sent our hello."""
         tip = self._tree.tip
         if tip.work != peer.told_work:
             self._peers.send(peer.peer_id, Headers((tip.header.raw,)))
@@ -90,6 +103,7 @@ class Gossip(Manager):
     # --- messages from peers
 
     def _on_inv(self, peer: Peer, inv: Inv, now: Now) -> None:
+        """Handle an `inv`: request headers if it names an unknown block, or pass its txids to transfer gossip."""
         peer_id, hashes = peer.peer_id, inv.hashes
         if inv.kind is _BLOCK:
             self._relay.learned_blocks(peer_id, hashes)
@@ -99,13 +113,16 @@ class Gossip(Manager):
             self._transfers.on_inv(peer, hashes, now)
 
     def _on_missing(self, peer: Peer, missing: Missing, now: Now) -> None:
+        """Handle a `missing` (Bitcoin's notfound), so that the blocks or transfers are requested from other peers."""
         if missing.kind is Kind.BLOCK:
             self._sync.blocks_missing(peer.peer_id, missing.hashes)
         else:
             self._transfers.on_missing(peer, missing.hashes, now)
 
     def _on_block(self, peer: Peer, block: BlockMessage, now: Now) -> None:
+        """Handle a full block: queue its header if that is unknown, and otherwise its body if the block is wanted."""
         header = decode_header(block.raw[:HEADER_BYTES])
+        # Read this first, because `on_block_received` below clears the request.
         asked = self._sync.was_asked(header.hash, peer.peer_id)
         if not asked and self._misbehaviour.floods(peer, "blocks that were not asked for", now):
             return
@@ -113,14 +130,18 @@ class Gossip(Manager):
         self._sync.block_arrived(header.hash, len(block.raw), peer.peer_id)
         entry = self._tree.get(header.hash)
         if entry is None:
+            # The body waits with the header, and `verify_attached_bodies` picks it up if the header is valid.
             self._ledger.headers.submit(HeaderList(peer.peer_id, (header,), raws=(block.raw,)))
         elif asked or self._tree.outweighs_tip(entry):
             self._take_body(entry, block.raw, peer.peer_id, asked, now)
+        # A block that we already have is not an offence, because peers race to deliver a new block.
         elif not self._ledger.bodies.is_settled(entry):
             self._misbehaviour.offend(peer, Offence.UNASKED, f"block {hash_hex(header.hash)}", now)
 
     def _on_headers(self, peer: Peer, message: Headers, now: Now) -> None:
+        """Handle `headers`, which is a response to `get_headers` or an announcement, and queue them for validation."""
         best = self._tree.best_header
+        # Fast path: most announcements repeat our best header, which needs no decoding and no checks.
         if message.headers == (best.header.raw,) and self._sync.best_announced(peer.peer_id):
             self._relay.learned_blocks(peer.peer_id, (best.hash,))
             peer.has_header_at(best.height)
@@ -130,7 +151,8 @@ class Gossip(Manager):
             self._misbehaviour.offend(peer, Offence.WRONG_ANSWER, "headers that are no chain", now)
             self._end_answer(peer, self._sync.headers_answered(peer.peer_id), now)
             return
-        # An answer begins after our locator; headers that connect to nothing known announce a new tip meanwhile.
+        # Responses and announcements have the same message type. A response starts at a block of our locator, so
+        # headers that connect to nothing are an announcement, and our request stays pending.
         may_be_answer = not headers or self._ledger.headers.connects(peer.peer_id, headers[0])
         answered = may_be_answer and self._sync.headers_answered(peer.peer_id)
         if headers:
@@ -143,12 +165,15 @@ class Gossip(Manager):
         self._end_answer(peer, answered, now)
 
     def _end_answer(self, peer: Peer, answered: bool, now: Now) -> None:
-        """An answer with no headers to check ends our request."""
+        """Finish the pending header request, if `answered`, after a response that left no headers to validate."""
         if answered:
             self._sync.headers_checked(peer.peer_id, HeaderCheck(answered=True, ended=True), now)
 
     def _take_body(self, entry: Entry, raw: bytes, peer: int | None, asked: bool, now: Now) -> None:
-        """Verify a body that was requested, or that has more work than the tip while there is room."""
+        """Queue a block's body for verification, and offer the block for compact relay.
+
+        An unrequested body is dropped unless it has more work than the tip and the ledger is not congested.
+        """
         if entry.invalid or not (asked or (self._tree.outweighs_tip(entry) and not self._ledger.is_congested())):
             return
         self._compact.offer(entry, raw, now)
@@ -157,9 +182,10 @@ class Gossip(Manager):
     # --- outcomes
 
     def take_bodies(self, checked: Sequence[HeaderList], now: Now) -> None:
-        """Verify the bodies that came along with valid headers."""
+        """Process the full and compact blocks that were waiting for the headers in `checked` to be validated."""
         self._compact.headers_checked(checked, now)
         for entry, raw, peer in self._ledger.came_along(checked):
+            # A block without a peer was submitted locally, and counts as requested.
             self._take_body(entry, raw, peer, peer is None, now)
 
     def react(self, outcomes: Outcomes, now: Now) -> None:
@@ -168,6 +194,7 @@ class Gossip(Manager):
             self._react_to_blocks(outcomes, now)
 
     def _react_to_blocks(self, outcomes: Outcomes, now: Now) -> None:
+        """Continue the sync, penalise senders and announce the new tip, according to this turn's outcomes."""
         if outcomes.forgotten:
             self._announcer.restart()
             self._compact.restart()
@@ -187,9 +214,11 @@ class Gossip(Manager):
                 self._unasked.pop(block.hash, None)
 
     def _headers_checked(self, headers: HeaderList, peer: int, now: Now) -> None:
-        """Continue header sync after a list of headers, and penalise its sender for faults."""
+        """Report a validated list of headers to sync, and penalise its sender if the list was invalid."""
         last = headers.last
         resume = None if headers.resume is None else (headers.resume[0].hash, headers.resume[1])
+        # The peer has nothing more for us if its response was short, invalid or of no use, unless the ledger has asked
+        # to resume a chain that it has not stored yet.
         ended = headers.answer and resume is None and (headers.has_failed or not headers.is_full or last is None)
         self._sync.headers_checked(
             peer,
@@ -214,7 +243,11 @@ class Gossip(Manager):
             self._offend(peer, Offence.WRONG_ANSWER, headers.lie, now)
 
     def _header_refused(self, headers: HeaderList, error: RuleError, peer: int, now: Now) -> None:
+        """React to a rejected header: request its ancestors if they are unknown, and penalise the peer if it is to
+        blame.
+        """
         if error.rule is Rule.PREVIOUS_UNKNOWN:
+            # A short announcement may fail to connect simply because we missed a block, so it is not penalised.
             if len(headers.headers) > MAX_ANNOUNCED_HEADERS or headers.raws or headers.attachment is not None:
                 self._offend(peer, Offence.UNCONNECTED_HEADERS, str(error), now)
             self._sync.ask_headers(peer, now)
@@ -224,7 +257,11 @@ class Gossip(Manager):
             self._offend(peer, Offence.INVALID_HEADER, str(error), now)
 
     def _fetch_competing(self, last: Entry) -> None:
-        """Fetch a branch as heavy as the tip's that is not the best one known, so that forks are complete."""
+        """Download the branch that ends at `last` if it is at least as heavy as our tip but does not lead to the best
+        header.
+
+        Sync would skip such a branch. It is downloaded only if at most `COMPETING_DEPTH` bodies are missing.
+        """
         tree = self._tree
         if last.invalid or tree.weight(last) < tree.weight(tree.tip) or tree.best_header.descends_from(last):
             return
@@ -238,10 +275,12 @@ class Gossip(Manager):
             self._sync.fetch(reversed(lacking))
 
     def _body_verified(self, verified: BodyVerified, now: Now) -> None:
+        """Credit the sender of a valid body. If the body does not match its header, penalise it and ask others."""
         verification, result = verified.verification, verified.result
         entry, peer = verification.entry, verification.peer
         if peer is None:
             return
+        # The block can still fail when it is connected, so remember whom to penalise then.
         if not verification.asked:
             self._unasked[entry.hash] = peer
             if len(self._unasked) > MAX_UNASKED:
@@ -249,6 +288,7 @@ class Gossip(Manager):
         if isinstance(result, Block):
             sender = self._peers.get(peer)
             if sender is not None:
+                # Recent delivery of a block protects an inbound peer from eviction.
                 sender.last_block_ns = now.mono_ns
                 if not self._ledger.is_behind():
                     self._compact.brought_block(sender, now)
@@ -257,14 +297,15 @@ class Gossip(Manager):
             self._sync.blocks_missing(peer, (entry.hash,))
 
     def _block_invalid(self, invalid: InvalidBlock, now: Now) -> None:
-        """Penalise the peer that sent an invalid block unrequested, unless it only knows more than we do."""
+        """Replan the sync around an invalid block, and penalise the peer that sent it unrequested."""
         self._sync.replan()
         sender = self._unasked.pop(invalid.entry.hash, None)
+        # A block that uses features we do not know may be valid for a newer version, so its sender is not at fault.
         if invalid.error.rule.blame is not Blame.VERSION:
             self._offend(sender, Offence.INVALID_BLOCK, str(invalid.error), now)
 
     def _offend(self, peer_id: int | None, offence: Offence, text: str, now: Now) -> None:
-        """Count an offence of a peer, if it is still connected."""
+        """Penalise a peer for an offence, if it is still connected."""
         peer = None if peer_id is None else self._peers.get(peer_id)
         if peer is not None:
             self._misbehaviour.offend(peer, offence, text, now)

@@ -1,5 +1,7 @@
-"""The handshake: each side sends hello once, unprompted. A peer on another chain, with an old protocol, or that is this
-node itself is refused."""
+"""The handshake: each side sends hello once, without waiting for the other.
+
+A peer is refused if it is on another chain, uses an old protocol, or is this node itself.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +21,9 @@ from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
 LIBP2P_SERVICE: Final = 1
-"""Bit of hello's services: the sender speaks libp2p where it accepts connections, and serves the DHT."""
+"""The service bit for a node that accepts libp2p connections on its listening port and serves the DHT."""
 OUTDATED_AGENT: Final = "/pychain:0.1."
-"""How versions without a secure channel call themselves."""
+"""The prefix of the user agent of versions that have no secure channel."""
 _WORK_BYTES = 32
 
 
@@ -35,20 +37,20 @@ class OurSide(Struct):
     tip_height: int = 0
     tip_work: int = 0
     forwarded: dict[int, int] = field(default_factory=dict)
-    """By IP version, the port at which a router accepts connections for us, if it is another one."""
+    """For each IP version, the external port that a router forwards to us. It replaces `listen_port` in hello."""
     named: dict[str, Raw] = field(default_factory=dict)
-    """What later versions than 0.2 understand."""
+    """The named values of hello, which versions after 0.2 understand."""
 
     def port_towards(self, peer: NetAddress) -> int:
-        """The port for peers that reach us as this one does; 0 for none."""
+        """Returns the listening port to advertise to a peer at this address, or 0 if we do not listen."""
         return self.forwarded.get(4 if peer.ip is None else peer.ip.version, self.listen_port)
 
 
 class Handshake(Manager):
-    """Sends our hello on each new channel and checks the peer's.
+    """Sends our hello on each new channel, and checks the peer's hello.
 
-    The nonce is drawn once when the node starts. A peer that shows ours is this node itself, and two connections with
-    the same nonce may lead to the same node (`slots` decides).
+    The nonce is drawn once, when the node starts. A peer that sends our nonce is this node itself. Two connections with
+    the same nonce may lead to the same node, which `slots` decides.
     """
 
     def __init__(self, wire: Wire, entropy: Entropy, ours: OurSide) -> None:
@@ -57,15 +59,15 @@ class Handshake(Manager):
         self.nonce = int.from_bytes(entropy.bytes(8), "big")
         self._timers: Timers[int] = Timers()
         self._peers: dict[int, Peer] = {}
-        """Peers whose hello has not come yet."""
+        """The peers whose hello has not arrived yet."""
 
     def peer_opened(self, peer: Peer, now: Now) -> None:
-        """A stream is open: start the timeout of the channel."""
+        """Start the timeout for establishing the channel of a new connection."""
         self._peers[peer.peer_id] = peer
         self._start_timer(peer, now.mono_ns + CHANNEL_TIMEOUT_NS)
 
     def peer_secured(self, peer: Peer, now: Now) -> None:
-        """The channel is established: send hello, and start the timeout of the peer's hello."""
+        """Send our hello on a newly established channel, and start the timeout for the peer's hello."""
         self._peers[peer.peer_id] = peer
         self._start_timer(peer, now.mono_ns + HELLO_TIMEOUT_NS)
         if peer.is_outdated:
@@ -74,7 +76,7 @@ class Handshake(Manager):
         self._wire.send(peer.peer_id, self._hello(peer, now))
 
     def on_hello(self, peer: Peer, hello: Hello) -> bool:
-        """Accept the peer, which is then ready, or disconnect it with the reason; True when accepted."""
+        """Check a peer's hello. Returns True if the peer is now ready, and False if it was refused and disconnected."""
         self._forget(peer)
         refusal = self._refusal(peer, hello)
         if refusal is not None:
@@ -90,6 +92,7 @@ class Handshake(Manager):
         """Disconnect peers whose channel or hello timed out."""
         for peer_id in self._timers.due(now.mono_ns):
             peer = self._peers.pop(peer_id)
+            # A libp2p peer may stay connected without ever opening the peer protocol.
             if peer.is_guest and peer.state is PeerState.SECURING:
                 continue
             if peer.state is PeerState.SECURING:
@@ -110,6 +113,7 @@ class Handshake(Manager):
         self._timers.cancel(peer.peer_id)
 
     def _hello(self, peer: Peer, now: Now) -> Hello:
+        """Build our hello for a peer."""
         return Hello(
             protocol=PROTOCOL_VERSION,
             agent=self.ours.agent,
@@ -124,6 +128,7 @@ class Handshake(Manager):
         )
 
     def _refusal(self, peer: Peer, hello: Hello) -> tuple[GoodbyeCode, str] | None:
+        """Returns the goodbye code and text with which to refuse a peer, or None if its hello is acceptable."""
         if hello.genesis != self.ours.genesis:
             ours, theirs = self.ours.genesis[::-1].hex(), hello.genesis[::-1].hex()
             text = f"different networks: the genesis here is {ours}, yours is {theirs}"

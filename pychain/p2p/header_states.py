@@ -1,4 +1,4 @@
-"""The state of our header requests to a peer, as a table.
+"""The state machine of our header requests to one peer.
 
               ask               answered
     IDLE ───────────> ASKED ───────────────> CHECKING ── ask ──> CHECKING_ASK_AGAIN
@@ -7,9 +7,9 @@
      └───────────────── checked ────────────────┴────────────────────────┘
 
 Rules for editing this file
-- Every state has a row. An event that is missing from it is a bug of ours: `next_state` asserts.
-- Unrequested headers are announcements: they change no state here.
-- Code that leaves CHECKING_ASK_AGAIN asks again.
+- Every state has a row. An event that is missing from the row is our bug, so `next_state` asserts.
+- Unrequested headers are announcements, and change no state here.
+- Code that leaves CHECKING_ASK_AGAIN must send another request.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ class HeaderState(Enum):
     IDLE = "idle"
     """No request is pending."""
     ASKED = "asked"
-    """An answer to get_headers is pending."""
+    """We are waiting for the response to `get_headers`."""
     CHECKING = "checking"
-    """The answer is here, and its headers are being checked."""
+    """The response has arrived, and its headers are being validated."""
     CHECKING_ASK_AGAIN = "checking, ask again"
-    """There was another reason to ask meanwhile: the peer is asked again once they are checked."""
+    """As CHECKING, but another request became necessary. It is sent when the validation is done."""
 
 
 class HeaderEvent(Enum):
@@ -59,7 +59,7 @@ TRANSITIONS: Final[dict[HeaderState, dict[HeaderEvent, HeaderState]]] = {
 
 
 def next_state(state: HeaderState, event: HeaderEvent) -> HeaderState:
-    """The state after an event; an impossible event is a bug."""
+    """Returns the state that follows `state` after `event`. Asserts that the event is possible in that state."""
     following = TRANSITIONS[state].get(event)
     assert following is not None, f"{event.value} cannot happen to a peer whose header sync is {state.value}"
     return following

@@ -1,9 +1,20 @@
-"""Header sync: choosing which peer to ask for headers, and following its answers.
+"""Header sync: chooses which peers to ask for headers, and tracks their responses.
 
-Headers are fetched from the peer that claims the most work, if that is more than ours; those that we dialled come
-first. While it does not answer or show a better chain, more and more others are asked as well. Once the headers are
-here, all others are asked, which shows how much of that chain they have. The pending request to each peer is a state of
-the table in `header_states`.
+A peer's hello claims a chain weight, which costs nothing to fake. So a claim only decides whom to ask first. We ask the
+peer with the heaviest claim above our own weight, preferring outbound peers. Asking one peer avoids downloading the
+same headers many times.
+
+That peer may be slow or lying, so the sync runs in rounds. When a round ends without a heavier chain, further peers are
+asked, twice as many in each round. Once no claim is above our weight, the remaining peers are asked too, which shows
+how much of the chain each can deliver.
+
+Invariants:
+
+- At most one `get_headers` is pending for each peer. The table in `header_states` enforces this.
+- A peer that times out or runs out of headers has its claim lowered to the weight that it has proved, so a false claim
+  is not followed twice.
+- Responses extend a round only up to `PRESYNC_PATIENCE_NS`, so an endless stream of low-work headers cannot keep us
+  from asking other peers.
 """
 
 from __future__ import annotations
@@ -25,11 +36,14 @@ _NO_STOP: Final = bytes(limits.HASH_BYTES)
 
 
 class HeaderCheck(Struct, frozen=True):
-    """The result of checking a peer's headers. Hashes are raw block hashes.
+    """The result of validating a list of headers from a peer. Hashes are raw block hashes.
 
-    answered: we had asked for them. last: the last one that is known and valid now, None if there is none. count: how
-    many are valid. ended: the peer has no more that we would accept. resume: where to continue in a chain that is not
-    stored yet: after the second hash, on a branch that leaves our chain at the first.
+    answered: whether the list was the response to our request.
+    last: the last header of the list that is now stored and valid, or None.
+    count: the number of valid headers.
+    ended: whether the peer has no more headers that we would accept.
+    resume: where to continue in a chain that is not stored yet. The first hash is the block at which that chain forks
+        from ours, and the second is the last header received.
     """
 
     answered: bool
@@ -40,19 +54,22 @@ class HeaderCheck(Struct, frozen=True):
 
 
 class HeaderView(Protocol):
-    """The chain as header sync sees it."""
+    """The queries that header sync makes on the chain."""
 
     def best_header_weight(self) -> int:
-        """Weight of the heaviest known chain of valid headers."""
+        """Returns the weight of the heaviest known chain of valid headers."""
         ...
 
     def locator(self, block_hash: bytes | None) -> Sequence[bytes]:
-        """A locator from a known header; for None, from the parent of the best one, so that a peer that has the best
-        header too shows it by its answer."""
+        """Returns a block locator that starts at the known header `block_hash`.
+
+        For None it starts at the parent of our best header, so that a peer with the same best header responds with that
+        header instead of with nothing.
+        """
         ...
 
     def weight(self, block_hash: bytes) -> int:
-        """Weight of the chain up to a known header, 0 where it is invalid or can never become active."""
+        """Returns the weight of the chain up to a known header, or 0 if it is invalid or can never become active."""
         ...
 
 
@@ -62,27 +79,35 @@ class HeaderSync:
     def __init__(
         self, wire: Wire, view: HeaderView, sources: Mapping[int, Source], busy: MutableMapping[int, Source]
     ) -> None:
-        """`sources`: all peers, kept by the owner. `busy`: where a peer with a pending answer is put."""
+        """Create the header sync on tables that `SyncManager` owns.
+
+        sources: all peers, by their numbers.
+        busy: the peers with pending requests. This class adds a peer when it sends a request.
+        """
         self._wire = wire
         self._view = view
         self._sources = sources
         self._busy = busy
         self._weighed: int | None = None
-        """Our best weight at the last look for a peer to ask; None where the claims of peers have changed since."""
+        """Our best weight when peers were last considered, or None if their claims have changed since."""
         self._known = 0
-        """Our best weight when the present round began."""
+        """Our best weight when the current round began."""
         self._round_ns = 0
         self._more = 1
-        """How many others are asked if this round does not lead to a better chain."""
+        """How many more peers to ask if this round does not lead to a heavier chain."""
         self._more_ns: int | None = None
-        """When they are; None while no answer is pending."""
+        """When to ask those peers, or None if there is nobody left to ask."""
         self._delayed: dict[int, GetHeaders] = {}
-        """Requests that wait because they would exceed the peer's rate, by peer."""
+        """The requests that are held back because they would exceed the peer's rate limit, by peer."""
         self._delays: Timers[int] = Timers()
 
     def ask(self, source: Source, now: Now, after: bytes | None = None, beyond: tuple[bytes, ...] = ()) -> None:
-        """Ask a peer for the headers after `after` (a known header; None: our best chain), or note to ask it later
-        where an answer is pending. `beyond`: hashes of its chain that we do not keep, to continue from; newest first.
+        """Send `get_headers` to a peer, unless a request to it is in progress.
+
+        If the peer's last response is still being validated, the peer is asked again afterwards.
+
+        after: the known header after which to start, or None for our best chain.
+        beyond: hashes of the peer's chain that we have not stored, newest first. They go at the front of the locator.
         """
         before = source.headers
         source.headers = next_state(before, HeaderEvent.ASK)
@@ -92,6 +117,7 @@ class HeaderSync:
             self._send(source, GetHeaders((*beyond, *self._view.locator(after)), _NO_STOP), now)
 
     def _send(self, source: Source, request: GetHeaders, now: Now) -> None:
+        """Send a `get_headers` now, or hold it back until the peer's rate limit allows it."""
         peer_id = source.peer.peer_id
         if peer_id not in self._delayed and source.headers_allowance.take(1, now.mono_ns):
             self._wire.send(peer_id, request)
@@ -100,21 +126,27 @@ class HeaderSync:
             self._delays.set(peer_id, source.headers_allowance.next_token_ns(now.mono_ns))
 
     def send_delayed(self, now: Now) -> None:
-        """Send the requests that had to wait."""
+        """Send the held-back requests whose delay has ended."""
         for peer_id in self._delays.due(now.mono_ns) if self._delayed else ():
             request, source = self._delayed.pop(peer_id), self._sources.get(peer_id)
             if source is not None:
                 self._send(source, request, now)
 
     def ask_unknown(self, now: Now) -> None:
-        """Ask the peers whose chains are not known yet, whatever they claim. The blocks of the best header do not come,
-        so a lighter chain may be the best one that can be fetched."""
+        """Request headers from every idle peer whose chain is unknown, even if it claims less weight than we have.
+
+        This is used when the best header's blocks do not arrive, so a lighter chain may be the best available one.
+        """
         for source in self._sources.values():
             if source.best is None and source.claimed_weight > 0 and source.headers is HeaderState.IDLE:
                 self.ask(source, now)
 
     def answered(self, source: Source) -> bool:
-        """A headers message that may be an answer came; True if one was pending. `checked` must follow."""
+        """Match a `headers` message to our pending request to that peer.
+
+        Returns True if a request was pending. The caller must then call `on_checked`.
+        """
+        # A request that is still held back was never sent, so this message cannot be its response.
         if source.headers is not HeaderState.ASKED or source.peer.peer_id in self._delayed:
             return False
         source.headers = next_state(source.headers, HeaderEvent.ANSWERED)
@@ -122,10 +154,11 @@ class HeaderSync:
         return True
 
     def checked(self, source: Source, result: HeaderCheck, now: Now) -> None:
-        """A peer's headers have been checked."""
+        """Update a peer's state after its headers were validated, and request the next headers if it has more."""
         ask_again = source.headers is HeaderState.CHECKING_ASK_AGAIN
         if result.answered:
             source.headers = next_state(source.headers, HeaderEvent.CHECKED)
+            # The peer is responding, so extend the round before other peers are asked.
             if self._more_ns is not None:
                 self._wait(now)
         self.reconsider()
@@ -135,6 +168,7 @@ class HeaderSync:
             start, after = result.resume
             self.ask(source, now, start, (after,))
         elif result.count == limits.MAX_HEADERS:
+            # A full message means that the peer may have more.
             self.ask(source, now, result.last)
         elif result.ended:
             if source.best is None and result.last is None and source.claimed_weight:
@@ -144,8 +178,12 @@ class HeaderSync:
             self.ask(source, now)
 
     def shown(self, source: Source, last: bytes) -> None:
-        """A peer's chain reaches at least this known header. It replaces a heavier one that the peer lacks after all,
-        perhaps since that block turned out invalid there."""
+        """Record that a peer's chain includes the known header `last`.
+
+        The header becomes the peer's `best` if it is at least as heavy as the previous one. It also does if the peer
+        has reported the previous one as missing, perhaps because it found that block invalid. Otherwise it is kept as
+        the peer's `other` tip.
+        """
         weight, best = self._view.weight(last), source.best
         if best is None or best in source.lacks or weight >= source.claimed_weight or weight >= self._view.weight(best):
             source.best, source.other = last, None
@@ -154,12 +192,15 @@ class HeaderSync:
         source.claimed_weight = max(source.claimed_weight, weight)
 
     def _shown_nothing(self, source: Source) -> None:
-        """A peer answered without a header: its chain ends with a block that we named. Which one, its claim says."""
+        """Infer the best header of a peer that responded with no headers.
+
+        An empty response means that its chain ends at a block of our locator. Its claimed weight identifies the block.
+        """
         named = self._view.locator(None)
         source.best = next((each for each in named if self._view.weight(each) == source.claimed_weight), None)
 
     def overdue(self, source: Source, now: Now) -> None:
-        """Give up on an answer that has timed out."""
+        """If a peer's header request has timed out, abandon it and lower the peer's claim."""
         if source.headers_due_ns is not None and now.mono_ns >= source.headers_due_ns:
             source.headers = next_state(source.headers, HeaderEvent.OVERDUE)
             source.headers_due_ns = None
@@ -167,17 +208,22 @@ class HeaderSync:
             self.reconsider()
 
     def reconsider(self) -> None:
-        """Choose again which peer to ask: the claims of peers, or the validity of blocks, have changed."""
+        """Make the next `ask_best` consider all peers again, because their claims or the validity of blocks changed."""
         self._weighed = None
 
     def ask_best(self, now: Now) -> None:
-        """Ask the peer that claims the heaviest chain, if that is heavier than ours, and others if it takes too long.
-        Peers with nothing new cost nothing."""
+        """Request headers from the peer that claims the heaviest chain, if that chain is heavier than ours.
+
+        If the current round has timed out, request them from more peers as well. If no peer claims more than we have,
+        request them from the peers whose chains are still unknown.
+        """
         known = self._view.best_header_weight()
         is_late = self._more_ns is not None and now.mono_ns >= self._more_ns
+        # This runs at every poll, so return early unless our weight or a claim has changed.
         if known == self._weighed and not is_late:
             return
         self._weighed = known
+        # The chain has grown, so the peers that were asked are delivering. Start again with one extra peer.
         if known > self._known:
             self._begin_round(known, 1, now)
             is_late = False
@@ -185,19 +231,22 @@ class HeaderSync:
             if source.claimed_weight > known or source.best is None:
                 break
         else:
-            self._more_ns = None  # as nearly always, once all have been asked
+            self._more_ns = None  # the usual case: every peer's chain is known, and none claims more than ours
             return
         peers = [source for source in self._sources.values() if source.peer.is_open]
         pending = [source for source in peers if source.headers is not HeaderState.IDLE]
         claimants = [source for source in peers if source.headers is HeaderState.IDLE and self._claim(source) > known]
+        # Outbound peers come first, because an attacker can open inbound connections and claim any weight.
         claimants.sort(key=lambda source: (source.peer.inbound, -source.claimed_weight))
         if not pending:
             self._begin_round(known, 1, now)
             chosen = claimants[:1] or [each for each in peers if each.best is None and each.claimed_weight > 0]
         elif is_late:
+            # Doubling reaches an honest peer in a logarithmic number of rounds, however many liars rank before it.
             chosen = claimants[: self._more]
             self._begin_round(known, 2 * self._more, now)
         elif all(source.peer.inbound for source in pending):
+            # Do not depend on inbound peers only. Ask an outbound peer too, without waiting for the round to end.
             chosen = [source for source in claimants[:1] if not source.peer.inbound]
         else:
             chosen = []
@@ -205,25 +254,27 @@ class HeaderSync:
             self.ask(source, now)
         if len(claimants) <= len(chosen):
             self._more_ns = None
-        elif self._more_ns is None:  # somebody came while answers are pending
+        elif self._more_ns is None:  # a new candidate appeared while requests are pending
             self._begin_round(known, self._more, now)
 
     def _begin_round(self, known: int, more: int, now: Now) -> None:
+        """Start a round at our best weight `known`. If the round times out, `more` further peers are asked."""
         self._known, self._more, self._round_ns = known, more, now.mono_ns
         self._wait(now)
 
     def _wait(self, now: Now) -> None:
-        """A question was asked or answered: have some patience, though not for ever."""
+        """Restart the timer after which more peers are asked, but not beyond the round's maximum duration."""
         self._more_ns = min(now.mono_ns + limits.HEADERS_PATIENCE_NS, self._round_ns + limits.PRESYNC_PATIENCE_NS)
 
     def deadline(self) -> int | None:
-        """When others are asked as well, or a delayed request is sent."""
+        """Returns when more peers are to be asked or a held-back request is due, or None if neither is planned."""
         return earliest(self._more_ns, self._delays.deadline()) if self._delayed else self._more_ns
 
     def _lower_claim(self, source: Source) -> None:
+        """Replace the weight that a peer claimed with the weight of the best header that it has actually sent."""
         source.claimed_weight = self._view.weight(source.best) if source.best is not None else 0
 
     def _claim(self, source: Source) -> int:
-        """Weight that a peer's chain may have; 0 where it is known that we cannot follow it."""
+        """Returns the weight that a peer claims, or 0 if its best header is on a chain that we can never follow."""
         is_void = source.best is not None and self._view.weight(source.best) == 0
         return 0 if is_void else source.claimed_weight

@@ -19,7 +19,7 @@ from pychain.p2p.transfer_recovery import supports_recovery
 
 _TOKEN_NS: Final = limits.INV_SEND_RATE.period_ns // limits.INV_SEND_RATE.tokens
 _RETRY_NS: Final = seconds(0.2)
-"""Between two checks whether a peer has read its bytes, or answered a ping."""
+"""The interval between checks whether a peer has drained its send queue or answered a ping."""
 
 
 class InvWindow:
@@ -38,10 +38,13 @@ class InvWindow:
         self._active_ns = 0
         """The time of our last announcement or of the peer's last request."""
         self._pinged_at: int | None = None
-        """The bytes that had come from the peer when it was pinged for the window."""
+        """The bytes received from the peer when we pinged it to reopen the window, or None without such a ping."""
 
     def closed_until(self, now: Now) -> int | None:
-        """None if an `inv` may be sent now. Otherwise when to ask again: NEVER if a message of the peer has to come."""
+        """Returns None if an `inv` may be sent now, and otherwise the time at which to check again.
+
+        That time is NEVER if only an acknowledgement from the peer can open the window.
+        """
         if self._sent - self._acknowledged >= limits.MAX_UNACKNOWLEDGED:
             retry_ns = NEVER if self._acks else self._probe(now)
             if retry_ns is not None:
@@ -51,7 +54,11 @@ class InvWindow:
         return None if self._bucket.available(now.mono_ns) else now.mono_ns + _TOKEN_NS
 
     def _probe(self, now: Now) -> int | None:
-        """Find out whether a peer without acknowledgements needs none of the transactions, or is only not running."""
+        """Try to reopen the full window of a peer that does not send `inv_ack`.
+
+        A peer that requests nothing either has all the transactions or is paused. It is pinged, and any bytes from it
+        prove that it is running. Returns None if the window is open again, and otherwise when to check next.
+        """
         if now.mono_ns < self._active_ns + limits.UNREQUESTED_NS:
             return self._active_ns + limits.UNREQUESTED_NS
         if self._pinged_at is None:
@@ -63,17 +70,17 @@ class InvWindow:
         return now.mono_ns + _RETRY_NS
 
     def on_sent(self, count: int, now: Now) -> None:
-        """An `inv` with so many transactions was sent."""
+        """Record that an `inv` with `count` transactions was sent."""
         self._sent += count
         self._active_ns = now.mono_ns
         self._bucket.take(1, now.mono_ns)
 
     def on_acknowledged(self, total: int) -> None:
-        """An `inv_ack` has come. The peer gets no credit for what was not sent yet."""
+        """Record that the peer has acknowledged `total` announcements so far, capped at the number that was sent."""
         self._acknowledged = min(total, self._sent)
 
     def on_requested(self, count: int, now: Now) -> None:
-        """The peer has requested so many transactions."""
+        """Count a request for `count` transactions as an acknowledgement, if the peer does not send `inv_ack`."""
         if not self._acks:
             self.on_acknowledged(self._acknowledged + count)
             self._active_ns, self._pinged_at = now.mono_ns, None

@@ -1,6 +1,6 @@
-"""The peer protocol on a libp2p connection: one stream of `/pychain/1.0.0` carries the frames.
+"""The peer protocol over a libp2p connection, where one `/pychain/1.0.0` stream carries the frames.
 
-So any program with a libp2p stack can be a full peer. The connection answers identify and ping beside it.
+So any program with a libp2p stack can be a full peer. The connection also answers identify and ping.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from pychain.p2p.limits import MAX_CHANNEL_HANDSHAKE
 
 PROTOCOL: Final = "/pychain/1.0.0"
 WINDOW: Final = KIB * KIB
-"""Bytes on the way to us on a stream: a fast sync over 100 ms."""
+"""The receive window of a stream in bytes. It allows a fast sync over a link with 100 ms of latency."""
 MAX_BEFORE_STREAM: Final = 64 * KIB
-"""Bytes that a peer of proved identity may send before it opens the stream: identify, pings, other protocols."""
+"""The most bytes that an authenticated peer may send before it opens the stream, for identify and other protocols."""
 
 
 class Libp2pChannel(ChannelBase):
-    """One end. Established once the stream stands, which the dialler opens."""
+    """One end of a libp2p channel. It is established once the dialler's `/pychain/1.0.0` stream is open."""
 
     transport = "libp2p"
 
@@ -37,13 +37,13 @@ class Libp2pChannel(ChannelBase):
         self, identity: Identity, dialled: bool, entropy: Entropy, ours: About, whereabouts: Whereabouts | None = None
     ) -> None:
         self.carries_peers = True
-        """False where this connection is for other protocols alone."""
+        """False if this connection is only for other libp2p protocols."""
         self.calls_back = False
-        """We dialled somebody who wants to reach us: the other side opens the stream, unless it serves it itself."""
+        """Whether we dialled a peer that wanted to reach us. We then open the stream only if the peer advertises it."""
         self._dialled = dialled
         self.connection = Connection(identity, dialled, entropy, ours, window=WINDOW)
         self.told = ours.addresses
-        """Where the other side hears that this node is reached."""
+        """Our addresses as last advertised to the remote side."""
         self._whereabouts = whereabouts
         self._stream: int | None = None
         self._ready = False
@@ -70,6 +70,7 @@ class Libp2pChannel(ChannelBase):
         return self.connection.unsent
 
     def opened(self, remote: Endpoint) -> None:
+        """Set up identify with the address at which we see `remote`, and with the addresses to advertise to it."""
         if remote.address.ip is not None:
             self.connection.observed = Multiaddr.parse(str(remote.address))
         if self._whereabouts is not None:
@@ -77,12 +78,12 @@ class Libp2pChannel(ChannelBase):
             self.tell(addresses, self._whereabouts.record(addresses))
 
     def tell(self, addresses: tuple[Multiaddr, ...], record: bytes) -> None:
-        """Have identify tell other addresses, also to who has asked already."""
+        """Set the addresses and signed record that identify advertises, and push them if it was asked before."""
         self.told = addresses
         self.connection.announce(addresses, record)
 
     def take_events(self) -> list[Event]:
-        """The events beside the peer protocol since the last call."""
+        """Remove and return the libp2p events of the last `receive` that do not belong to the peer protocol."""
         events, self._others = self._others, []
         return events
 
@@ -104,7 +105,11 @@ class Libp2pChannel(ChannelBase):
         return self.connection.output()
 
     def receive(self, data: bytes) -> bytes:
-        self._others.clear()  # nobody was interested
+        """Feed bytes to the libp2p connection, and return the data that arrived on the peer protocol's stream.
+
+        Other events are kept for `take_events`. Raises `ChannelError` on a protocol error or if that stream ends.
+        """
+        self._others.clear()  # events that nobody has collected must not pile up
         try:
             events = self.connection.receive(data)
         except DecodeError as error:
@@ -113,7 +118,7 @@ class Libp2pChannel(ChannelBase):
         return frames[0] if len(frames) == 1 else b"".join(frames)
 
     def _carries(self, event: Event) -> bool:
-        """Act on an event; True if it brings bytes of the peer protocol."""
+        """Handle one libp2p event. Returns True if it carries data of the peer protocol."""
         if isinstance(event, Identified) and self.calls_back and self._stream is None and PROTOCOL in self.protocols:
             self._stream = self.connection.open(PROTOCOL)
         match event:
@@ -131,7 +136,8 @@ class Libp2pChannel(ChannelBase):
         return False
 
     def _on_stream(self, stream: int, inbound: bool) -> None:
+        """Adopt a newly negotiated `/pychain/1.0.0` stream, or reset it if it is not wanted."""
         if self.carries_peers and (not inbound or self._stream is None):
             self._stream, self._ready = stream, True
-        else:  # one conversation a connection, at most
+        else:  # a connection has at most one stream of the peer protocol
             self.connection.reset(stream)

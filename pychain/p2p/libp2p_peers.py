@@ -1,7 +1,7 @@
-"""Guests: libp2p programs that are connected for something else than the peer protocol, such as gossipsub or the DHT.
+"""Guests: libp2p peers that are connected for other protocols than ours, such as gossipsub or the DHT.
 
-They have places of their own, so that they take none from peers. Some are dialled from here: those that the operator
-named (`--bootstrap`, `--relay`) for good, and others for a question or two.
+Guests have their own slots, so they cannot displace full peers. We stay connected to the guests that the operator
+configured (`--bootstrap`, `--relay`), and dial others briefly for a few queries.
 """
 
 from __future__ import annotations
@@ -25,21 +25,24 @@ from pychain.p2p.states import PeerState, Role
 from pychain.p2p.timers import Timers
 
 MAX_GUESTS: Final = 32
-"""Programs that dialled us."""
+"""The most inbound guests."""
 MAX_OF_GUEST: Final = 4
-"""Connections of one of them: whoever comes again and again, as its line dies, ends the oldest."""
+"""The most connections of one inbound guest.
+
+If it reconnects after losing its link, its oldest connection is closed.
+"""
 MAX_DIALLED: Final = 16
-"""Programs that we dialled, the named ones included, and those that have not answered yet."""
+"""The most outbound guests, including the configured ones and pending dials."""
 REDIAL_NS: Final = seconds(30)
-"""Time between two attempts to reach a named program."""
+"""The time between two attempts to reach a configured guest."""
 VISIT_NS: Final = seconds(60)
-"""How long a connection stands that was made for a question."""
+"""How long a connection that was opened for a query is kept."""
 LOOK_NS: Final = seconds(10)
-"""Time between two looks whether guests are alive."""
+"""The time between two liveness checks of the guests."""
 
 
 class Guests(Manager):
-    """The places of guests, and whether they are alive."""
+    """Manages the slots of guests, dials the configured ones, and disconnects those that are dead."""
 
     def __init__(self, peers: Peers, named: tuple[Endpoint, ...]) -> None:
         self._peers = peers
@@ -47,17 +50,20 @@ class Guests(Manager):
         self._guests: dict[int, Peer] = {}
         self._dialling: dict[NetAddress, None] = {}
         self._timers: Timers[NetAddress] = Timers()
-        """When named programs are dialled."""
+        """When to dial each configured guest."""
         self._look_ns: int | None = None
         self.on_failure: Callable[[NetAddress, Now], None] = lambda address, now: None
-        """Called where a program was not reached."""
+        """Called when a dial of a guest has failed."""
         for address in self._named:
             self._timers.set(address, 0)
 
-    # --- those who come
+    # --- inbound guests
 
     def welcome(self, peer: Peer, now: Now) -> None:
-        """A libp2p peer takes part in something: without the peer protocol it needs a place."""
+        """Give a guest slot to a libp2p peer that uses another protocol and has not opened ours.
+
+        The peer is disconnected if no slot is free. If it has too many connections, its oldest one is closed.
+        """
         if peer.peer_id in self._guests or peer.state is not PeerState.SECURING:
             return
         inbound = [guest for guest in self._guests.values() if guest.inbound and guest.state is PeerState.SECURING]
@@ -70,17 +76,20 @@ class Guests(Manager):
         self._enter(peer, now)
 
     def _enter(self, peer: Peer, now: Now) -> None:
+        """Register a peer as a guest, and start the liveness checks if they are not running."""
         peer.is_guest = True
         self._guests[peer.peer_id] = peer
         if self._look_ns is None:
             self._look_ns = now.mono_ns + LOOK_NS
             self.wake(self._look_ns)
 
-    # --- those whom we dial
+    # --- outbound guests
 
     def dial(self, endpoint: Endpoint, *, from_listener: bool = False) -> bool:
-        """Connect to a program, without the peer protocol; False if there is no room, or it is being dialled.
-        from_listener: as in `effects.Dial`."""
+        """Dial a libp2p peer as a guest. Returns False if no slot is free, or if it is already being dialled.
+
+        from_listener: dial from our listening port, as in `streams.Dial`.
+        """
         dialled = [guest for guest in self._guests.values() if guest.role is Role.GUEST]
         if endpoint.address in self._dialling or len(dialled) + len(self._dialling) >= MAX_DIALLED:
             return False
@@ -89,7 +98,7 @@ class Guests(Manager):
         return True
 
     def peer_opened(self, peer: Peer, now: Now) -> None:
-        """A stream is open. If it was dialled from here, it carries no peer protocol."""
+        """Register a new connection as a guest if this manager dialled it. It will not carry the peer protocol."""
         channel = peer.channel
         if not peer.inbound and peer.address in self._dialling and isinstance(channel, Libp2pChannel):
             del self._dialling[peer.address]
@@ -98,6 +107,7 @@ class Guests(Manager):
             self._enter(peer, now)
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
+        """Disconnect an outbound guest that has proved a different peer id from the one that we dialled."""
         if peer.role is Role.GUEST and peer.is_impostor:
             text = f"{peer.identity} answered, {peer.endpoint.peer_id} was expected"
             self._peers.hang_up(peer.peer_id, GoodbyeCode.WRONG_IDENTITY, text)
@@ -106,6 +116,7 @@ class Guests(Manager):
         return address in self._dialling
 
     def dial_failed(self, address: NetAddress, now: Now) -> None:
+        """If `address` was dialled as a guest, report the failure, and schedule a retry if the guest is configured."""
         if self._dialling.pop(address, address) is None:
             self._dial_later(address, now)
             self.on_failure(address, now)
@@ -115,7 +126,8 @@ class Guests(Manager):
             self._dial_later(peer.address, now)
 
     def _dial_later(self, address: NetAddress, now: Now) -> None:
-        stands = any(guest.address == address for guest in self._guests.values())  # another connection, with the same
+        """Schedule the next dial of a configured guest, unless another connection to it is open."""
+        stands = any(guest.address == address for guest in self._guests.values())
         if address in self._named and not stands:
             self._timers.set(address, now.mono_ns + REDIAL_NS)
             self.wake(now.mono_ns + REDIAL_NS)
@@ -126,9 +138,9 @@ class Guests(Manager):
         return earliest(self._timers.deadline(), self._look_ns)
 
     def poll(self, now: Now) -> None:
-        """Dial named programs that are due, and part from guests that are dead or not needed any more."""
+        """Dial the configured guests that are due, and disconnect guests that are dead or no longer needed."""
         for address in list(self._timers.due(now.mono_ns)):
-            if not self.dial(self._named[address], from_listener=True):  # relays tell others of that port
+            if not self.dial(self._named[address], from_listener=True):  # relays advertise that port
                 self._dial_later(address, now)
         if self._look_ns is None or now.mono_ns < self._look_ns:
             return
@@ -136,7 +148,7 @@ class Guests(Manager):
         for peer in list(self._guests.values()):
             channel = peer.channel
             if peer.state is not PeerState.SECURING or not isinstance(channel, Libp2pChannel):
-                continue  # it became a peer, whose pings tell
+                continue  # it has become a full peer, which the ping manager checks
             is_visit = peer.role is Role.GUEST and peer.address not in self._named
             if not channel.connection.poll(now.mono_ns):
                 self._peers.hang_up(peer.peer_id, GoodbyeCode.TIMEOUT, "no sign of life")
@@ -147,22 +159,22 @@ class Guests(Manager):
 
 
 def concerning(peer: Peer) -> Callable[[Multiaddr], bool]:
-    """Whether an address means the same to a peer as to us."""
+    """Returns a predicate that tests whether a multiaddr is meaningful to this peer (see `is_in_scope`)."""
     return lambda address: concerns(address, peer.address)
 
 
 def network_of(peer: Peer) -> str:
-    """The network whose share of something a peer takes; none for a local one, as there is only one owner."""
+    """Returns the network group that a peer's usage is charged to, or "" for a loopback or private address."""
     return "" if peer.address.is_local else peer.address.netgroup
 
 
 def dialable(addresses: Iterable[Multiaddr]) -> list[NetAddress]:
-    """Those addresses of a libp2p program that a node can dial on hearsay."""
+    """Returns the advertised multiaddrs that are safe to dial: TCP, a unicast IP address and an unprivileged port."""
     found = []
     for address in addresses:
         try:
             known = NetAddress.parse(str(address))
-        except AddressError:  # of another transport
+        except AddressError:  # an unsupported transport
             continue
         if known.ip is not None and known.is_usable and known.port >= LEAST_HEARSAY_PORT:
             found.append(known)

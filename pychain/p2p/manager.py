@@ -1,8 +1,8 @@
-"""Managers: each sub-protocol is a manager in the node's list.
+"""The base class of sub-protocols, which are called managers.
 
-A new sub-protocol is one class with its messages, and one line where the list is made (`node.assembly`, or
-`NodeConfig.managers` for one from outside the package). It sends through the `Wire` that it is given, and no call there
-re-enters the manager before it returns.
+To add a sub-protocol, write one subclass with its messages, and add it to the node's list of managers. That list is in
+`node.assembly`; code outside this package uses `NodeConfig.managers`. A manager sends through the `Wire` that it is
+given, and no call on the wire re-enters the manager.
 """
 
 from __future__ import annotations
@@ -23,60 +23,76 @@ from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
 Handler = Callable[[Peer, Any, Now], None]
-"""Handles one message of a peer that is ready."""
+"""A function that handles one message from a peer whose handshake is complete."""
 
 
 class Manager:
-    """One sub-protocol. All methods do nothing here; a manager overrides those that it needs."""
+    """The base class of a sub-protocol.
+
+    The hooks do nothing by default, and a subclass overrides those that it needs.
+    """
 
     messages: ClassVar[Mapping[int, type[Fields]]] = MappingProxyType({})
-    """Messages that it adds to those of `p2p.messages`, by type byte. A peer that does not know them ignores them.
-    Numbers from 128 on are free for private use."""
+    """The message types that this manager adds to the protocol, by type byte.
+
+    Numbers from 128 to 255 are free for private use. A peer that does not know a type ignores it.
+    """
 
     talks: ClassVar[frozenset[type[Fields]]] = frozenset()
-    """Those of the messages that it handles which only lead to other messages, as a ping does. After them the node has
-    nothing to do for the chain or the mempool, which saves it a turn."""
+    """The message types whose handlers only send other messages, as the handler of ping does.
+
+    They cause no work for the chain or the mempool, so the node can skip a full turn after them.
+    """
 
     polls_to_talk: ClassVar[bool] = False
-    """Whether the same holds for `poll`."""
+    """True if `poll` only sends messages, so that the node can skip a full turn after it."""
 
     _wake: Wake | None = None
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
-        """The messages that it handles. Each message has one handler in the node."""
+        """Returns the handler for each message type that this manager handles.
+
+        A type has only one handler in a node.
+        """
         return {}
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
-        """The hellos are exchanged: messages can be sent to the peer."""
+        """Called when a peer's handshake is complete. From now on, messages can be sent to the peer."""
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """The connection is gone, whether the peer was ever ready or not."""
+        """Called when a connection has closed, even if `peer_ready` was never called for it."""
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
-        """Bytes came on a libp2p connection. events: those beside the peer protocol, perhaps none."""
+        """Called after bytes have arrived on a libp2p connection.
+
+        events: the libp2p events that do not belong to the peer protocol. The list may be empty.
+        """
 
     def poll(self, now: Now) -> None:
-        """Do what is due; an early call does nothing."""
+        """Do the work that is due at `now`. This may be called early, and must then do nothing."""
 
     def deadline(self) -> int | None:
-        """When `poll` should be called next, monotonic ns; None for never."""
+        """Returns the monotonic time in ns at which `poll` should be called next, or None if nothing is scheduled."""
         return None
 
     def wakes_by(self, wake: Wake) -> None:
-        """Set how to ask the node for a poll (`base.deadlines`)."""
+        """Set the callback through which `wake` schedules polls, and schedule the current deadline.
+
+        The node calls this.
+        """
         self._wake = wake
         deadline = self.deadline()
         if deadline is not None:
             wake(deadline)
 
     def wake(self, at_ns: int) -> None:
-        """Ask for a poll at this time, or earlier; 0 means at the end of this turn."""
+        """Ask the node to call `poll` no later than the monotonic time `at_ns`. 0 means at the end of this turn."""
         if self._wake is not None:
             self._wake(at_ns)
 
 
 class Surroundings(Struct, frozen=True):
-    """The arguments with which a manager from outside is made."""
+    """What the node passes to the factory of a custom manager: the wire and the sources of randomness."""
 
     wire: Wire
     entropy: Entropy

@@ -36,11 +36,11 @@ Hashes: TypeAlias = Annotated[tuple[Hash, ...], Meta(max_length=limits.MAX_INV)]
 NamedValues: TypeAlias = Annotated[
     dict[Annotated[str, Meta(max_length=limits.MAX_VALUE_NAME)], Raw], Meta(max_length=limits.MAX_NAMED_VALUES)
 ]
-"""Values that are decoded only by who knows their names."""
+"""Optional values by name. They stay encoded, so that a node can ignore the names that it does not know."""
 
 
 class MessageError(DecodeError):
-    """A message is malformed or out of place: a protocol error of the peer."""
+    """A peer's message is malformed, or not allowed in the connection's state."""
 
 
 class MessageType(IntEnum):
@@ -103,7 +103,7 @@ class GoodbyeCode(StrEnum):
 
 
 class Fields(Struct, array_like=True, frozen=True):
-    """Base of all messages: fields are encoded in order, without names."""
+    """The base class of all peer messages. Fields are encoded as a MessagePack array, in order and without names."""
 
 
 class Hello(Fields, frozen=True):
@@ -117,13 +117,13 @@ class Hello(Fields, frozen=True):
     tip_height: U64
     tip_work: Work
     listen_port: U16
-    """Where the sender accepts connections, 0 when nowhere."""
+    """The port on which the sender accepts connections, or 0 if it does not listen."""
     services: U64
-    """Bits for optional features; none is defined yet."""
+    """Bits for optional features, such as `handshake.LIBP2P_SERVICE`."""
     nonce: U64
-    """Drawn once when a node starts; a node that receives its own is connected to itself."""
-    named: NamedValues = {}  # each gets its own
-    """What later versions have to say. Older ones leave it out."""
+    """Drawn once when a node starts. A node that receives its own nonce is connected to itself."""
+    named: NamedValues = {}  # msgspec copies the default for each instance
+    """Optional values that later versions have added. Older versions omit the field."""
 
 
 class Ping(Fields, frozen=True):
@@ -187,11 +187,11 @@ class GetHeaders(Fields, frozen=True):
     locator: Annotated[tuple[Hash, ...], Meta(max_length=limits.MAX_LOCATOR)]
     """Block hashes, newest first."""
     stop: Hash
-    """32 zero bytes: as many as fit."""
+    """The hash of the last header to send, or 32 zero bytes for as many headers as fit."""
 
 
 class Headers(Fields, frozen=True):
-    """An answer to get_headers, or the announcement of a new tip. Oldest first, each the parent of the next."""
+    """The response to `get_headers`, or the announcement of a new tip. Each header is the parent of the next."""
 
     headers: Annotated[tuple[RawHeader, ...], Meta(max_length=limits.MAX_HEADERS)]
 
@@ -208,7 +208,7 @@ class CompactBlock(Fields, frozen=True):
 
     header: RawHeader
     nonce: U64
-    """Random; with the header it gives the key of the short ids."""
+    """A random salt. The key of the short ids is derived from it and the header."""
     short_ids: Annotated[bytes, Meta(max_length=limits.MAX_SHORT_IDS_BYTES)]
     """6 bytes for each transaction that is not prefilled, in their order."""
     prefilled: Annotated[tuple[Prefilled, ...], Meta(max_length=limits.MAX_BLOCK_TXS)]
@@ -230,20 +230,20 @@ class BlockTxs(Fields, frozen=True):
 
 
 class PushBlocks(Fields, frozen=True):
-    """Asks the receiver to send new blocks at once, in their compact form, or no longer (BIP 152's sendcmpct)."""
+    """Turns on or off the unannounced sending of new blocks in compact form (BIP 152's sendcmpct)."""
 
     on: bool
 
 
 class Observed(Fields, frozen=True):
-    """Tells the receiver where the sender sees it (libp2p's observedAddr)."""
+    """Reports the address at which the sender sees the receiver (libp2p's observedAddr)."""
 
     address: Annotated[str, Meta(max_length=limits.MAX_ADDRESS_TEXT)]
     """A multiaddr. The port is that of the connection."""
 
 
 class FeeFilter(Fields, frozen=True):
-    """Asks the receiver not to announce transactions that pay less."""
+    """Asks the receiver not to announce transactions below a fee rate (BIP 133's feefilter)."""
 
     fee_per_kb: U64
     """Base units per 1,000 bytes."""
@@ -257,15 +257,15 @@ class InvAck(Fields, frozen=True):
     """Acknowledges announcements of transactions, which makes room for more."""
 
     count: U64
-    """Txids announced on this connection so far that the sender has received, given up, or did not need."""
+    """The total number of txids announced on this connection that the sender has received, given up or not needed."""
 
 
 class Goodbye(Fields, frozen=True):
-    """The last message of a connection: why it ends."""
+    """The last message on a connection, with the reason for closing it."""
 
     code: Annotated[str, Meta(max_length=limits.MAX_GOODBYE_CODE)]
     text: Annotated[str, Meta(max_length=limits.MAX_GOODBYE_TEXT)]
-    """One line for a person; print it through `printable`."""
+    """A human-readable reason. It is untrusted, so pass it through `printable` before showing it."""
 
 
 Message: TypeAlias = (
@@ -316,7 +316,7 @@ _CLASSES: Final[dict[int, type[Fields]]] = {
     MessageType.INV_ACK: InvAck,
 }
 _RELAYED: Final = (Inv, Want, Txs, Headers)
-"""Messages that many nodes send alike, and that are never as large as a block."""
+"""The message types that a shared codec caches. Many nodes send identical ones, and none is as large as a block."""
 _ENCODER: Final = msgpack.Encoder()
 _HEAD: Final = struct.Struct(">IB")
 """The length of a frame's payload, and its type byte."""
@@ -324,15 +324,20 @@ FIRST_PRIVATE_TYPE: Final = 128
 """Type bytes from here on are never used by the protocol itself."""
 _LAST_TYPE: Final = 255
 _SHORT: Final = 1024
-"""Bytes of a payload that are copied faster than a view of them is made."""
+"""Below this size, copying a payload is faster than creating a memoryview of it."""
 
 
 class Codec:
-    """The messages that a node understands: the protocol's own, and those that managers from outside add."""
+    """Encodes and decodes the protocol's messages, and any private messages that custom managers add."""
 
     def __init__(self, private: Mapping[int, type[Fields]] = MappingProxyType({}), *, remembered: int = 0) -> None:
-        """`private`: further messages by type byte. Raises `ConfigError` where a number is not free. `remembered`: how
-        many frames are kept with their messages in each direction, for a codec that many nodes share."""
+        """Create a codec.
+
+        private: additional message classes by type byte.
+        remembered: the size of the caches of encoded and decoded frames, for a codec that many simulated nodes share.
+
+        Raises `ConfigError` if a private number is outside 128 to 255, or its class is a standard message.
+        """
         for number, message in private.items():
             if not FIRST_PRIVATE_TYPE <= number <= _LAST_TYPE:
                 text = f"message type {number} of {message.__name__} is not in {FIRST_PRIVATE_TYPE} to {_LAST_TYPE}"
@@ -345,34 +350,35 @@ class Codec:
         self._heads = {message: bytes((number,)) for message, number in self.types.items()}
         self._decoders = {int(number): msgpack.Decoder(message) for number, message in classes.items()}
         self.framers: dict[type[Fields], Callable[[Fields], bytes]] = dict.fromkeys(self.types, self.frame)
-        """What does the same as `frame`, by type of message."""
+        """For each message type, a function that is equivalent to `frame`, with a cache for some types."""
         self.unframe: Callable[[bytes], Fields | None] = self._unframe
-        """As `decode` for bytes that are exactly one frame, as small messages mostly come; None for other bytes."""
+        """Decodes bytes that are exactly one frame. Returns None for other bytes, or for an unknown type."""
         if remembered:
             self.framers.update(dict.fromkeys(_RELAYED, lru_cache(remembered)(self.frame)))
             self.unframe = lru_cache(remembered)(self._unframe)
 
     def type_of(self, message: Fields) -> int:
-        """The type byte of a message."""
+        """Returns the type byte of a message."""
         return self.types[type(message)]
 
     def encode(self, message: Fields) -> bytes:
-        """The payload of a frame: type byte and body. The fields are ours, and must be within their bounds."""
+        """Encode a message as a frame payload: the type byte and the body. The bounds of the fields are not checked."""
         return self._heads[type(message)] + _ENCODER.encode(message)
 
     def frame(self, message: Fields) -> bytes:
-        """A whole frame with `message`: the length of the payload before it."""
+        """Encode a message as a complete frame, with the length prefix."""
         body = _ENCODER.encode(message)
         return _HEAD.pack(len(body) + 1, self.types[type(message)]) + body
 
     def _unframe(self, data: bytes) -> Fields | None:
+        """Decode `data` if it is exactly one frame of a known type, and return None otherwise."""
         size = len(data) - LENGTH_BYTES
         return self.decode(data[LENGTH_BYTES:]) if size > 0 and _HEAD.unpack_from(data)[0] == size else None
 
     def decode(self, payload: bytes) -> Fields | None:
-        """The message in a frame's payload, None when its type is unknown.
+        """Decode the message in a frame's payload. Returns None if its type is unknown.
 
-        Raises only `MessageError`, for any malformed message of a known type.
+        Raises `MessageError`, and no other exception, if the message is malformed.
         """
         if not payload:
             raise MessageError("a message without a type byte")
@@ -389,19 +395,19 @@ class Codec:
 
 
 STANDARD: Final = Codec()
-"""The protocol's own messages."""
+"""The codec for the standard messages."""
 type_of: Final = STANDARD.type_of
 encode: Final = STANDARD.encode
 decode: Final = STANDARD.decode
 
 
 def type_name(number: int) -> str:
-    """The name of a type byte for people and metrics: `fee_filter`, or `type_130` for a private one."""
+    """Returns the name of a type byte for logs and metrics, such as `fee_filter`, or `type_130` for a private type."""
     return MessageType(number).name.lower() if number in _CLASSES else f"type_{number}"
 
 
 def batched_transactions(raw: Iterable[bytes]) -> list[Txs]:
-    """Raw transactions in messages of at most `TXS_BATCH_BYTES` and `MAX_TXS`."""
+    """Split raw transactions into `txs` messages of at most `TXS_BATCH_BYTES` bytes and `MAX_TXS` transactions."""
     messages: list[Txs] = []
     batch: list[bytes] = []
     size = 0

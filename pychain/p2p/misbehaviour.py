@@ -1,7 +1,10 @@
-"""Misbehaviour: points for faults, which add up and are forgiven, discouraged hosts, and the operator's bans.
+"""Misbehaviour scores, discouraged hosts and the operator's bans.
 
-As in Bitcoin Core, a manual peer is not punished (but a broken stream ends any connection), and a loopback host is
-disconnected but not discouraged, since all peers behind a local proxy, and all nodes of a local test network, share it.
+Each offence adds points to a peer's score, and the score decays over time. At the threshold the peer is disconnected
+and its host is discouraged.
+
+There are two exceptions, as in Bitcoin Core. A manual peer is disconnected only for a protocol error. A loopback host
+is never discouraged, because all peers behind a local proxy and all nodes of a local test network share it.
 """
 
 from __future__ import annotations
@@ -29,10 +32,10 @@ _V6_HOST_PREFIX: Final = 64
 
 
 class Offence(StrEnum):
-    """The faults of a peer, in words for people."""
+    """The kinds of misbehaviour. Each value is the text that is sent in the goodbye."""
 
     PROTOCOL_ERROR = "protocol error"
-    """A frame or message that is malformed or out of place."""
+    """A frame or message is malformed, or not allowed in the connection's state."""
     INVALID_HEADER = "invalid block header"
     INVALID_BLOCK = "invalid block"
     WRONG_BODY = "block body does not match its header"
@@ -55,7 +58,10 @@ POINTS: Final[dict[Offence, int]] = {
     Offence.UNASKED: 2,  # happens when an answer comes just after we gave up
     Offence.FLOODING: 2,  # happens when a pause is over and everything arrives at once
 }
-"""100 (the threshold) for faults that no correct implementation makes, less where delay or bad luck may be the cause.
+"""The points for each offence.
+
+Offences that no correct implementation commits reach the threshold at once. Those that delay or bad luck can cause
+score less.
 """
 
 
@@ -77,20 +83,22 @@ class Ban(NamedTuple):
 
 
 class _Score:
+    """The misbehaviour score of one peer, which decays over time."""
+
     __slots__ = ("offences", "points", "since_ns")
 
     def __init__(self, mono_ns: int) -> None:
         self.points = 0
         self.offences: dict[Offence, None] = {}
         self.since_ns = mono_ns
-        """Forgiveness is counted up to here."""
+        """The time up to which the decay has been applied to `points`."""
 
     def left(self, mono_ns: int) -> int:
-        """The points that are left now."""
+        """Returns the score at `mono_ns`, after decay."""
         return max(self.points - self._steps(mono_ns), 0)
 
     def add(self, points: int, mono_ns: int) -> int:
-        """Forgive what is due, and add points; returns the sum."""
+        """Apply the decay up to `mono_ns`, add `points`, and return the new score."""
         self.points = self.left(mono_ns) + points
         self.since_ns += self._steps(mono_ns) * limits.MISBEHAVIOUR_DECAY_NS
         return self.points
@@ -100,19 +108,19 @@ class _Score:
 
 
 class Misbehaviour(Manager):
-    """Scores peers, and tells whether a host is discouraged or banned."""
+    """Keeps the misbehaviour scores of peers, the discouraged hosts and the banned networks."""
 
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
         self._scores: dict[int, _Score] = {}
         self._discouraged: dict[str, int] = {}
-        """Host -> monotonic time when this ends, oldest first."""
+        """Maps each discouraged host to the monotonic time at which that ends, oldest first."""
         self._bans: dict[IPNetwork, Ban] = {}
 
     def offend(self, peer: Peer, offence: Offence, text: str, now: Now) -> None:
-        """Count an offence; at the threshold the peer is disconnected and its host discouraged.
+        """Add an offence to a peer's score. At the threshold, disconnect the peer and discourage its host.
 
-        `text`: one line about the fault, which is sent to the peer.
+        text: one line that describes the offence. It is sent to the peer in the goodbye.
         """
         score = self._scores.get(peer.peer_id)
         if score is None:
@@ -121,6 +129,7 @@ class Misbehaviour(Manager):
         score.offences[offence] = None
         if score.points < limits.MISBEHAVIOUR_THRESHOLD:
             return
+        # After a protocol error the stream cannot be trusted to continue, so even a manual peer is disconnected.
         broken_stream = offence is Offence.PROTOCOL_ERROR
         if peer.manual and not broken_stream:
             return
@@ -130,19 +139,22 @@ class Misbehaviour(Manager):
         self._wire.hang_up(peer.peer_id, code, f"{offence.value}: {text}")
 
     def floods(self, peer: Peer, what: str, now: Now) -> bool:
-        """Whether a peer sends things that nobody asked for faster than it may, which is an offence."""
+        """Charge an unrequested message to the peer's overall rate limit.
+
+        Returns True, and penalises the peer for flooding with `what`, if the limit is exceeded.
+        """
         if peer.buckets.allow(None, now.mono_ns):
             return False
         self.offend(peer, Offence.FLOODING, what, now)
         return True
 
     def points(self, peer_id: int, now: Now) -> int:
-        """A peer's points now."""
+        """Returns a peer's current misbehaviour score."""
         score = self._scores.get(peer_id)
         return 0 if score is None else score.left(now.mono_ns)
 
     def offences(self, peer_id: int) -> tuple[Offence, ...]:
-        """The kinds of offences that a peer has committed on this connection, also if they are forgiven."""
+        """Returns the kinds of offence that a peer has committed on this connection, even forgiven ones."""
         score = self._scores.get(peer_id)
         return () if score is None else tuple(score.offences)
 
@@ -152,10 +164,14 @@ class Misbehaviour(Manager):
     # --- discouragement
 
     def is_discouraged(self, address: NetAddress, now: Now) -> bool:
-        """Whether a peer at this host misbehaved recently: it is not dialled, and evicted first."""
+        """Whether a peer at this host misbehaved recently. Such a host is not dialled, and is evicted first."""
         return now.mono_ns < self._discouraged.get(_host_key(address), 0)
 
     def _discourage(self, address: NetAddress, now: Now) -> None:
+        """Discourage the host of `address` for `DISCOURAGEMENT_NS`.
+
+        If the table is full, the oldest entry is dropped.
+        """
         host = _host_key(address)
         self._discouraged.pop(host, None)
         if len(self._discouraged) >= limits.MAX_DISCOURAGED:
@@ -165,15 +181,17 @@ class Misbehaviour(Manager):
     # --- bans
 
     def ban(self, network: IPNetwork, until_s: int, now: Now) -> None:
-        """Refuse all connections with a network until a time (Unix seconds). Raises `AddressError` when the table is
-        full. The caller ends the open connections."""
+        """Ban a network until the Unix time `until_s`. The caller has to close existing connections to it.
+
+        Raises `AddressError` if there are already `MAX_BANS` bans.
+        """
         self._bans = {known.network: known for known in self.bans(now)}
         if network not in self._bans and len(self._bans) >= limits.MAX_BANS:
-            raise AddressError(f"there are {limits.MAX_BANS} bans already")
+            raise AddressError(f"there are {limits.MAX_BANS} bans already: remove one first")
         self._bans[network] = Ban(network, now.wall_s, until_s)
 
     def unban(self, network: IPNetwork) -> bool:
-        """Lift a ban; False when there was none of exactly this network."""
+        """Remove the ban of exactly this network. Returns False if there was none."""
         return self._bans.pop(network, None) is not None
 
     def clear_bans(self) -> None:
@@ -181,7 +199,7 @@ class Misbehaviour(Manager):
         self._bans.clear()
 
     def bans(self, now: Now) -> list[Ban]:
-        """The bans in force, in the order they were made."""
+        """Returns the bans that have not expired, in the order in which they were made."""
         return [ban for ban in self._bans.values() if now.wall_s < ban.until]
 
     def is_banned(self, address: NetAddress, now: Now) -> bool:
@@ -191,21 +209,21 @@ class Misbehaviour(Manager):
     # --- persistence
 
     def dump(self) -> bytes:
-        """The bans for the disk; discouragement ends with the process."""
+        """Serialise the bans for storage. Discouraged hosts are not saved."""
         return saved.dump(_MAGIC, [_Saved(str(ban.network), ban.created, ban.until) for ban in self._bans.values()])
 
     def load(self, data: bytes) -> None:
-        """Add dumped bans. Raises `DecodeError` on any damage, and then changes nothing."""
+        """Add the bans that `dump` serialised. Raises `DecodeError`, and changes nothing, if the data is damaged."""
         bans = [Ban(parse_network(row.network), row.created, row.until) for row in saved.load(_MAGIC, data, _DECODER)]
         known = {ban.network: ban for ban in [*bans, *self._bans.values()]}
         self._bans = dict(list(known.items())[-limits.MAX_BANS :])
 
 
 def parse_network(text: str) -> IPNetwork:
-    """Parse an IP address or a network in CIDR notation, as given for a ban. Raises `AddressError`.
+    """Parse an IP address or a CIDR network for a ban. Raises `AddressError` if the text is neither.
 
-    The network is in the form that peers' addresses have: without an IPv6 zone, and IPv4 in its own form where it is
-    written as IPv6 (`::ffff:192.0.2.0/120`).
+    The result is normalised like the addresses of peers. An IPv6 zone is removed, and an IPv4-mapped network
+    (`::ffff:192.0.2.0/120`) becomes an IPv4 network.
     """
     host, slash, prefix = text.partition("/")
     try:
@@ -220,6 +238,7 @@ def parse_network(text: str) -> IPNetwork:
 
 
 def _host_key(address: NetAddress) -> str:
+    """Returns the key under which a host is discouraged: its /64 for IPv6, and otherwise the host itself."""
     ip = address.ip
     if ip is None or ip.version == 4:
         return address.host

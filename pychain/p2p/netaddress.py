@@ -22,30 +22,28 @@ _PORT_MAX: Final = 65535
 _LABEL: Final = re.compile(r"(?!-)[a-z0-9_-]{1,63}(?<!-)", re.ASCII)
 _DNS_FAMILIES: Final[dict[str, Literal[4, 6]]] = {"dns4": 4, "dns6": 6}
 _ONION: Final = ".onion"
-"""Names of Tor's services, which must never be looked up in the DNS: that would tell the world who wants them (RFC
-7686)."""
+"""The suffix of Tor onion services. A DNS lookup of such a name would reveal who wants to reach it (RFC 7686)."""
 _ONION_KEY: Final = re.compile(r"[a-z2-7]{56}", re.ASCII)
-"""The name of a service of version 3: its key in base32."""
+"""The name of a version 3 onion service, which is its key in base32."""
 _UNREACHABLE: Final = ("i2p",)
-"""Names of other networks, which the DNS must not see either."""
+"""The top-level domains of unsupported overlay networks, which must not be looked up in the DNS either."""
 NO_PROXY: Final = "names in .onion are reached only through a proxy (--proxy)"
 _PLACES: Final = 8192
-"""Addresses of which we remember what they mean, a few hundred bytes each: the same ones are looked at again and again.
-"""
+"""The size of the caches of parsed addresses and hosts. An entry takes a few hundred bytes."""
 _PEER: Final = re.compile("(/.*?)/(?:p2p|ipfs)/(.*)", re.DOTALL)
 """A multiaddr and the peer at its end. `ipfs` is the old name of `p2p`."""
 _OTHER_TRANSPORTS: Final = {
-    "dnsaddr": "it stands for other addresses: give one of those",
-    "udp": "only TCP is spoken here",
-    "ws": "WebSocket is not spoken here",
-    "wss": "WebSocket is not spoken here",
-    "tls": "TLS is not spoken here",
+    "dnsaddr": "dnsaddr is not supported: use one of the addresses that it resolves to",
+    "udp": "only TCP is supported",
+    "ws": "WebSocket is not supported",
+    "wss": "WebSocket is not supported",
+    "tls": "TLS is not supported",
 }
-"""Why an address of a libp2p program is none for us, by a protocol in it."""
+"""The error message for each multiaddr protocol that is not supported."""
 
 
 def _spans(*networks: str) -> tuple[tuple[int, int, int], ...]:
-    """Networks as IP version, first and last address: peers and their addresses are compared with them all the time."""
+    """Convert CIDR networks to (IP version, first address, last address), which is faster to compare with."""
     found = map(ip_network, networks)
     return tuple([(each.version, int(each[0]), int(each[-1])) for each in found])
 
@@ -70,7 +68,7 @@ _UNUSABLE: Final = _spans(
 
 
 class AddressError(ConfigError, DecodeError):
-    """Text or numbers that are not a network address. The message is one line that quotes the input."""
+    """A network address is invalid. The message is one line that quotes the input."""
 
 
 class NetAddress(Struct, frozen=True, cache_hash=True):
@@ -79,14 +77,14 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
     host: str
     port: int
     family: Literal[4, 6] | None = None
-    """For a DNS name: the version of IP address to resolve it to, None for either."""
+    """For a DNS name, the IP version to resolve it to, or None for either."""
 
     def __post_init__(self) -> None:
         if not 0 <= self.port <= _PORT_MAX:
             raise AddressError(f"port {self.port} is not in 0 to {_PORT_MAX}")
         ip = _canonical_ip(self.host)
         if ip is not None and self.family is not None:
-            raise AddressError("only a DNS name is resolved")
+            raise AddressError(f"an IP version can be chosen only for a DNS name, not for {ip}")
         force_setattr(self, "host", _canonical_name(self.host) if ip is None else str(ip))
 
     @classmethod
@@ -101,12 +99,12 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
 
     @classmethod
     def observed(cls, host: str, port: int) -> NetAddress:
-        """The remote end of a socket as the operating system reports it; IPv6 may have a zone (`fe80::1%eth0`)."""
+        """Create the address of a socket's remote end as the operating system reports it, dropping any IPv6 zone."""
         return cls(host.partition("%")[0], port)
 
     @property
     def ip(self) -> IPAddress | None:
-        """The address as a number, None for a DNS name."""
+        """The host as an IP address, or None if it is a DNS name."""
         return _place(self.host).ip
 
     @property
@@ -125,35 +123,42 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
 
     @property
     def is_local(self) -> bool:
-        """Whether it is loopback or private: exempt from the rules that spread connections over network groups."""
+        """Whether the host is loopback or private. Such hosts are exempt from the limits on network groups."""
         return not _place(self.host).group
 
     @property
     def is_onion(self) -> bool:
-        """Whether it is a service of Tor, which only a proxy can reach."""
+        """Whether the host is a Tor onion service, which only a proxy can reach."""
         return self.host.endswith(_ONION)
 
     @property
     def is_usable(self) -> bool:
-        """Whether it can be dialled: a unicast IP or a name, and a port."""
+        """Whether the address can be dialled: it has a unicast IP or a name, and a port other than 0."""
         return self.port != 0 and _place(self.host).is_unicast
 
     def concerns(self, reader: NetAddress) -> bool:
-        """Whether the address means the same to a node at `reader` as to us: a loopback address only on the same
-        machine, a private one only on the same side of a router."""
+        """Whether this address is meaningful to a node at `reader`.
+
+        A loopback address is meaningful only to a loopback reader, and a private address only to a local reader.
+        """
         place = _place(self.host)
         return reader.is_loopback if place.is_loopback else not place.is_private or reader.is_local
 
     @property
     def netgroup(self) -> str:
-        """The group of addresses that probably have one owner: the /16 of an IPv4 address, the /32 of an IPv6 one, a
-        DNS name itself. A private or loopback address is a group of its own: those of a local network say nothing about
-        owners."""
+        """The network group, whose addresses probably have one owner: the /16 for IPv4, the /32 for IPv6, or the DNS
+        name.
+
+        A private or loopback host and port is a group by itself, because local addresses reveal nothing about owners.
+        """
         return _place(self.host).group or self.host_port
 
     @property
     def source_group(self) -> str:
-        """The group of a source of addresses. Its port does not matter: each new connection has another one."""
+        """The network group of a peer as a source.
+
+        Unlike `netgroup` it ignores the port, which each connection changes.
+        """
         return _place(self.host).group or self.host
 
     def __str__(self) -> str:
@@ -161,7 +166,10 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
 
 
 def split_peer(text: str) -> tuple[str, PeerId | None]:
-    """The text of an address, and the peer that must answer there, if a multiaddr names one. Raises `AddressError`."""
+    """Split a multiaddr into the address and its trailing peer id, which is None if there is none.
+
+    Raises `AddressError` if the text is too long or the peer id is invalid.
+    """
     if len(text) > _MAX_TEXT:
         raise AddressError(f"'{text[:40]}...' is too long for an address")
     found = _PEER.fullmatch(text.removesuffix("/"))
@@ -175,7 +183,7 @@ def split_peer(text: str) -> tuple[str, PeerId | None]:
 
 @lru_cache(maxsize=_PLACES)
 def _parsed(text: str, default_port: int | None) -> NetAddress:
-    """See `NetAddress.parse`. One address is told again and again, by many peers."""
+    """Implements `NetAddress.parse`. It is cached, because many peers send the same addresses."""
     try:
         host, port, family = _split_multiaddr(text) if text.startswith("/") else _split_host_port(text)
         if port is None and default_port is None:
@@ -189,7 +197,7 @@ def _parsed(text: str, default_port: int | None) -> NetAddress:
 
 @lru_cache(maxsize=_PLACES)
 def _before_port(host: str, family: Literal[4, 6] | None) -> str:
-    """The beginning of a multiaddr."""
+    """Returns the multiaddr of a host up to the port, such as `/ip4/192.0.2.1/tcp/`."""
     if host.endswith(_ONION) and _ONION_KEY.fullmatch(host.removesuffix(_ONION)):
         return f"/onion3/{host.removesuffix(_ONION)}:"
     ip = _canonical_ip(host)
@@ -198,8 +206,11 @@ def _before_port(host: str, family: Literal[4, 6] | None) -> str:
 
 
 class _Place(NamedTuple):
-    """Where a host is. `ip`: None for a name, which counts as unicast. `group`: as in `NetAddress.netgroup`, empty for
-    local hosts."""
+    """The classification of a host.
+
+    ip: None for a DNS name, which counts as unicast.
+    group: as in `NetAddress.netgroup`, but empty for a local host.
+    """
 
     ip: IPAddress | None
     is_loopback: bool
@@ -210,6 +221,7 @@ class _Place(NamedTuple):
 
 @lru_cache(maxsize=_PLACES)
 def _place(host: str) -> _Place:
+    """Classify a host as loopback, private or public, and compute its network group."""
     ip = _ip(host)
     if ip is None:
         is_loopback = host == "localhost"
@@ -235,6 +247,10 @@ def _ip(host: str) -> IPAddress | None:
 
 
 def _canonical_ip(host: str) -> IPAddress | None:
+    """Parse an IP address into its canonical form.
+
+    Returns None for a name, and raises `AddressError` for an IPv6 zone.
+    """
     if "%" in host:
         raise AddressError("an IPv6 zone is not supported")
     ip = _ip(host)
@@ -244,6 +260,10 @@ def _canonical_ip(host: str) -> IPAddress | None:
 
 
 def _canonical_name(host: str) -> str:
+    """Returns a DNS name in lower case without a trailing dot.
+
+    Raises `AddressError` if it is invalid or unsupported.
+    """
     name = host.lower().removesuffix(".")
     labels = name.split(".")
     if len(name) > MAX_DNS_NAME or not all(_LABEL.fullmatch(label) for label in labels):
@@ -251,7 +271,7 @@ def _canonical_name(host: str) -> str:
     if labels[-1] in _UNREACHABLE:
         raise AddressError(f"names in .{labels[-1]} are not supported")
     if labels[-1].isdecimal():  # no such top-level domain: a mistyped IPv4 address must not become a name
-        raise AddressError("the host looks like an IPv4 address but is none")
+        raise AddressError("the host looks like an IPv4 address but is not a valid one")
     return name
 
 
@@ -262,8 +282,9 @@ def _port(text: str) -> int:
 
 
 def _split_host_port(text: str) -> tuple[str, str | None, None]:
+    """Split `host:port` or `[IPv6]:port` into host, port text (None if absent) and None for the IP version."""
     if "://" in text or "@" in text:  # a URL, or what other chains call a node's address
-        raise AddressError("expected HOST:PORT alone, or a multiaddr")
+        raise AddressError("expected only HOST:PORT, or a multiaddr")
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
         if not bracket or (rest and not rest.startswith(":")):
@@ -278,6 +299,10 @@ def _split_host_port(text: str) -> tuple[str, str | None, None]:
 
 
 def _split_multiaddr(text: str) -> tuple[str, str | None, Literal[4, 6] | None]:
+    """Split a TCP or onion multiaddr into host, port text, and the IP version that `dns4` or `dns6` demands.
+
+    Raises `AddressError` for any other multiaddr.
+    """
     parts = text[1:].removesuffix("/").split("/")
     if parts[0] == "onion3" and len(parts) > 1:  # key and port are one part
         key, _, port = parts[1].partition(":")
@@ -286,7 +311,7 @@ def _split_multiaddr(text: str) -> tuple[str, str | None, Literal[4, 6] | None]:
         parts[:2] = "dns", key + _ONION, "tcp", port
     if len(parts) != 4 or parts[2] != "tcp":
         known = (_OTHER_TRANSPORTS[part] for part in parts if part in _OTHER_TRANSPORTS)
-        raise AddressError(next(known, "expected /ip4|ip6|dns/HOST/tcp/PORT, and perhaps /p2p/ID"))
+        raise AddressError(next(known, "expected /ip4|ip6|dns/HOST/tcp/PORT, optionally followed by /p2p/ID"))
     protocol, host = parts[0], parts[1]
     if protocol in ("ip4", "ip6"):
         _require_version(host, int(protocol[2]))

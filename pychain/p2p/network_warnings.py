@@ -1,8 +1,8 @@
-"""Warnings of what parts this node from others: a chain that needs a newer version, peers that run an older one, and
-mining without any peer.
+"""Warnings that this node is cut off from others: the best chain needs a newer version, peers run an older version, or
+the node mines without peers.
 
-Peers of versions before 0.2 have no secure channel. Whichever side dialled, they get a goodbye in their own form, so
-that their operators read the reason too.
+Versions before 0.2 have no secure channel. Whichever side dialled, they get a goodbye in plaintext, so that their
+operators see the reason too.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from pychain.p2p.timers import Timers
 from pychain.p2p.upgrade_signalling import Adoption
 
 MAX_OLDER: Final = 16
-"""Hosts with older versions that are remembered: enough to see that there are some, whoever makes them up."""
+"""The most hosts with old versions that are remembered. A few suffice for a warning, and anyone can fake more."""
 SHOWN_AGENT: Final = 40
-"""Characters of what a peer calls itself."""
+"""The most characters of a peer's user agent that a warning shows."""
 OLDER_NS: Final = seconds(3600)
-"""They are forgotten when nothing has been heard of them for this long. They dial again twice a minute."""
+"""A host with an old version is forgotten after this long without contact. Such nodes redial twice a minute."""
 ALONE_NS: Final = seconds(60)
-"""A node without peers waits so long before it complains: after a start the first ones take seconds."""
+"""How long a node is without peers before it warns. After a start, the first peers take seconds to connect."""
 
 
 MINES_ALONE: Final = (
@@ -45,7 +45,7 @@ MINES_ALONE: Final = (
 
 
 def _needs_newer(first: Entry) -> str:
-    """`first`: the first block that does."""
+    """Returns the warning that the best chain needs a newer version, starting at block `first`."""
     return (
         f"the chain with most work needs a newer pychain, from block {first.height} ({hash_hex(first.hash)}) on: "
         "update this node, and the network's chain spec. Until then it stays on the chain that it can check"
@@ -53,14 +53,14 @@ def _needs_newer(first: Entry) -> str:
 
 
 class _Older(Struct, frozen=True):
-    """A peer of an older version: where it is, and what it calls itself."""
+    """The address and user agent of a peer with an old version."""
 
     where: str
     agent: str
 
 
 class Isolation(Manager):
-    """Keeps the warnings, publishes each once, and dials older peers again to say goodbye."""
+    """Keeps the warnings and logs each one once. Also redials peers with old versions to send them a goodbye."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class Isolation(Manager):
         *,
         has_seeds: bool,
     ) -> None:
-        """mines: whether blocks are mined on this node's chain, here or elsewhere."""
+        """Create the manager. `mines` returns whether this node or an external miner is mining on this node's chain."""
         self._tree = ledger.tree
         self._outbox = ledger.outbox
         self._peers = peers
@@ -82,20 +82,20 @@ class Isolation(Manager):
         self._adoption = adoption
         self._mines = mines
         self._has_known = has_seeds
-        """Whether there are others, for all that this node has heard."""
+        """Whether this node has seeds or has had a peer, which shows that other nodes exist."""
         self._told: Entry | None = None
-        """The first block that needs a newer version on the chain that the operator was last told of."""
+        """The first block that needs a newer version, as of the last such warning."""
         self._older: dict[str, _Older] = {}
-        """By host."""
+        """The peers with old versions, by host."""
         self._forgotten: Timers[str] = Timers()
         self._farewells: dict[NetAddress, None] = {}
-        """Addresses that are being dialled only to say goodbye."""
+        """The addresses that are being dialled only to deliver a goodbye."""
         self._alone_ns: int | None = None
-        """When to look whether this node mines alone; None while it has peers."""
+        """When to check whether this node mines without peers, or None while it has peers."""
         self._is_alone = False
 
     def warnings(self) -> list[str]:
-        """A line for each thing that parts this node from others now."""
+        """Returns one line for each current warning, including those about upgrades."""
         lines = [] if self._tree.beyond is None else [_needs_newer(self._tree.beyond)]
         if self._older:
             lines.append(self._name_older())
@@ -105,7 +105,7 @@ class Isolation(Manager):
     # --- the chain
 
     def watch(self) -> None:
-        """The tree has changed."""
+        """Log a warning if the chain with the most work now needs a newer version. Each such block is reported once."""
         beyond = self._tree.beyond
         if beyond is not None and beyond is not self._told:
             self._told = beyond
@@ -114,7 +114,7 @@ class Isolation(Manager):
     # --- older peers
 
     def refused(self, peer: Peer, hello: Hello, now: Now) -> None:
-        """A peer's hello was refused: perhaps since it runs an older version."""
+        """Remember and warn about a peer whose hello was refused, if the reason was its old version."""
         if not _is_older(peer):
             return
         host = peer.address.host
@@ -128,11 +128,12 @@ class Isolation(Manager):
         self.wake(now.mono_ns + OLDER_NS)
 
     def _name_older(self) -> str:
+        """Returns the warning that lists the peers with old versions."""
         named = ", ".join([f"{older.where} ({older.agent})" for older in self._older.values()])
         return f"peers run an older version, which cannot connect to this one: {named}. Update them"
 
     def is_farewell(self, address: NetAddress) -> bool:
-        """Whether a dial of this address, which has just ended one way or the other, was only for a goodbye."""
+        """Returns True if `address` was dialled only to deliver a goodbye, and forgets that dial."""
         return self._farewells.pop(address, address) is None
 
     def _forget(self, host: str) -> None:
@@ -142,17 +143,21 @@ class Isolation(Manager):
     # --- peers
 
     def start(self, now: Now) -> None:
-        """The node has no peers yet."""
+        """Schedule the first check for mining without peers."""
         self._look_later(now)
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
-        self._forget(peer.address.host)  # it has been updated
+        self._forget(peer.address.host)  # the host has upgraded
         self._has_known = True
         self._alone_ns, self._is_alone = None, False
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
+        """Redial a listener with an old version to deliver a goodbye.
+
+        If no peer is left, start the timer for the warning.
+        """
         if peer.is_outdated and _is_older(peer) and not peer.inbound and peer.role is not Role.GUEST:
-            # It could not read what we began with: connect once more, only for the goodbye.
+            # It could not read our encrypted handshake, so connect once more in plaintext.
             self._farewells[peer.address] = None
             self._peers.dial(peer.endpoint)
         if self._alone_ns is None and not any(other.hello is not None for other in self._peers.all()):
@@ -163,7 +168,7 @@ class Isolation(Manager):
         self.wake(self._alone_ns)
 
     def poll(self, now: Now) -> None:
-        """Forget older peers that are gone, and look whether this node mines alone."""
+        """Forget old-version peers that have not returned, and warn if this node is mining without peers."""
         for host in self._forgotten.due(now.mono_ns):
             del self._older[host]
         if self._alone_ns is not None and now.mono_ns >= self._alone_ns:

@@ -1,9 +1,9 @@
-"""Announcing the transfers that were submitted to this node without showing that they began here.
+"""Announces locally submitted transfers in a way that hides their origin.
 
-A peer that hears of a transfer from us first can guess that it began here. So one outbound peer hears of it first, the
-same one for some minutes (as in Dandelion++, arXiv:1805.11060). The others hear of it after a random time, or once one
-of them has announced it itself. This hides its origin from peers that only listen. It does not hide it from that one
-peer, or from an observer of all our traffic.
+A peer that learns of a transfer from us first can guess that it originated here. So we first announce it to a single
+outbound peer, which stays the same for some minutes (as in Dandelion++, arXiv:1805.11060). The other peers get it after
+a random delay, or as soon as one of them announces it to us. This hides the origin from peers that only listen. It does
+not hide it from that first peer, or from an observer of all our traffic.
 """
 
 from __future__ import annotations
@@ -19,52 +19,58 @@ from pychain.p2p.states import Role
 from pychain.p2p.transfer_announcer import TransferAnnouncer
 
 HEAD_START_NS: Final = 2 * NS
-"""Mean time that the first peer has before the others."""
+"""The mean time by which the first peer gets a transfer before the others."""
 FIRST_PEER_NS: Final = 600 * NS
-"""Mean time until another one is chosen: with a new one each time, a listener among our peers would soon be one of
-them."""
+"""The mean time until another first peer is chosen. With a new one for each transfer, a spy would soon be chosen."""
 
 
 class OwnAnnouncer(Manager):
-    """Announces own transfers to one peer, and holds them back from the others."""
+    """Announces our own transfers to one peer first, and holds them back from the others for a while."""
 
     polls_to_talk = True
 
     def __init__(self, peers: Peers, announcer: TransferAnnouncer, random: Random, *, hides_origins: bool) -> None:
-        """`hides_origins`: whether one peer hears of them first. On development networks nobody has to hide."""
+        """Create the announcer. If `hides_origins` is False, as on development networks, nothing is held back."""
         self._hides_origins = hides_origins
         self._peers = peers
         self._announcer = announcer
         self._random = random
         self._first: int | None = None
-        """The peer that hears of them first."""
+        """The peer that gets our transfers first."""
         self._first_until_ns = 0
         self.held: dict[bytes, None] = {}
-        """The transfers that only this peer knows of."""
+        """The txids that were announced only to the first peer so far."""
         self._release_ns: int | None = None
 
     def announce(self, txids: Sequence[bytes], now: Now) -> None:
-        """Announce own transfers that are in the mempool, also to peers that have heard of them before."""
+        """Announce our own transfers from the mempool, even to peers that were known to have them.
+
+        They go to the first peer now and to the others later. Without a usable first peer, they go to all peers.
+        """
         self._announcer.forget_holders(txids)
         self.held.update(dict.fromkeys(txids))
         first = self._first_peer(now) if self._hides_origins else None
         if first is None or not self._announcer.announce_first(first, txids, now):
-            self._release(now)  # with those that are held, so that the transfers of an account stay in order
+            self._release(now)  # release the held ones too, so that an account's transfers stay in order
         elif self._release_ns is None:
             self._release_ns = now.mono_ns + exponential(self._random, HEAD_START_NS)
             self.wake(self._release_ns)
 
     def on_inv(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
-        """A peer has announced these transfers. If another peer than the first has one of ours, it is spreading."""
+        """Release the held transfers if a peer other than the first announces one of them, because it is spreading."""
         if peer_id != self._first and any(txid in self.held for txid in txids):
             self._release(now)
 
     def _release(self, now: Now) -> None:
+        """Announce all held transfers to all peers, through normal relay."""
         held, self.held, self._release_ns = self.held, {}, None
         self._announcer.announce(list(held), now)
 
     def _first_peer(self, now: Now) -> int | None:
-        """The outbound peer that hears of own transfers first, None if there is no outbound peer."""
+        """Returns the outbound peer that gets our transfers first, or None if there is no outbound peer.
+
+        A different one is chosen at random if the current one has left or its period is over.
+        """
         peer = None if self._first is None else self._peers.get(self._first)
         if peer is None or not peer.is_open or now.mono_ns >= self._first_until_ns:
             able = [peer.peer_id for peer in self._peers.all() if peer.role is Role.OUTBOUND and peer.hello is not None]

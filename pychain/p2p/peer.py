@@ -1,4 +1,17 @@
-"""One connection: its state, its stream of messages, and its statistics."""
+"""One connection to a peer: its state, the conversion between bytes and messages, and its statistics.
+
+Received bytes pass three layers. The channel decrypts them, the frame reader splits them into frames, and the codec
+decodes each frame. Sent messages pass the same layers in reverse. A `Peer` does no I/O; it only returns bytes and
+messages.
+
+Invariants:
+
+- The state changes only in `_advance`, by the table in `states`. `is_open` and `can_be_sent_to` are cached from it.
+- A message is returned only if the current state allows its type.
+- The frame limit bounds the memory that a peer can occupy. It is 4 KiB before hello and `UNASKED_FRAME` after it. It is
+  large enough for a block only while we expect a block from this peer.
+- `sent.bytes - drained_bytes` is the number of bytes that the runtime still buffers for this peer.
+"""
 
 from __future__ import annotations
 
@@ -41,12 +54,12 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.states import MAY_COME, PeerEvent, PeerState, Role, next_state
 
 FAULTS = (GoodbyeCode.PROTOCOL_ERROR, GoodbyeCode.MISBEHAVIOUR)
-"""Reasons for which the peer is to blame."""
+"""The goodbye codes that blame the peer."""
 
 
 @dataclass(slots=True)
 class Traffic:
-    """Bytes of the stream, and messages by type byte, of one direction."""
+    """Traffic counters for one direction: the bytes on the stream, and the number of messages of each type byte."""
 
     bytes: int = 0
     messages: dict[int, int] = field(default_factory=dict)
@@ -55,7 +68,7 @@ class Traffic:
         self.messages[kind] = self.messages.get(kind, 0) + 1
 
     def add(self, other: Traffic) -> None:
-        """Add another's counts."""
+        """Add the counters of `other` to these counters."""
         self.bytes += other.bytes
         for kind, count in other.messages.items():
             self.messages[kind] = self.messages.get(kind, 0) + count
@@ -69,17 +82,18 @@ class RoundTrip(Struct):
     smoothed_ns: int | None = None
 
     def measured(self, rtt_ns: int) -> None:
-        """Add a measurement; smoothing by one eighth, as TCP does (RFC 6298)."""
+        """Record a round-trip time. The smoothed value gives it a weight of one eighth, as TCP does (RFC 6298)."""
         self.last_ns = rtt_ns
         self.least_ns = rtt_ns if self.least_ns is None else min(self.least_ns, rtt_ns)
         self.smoothed_ns = rtt_ns if self.smoothed_ns is None else (7 * self.smoothed_ns + rtt_ns) // 8
 
 
 class Peer:
-    """A connection as the node sees it, from the open stream to its end.
+    """One connection, from the moment that its stream opens until it closes.
 
-    `peer_id` numbers the connection and is never reused; it comes from the runtime. `endpoint` is the remote end; for
-    an outbound peer, what we dialled. `manual`: the operator asked for this connection.
+    peer_id: the number of the connection, which the runtime assigns and never reuses. It is not a libp2p peer id.
+    endpoint: the remote end. For an outbound peer, this is the endpoint that we dialled.
+    manual: whether the operator asked for this connection.
     """
 
     __slots__ = (
@@ -132,7 +146,11 @@ class Peer:
         channel: Channel | None = None,
         codec: Codec = STANDARD,
     ) -> None:
-        """`frame_limit`: the largest payload, for blocks (`limits.frame_limit`). `channel`: None for plain."""
+        """Create a connection in the state SECURING.
+
+        frame_limit: the largest frame payload that is accepted while a block is expected (`limits.frame_limit`).
+        channel: the channel of the connection, or None for plaintext.
+        """
         self.peer_id = peer_id
         self.endpoint = endpoint
         self.address = endpoint.address
@@ -140,34 +158,37 @@ class Peer:
         self.manual = manual
         self.channel: Channel = channel or PlainChannel()
         self.is_bare = False
-        """Whether bytes need not go through the channel: it is established, and carries frames and nothing else."""
+        """Whether the channel is established and passes bytes through unchanged, so that it can be bypassed."""
         self.role = Role.INBOUND if inbound else Role.OUTBOUND
         self.state = PeerState.SECURING
         self._may_come = MAY_COME[self.state]
         self.is_open = True
-        """Neither side has ended the connection."""
+        """True until either side ends the connection."""
         self.can_be_sent_to = False
         """Whether messages can be sent: the channel is established, and neither side has ended the connection."""
         self.opened_at = now
         self.is_guest = False
-        """It does not speak the peer protocol (yet), and is welcome on its libp2p connection all the same."""
+        """Whether this is a libp2p peer that may stay connected although it has not opened the peer protocol."""
         self.listen_address = None if inbound else self.address
-        """Where the peer can be dialled: what we dialled, or its host with the port of its hello; None if unknown."""
+        """The address at which the peer accepts connections, or None if unknown.
+
+        For an inbound peer, this is its host with the port from its hello.
+        """
         self.header_gap = 0
-        """The height of a tip that we announced by its hash only, until the peer is known to have its header."""
+        """The height of a tip that we announced by hash only, or 0 once the peer is known to have that header."""
         self.told_work = 0
-        """Work of our chain by the hello that we sent."""
+        """The chain work that our hello reported to this peer."""
         self.hello: Hello | None = None
         """The peer's hello, once accepted."""
         self.goodbye_sent: Goodbye | None = None
         self.goodbye_received: Goodbye | None = None
         self.last_block_ns: int | None = None
-        """When it last gave us a new valid block (set by the node)."""
+        """When the peer last delivered a new valid block, in monotonic ns."""
         self.last_transaction_ns: int | None = None
-        """When it last gave us a transaction that our mempool accepted (set by the node)."""
+        """When the peer last delivered a transaction that our mempool accepted, in monotonic ns."""
         self.last_received_ns: int | None = None
         self.last_sent_ns: int | None = None
-        """When bytes last came from the network, or left for it."""
+        """When bytes were last received from the peer and last sent to it, in monotonic ns."""
         self.received = Traffic()
         self.sent = Traffic()
         self.buckets = Buckets()
@@ -179,38 +200,41 @@ class Peer:
         self._handshake_bytes = 0
         self._large_answers = LargeAnswers()
         self.drained_bytes = 0
-        """Those of the bytes sent that the runtime has passed on to the network."""
+        """How many of the sent bytes the runtime has written to the network."""
         self._reader = FrameReader(FRAME_LIMIT_BEFORE_HELLO)
 
     def has_header_at(self, height: int) -> None:
-        """The peer has shown, or was sent, the headers of our chain up to a height."""
+        """Record that the peer has the headers of our chain up to `height`, which may close its `header_gap`."""
         if height >= self.header_gap:
             self.header_gap = 0
 
     @property
     def identity(self) -> PeerId | None:
-        """The identity that the peer has proved; None where the channel proves nothing."""
+        """The libp2p peer id that the peer has proved, or None if the channel does not authenticate."""
         return self.channel.remote
 
     @property
     def is_outdated(self) -> bool:
-        """Whether it speaks without a secure channel, and is only to be told why we part."""
+        """Whether the peer uses plaintext although we require encryption. Such a peer only gets a goodbye."""
         return self.channel.is_outdated
 
     @property
     def multiaddr(self) -> Endpoint:
-        """The remote end, with the identity that it has proved."""
+        """The remote endpoint, with the proved peer id, or else with the peer id that was dialled."""
         return Endpoint(self.address, self.identity or self.endpoint.peer_id)
 
     def unsent(self) -> int:
-        """Bytes that wait for the network, or for the peer to have room for them."""
+        """Returns the number of bytes queued for this peer, in the runtime's buffer and in the channel."""
         in_runtime = self.sent.bytes - self.drained_bytes
         return in_runtime if self.is_bare else in_runtime + self.channel.held
 
     # --- the channel
 
     def unseal(self, data: bytes) -> bytes:
-        """The plaintext that bytes of the stream complete. Raises `ChannelError`."""
+        """Pass received bytes through the channel, and return the plaintext that they complete.
+
+        Raises `ChannelError` if they break the channel's protocol, or if the channel's handshake is too long.
+        """
         self.received.bytes += len(data)
         plaintext = self.channel.receive(data)
         if self.state is PeerState.SECURING:
@@ -223,7 +247,7 @@ class Peer:
         return plaintext
 
     def channel_output(self) -> bytes:
-        """Take the channel's own bytes to send now, counted as sent."""
+        """Remove and return the bytes that the channel itself has to send, and count them as sent."""
         return self._counted(self.channel.output())
 
     def _counted(self, data: bytes) -> bytes:
@@ -231,45 +255,50 @@ class Peer:
         return data
 
     def secured(self) -> None:
-        """The channel is established: hello may come."""
+        """Move to AWAITING_HELLO, because the channel is now established."""
         self.is_bare = self.channel.is_bare
         self._advance(PeerEvent.SECURED)
 
     @property
     def is_impostor(self) -> bool:
-        """Whether the peer has proved another peer id than the one that was dialled."""
+        """Whether the peer has proved a different peer id from the one that we dialled."""
         expected, proved = self.endpoint.peer_id, self.identity
         return expected is not None and proved is not None and proved != expected
 
     # --- messages
 
     def receive(self, plaintext: bytes) -> Iterable[Fields | None]:
-        """The messages that some plaintext completes, in order, None for a message of unknown type. Exhaust it before
-        the next call.
+        """Decode the messages that `plaintext` completes, in order. A message of an unknown type is returned as None.
 
-        Lazy on purpose: what the owner does about one message (accept the hello, hang up) applies to the next one in
-        the same read. Raises `DecodeError` (`FrameError` or `MessageError`) at a protocol error, after all messages
-        before it.
+        The result must be exhausted before the next call. It is lazy, so that the caller's reaction to one message
+        (accepting the hello, or disconnecting) applies to the next message in the same read.
+
+        Raises `FrameError` or `MessageError` at a protocol error, after all messages before the error.
         """
         reader = self._reader
+        # Fast path: most reads hold exactly one small frame, which can be decoded without the frame reader.
         if reader.is_between and self.is_open and len(plaintext) <= reader.limit:
             message = self._codec.unframe(plaintext)
             if message is not None:
                 kind, counts = plaintext[LENGTH_BYTES], self.received.messages
+                # A type that was counted before is not a goodbye, because nothing is read after one. So unless a large
+                # response is pending, `_record_received` would only count it.
                 if kind in counts and kind in self._may_come and not self._large_answers.due:
-                    counts[kind] += 1  # as nearly always, there is no more to it than the last time
+                    counts[kind] += 1
                 else:
                     self._came(message, kind)
                 return (message,)
         return self._messages(plaintext)
 
     def _messages(self, plaintext: bytes) -> Iterator[Fields | None]:
+        """Yield the messages that `plaintext` completes, using the frame reader. Stops when the connection is ended."""
         for payload in self._reader.feed(plaintext):
             if not self.is_open:
                 return
             message = self._codec.decode(payload)
             if message is not None:
                 self._came(message, payload[0])
+            # Unknown types are tolerated after hello, so that newer versions can add messages.
             elif self.state is PeerState.READY:
                 self.unknown_messages += 1
             else:
@@ -277,6 +306,10 @@ class Peer:
             yield message
 
     def _came(self, message: Fields, kind: int) -> None:
+        """Count a received message, update the frame limit, and store the message if it is a goodbye.
+
+        Raises `MessageError` if the connection's state does not allow the type byte `kind`.
+        """
         if kind not in self._may_come and not (kind >= FIRST_PRIVATE_TYPE and self.state is PeerState.READY):
             raise MessageError(f"{type_name(kind)} may not come while {self.state.value}")
         self.received.count(kind)
@@ -287,7 +320,7 @@ class Peer:
             self.goodbye_received = message
 
     def accept_hello(self, hello: Hello) -> None:
-        """The handshake is complete: larger frames are accepted from now on."""
+        """Store the peer's hello and move to READY. Larger frames are accepted from now on."""
         self._advance(PeerEvent.HELLO_ACCEPTED)
         self.hello = hello
         if self.inbound and hello.listen_port != 0:
@@ -295,10 +328,12 @@ class Peer:
         self._limit_frames()
 
     def _limit_frames(self) -> None:
+        """Set the frame limit. Frames as large as a block are allowed only while one is expected from this peer."""
         self._reader.limit = self._frame_limit if self._large_answers.due else min(UNASKED_FRAME, self._frame_limit)
 
     def pack(self, message: Fields) -> bytes:
-        """`message` as bytes for the stream, counted as sent and unsent."""
+        """Encode, frame and encrypt a message, count it as sent, and return the bytes to write to the stream."""
+        # A request for a block raises the frame limit, so that the response fits.
         if type(message) in REQUESTS and self._large_answers.asked(message):
             self._limit_frames()
         data = self._codec.framers[type(message)](message)
@@ -312,13 +347,16 @@ class Peer:
         return data
 
     def drained(self, count: int) -> None:
-        """The runtime reports that `count` bytes have gone to the network."""
+        """Record that the runtime has written `count` more bytes to the network."""
         assert 0 <= count <= self.sent.bytes - self.drained_bytes, "more bytes drained than were sent"
         self.drained_bytes += count
 
     def hang_up(self, code: GoodbyeCode, text: str) -> bytes:
-        """Begin to close a peer that `is_open`. Returns what to send last: the packed goodbye once the channel is
-        established, and the channel's own end if it has one."""
+        """Start to close an open connection, and return the last bytes to send.
+
+        These are the goodbye message, if the channel is established, and the channel's own closing bytes.
+        """
+        # Read this before the state changes, because CLOSING clears it.
         can_be_told = self.can_be_sent_to
         self._advance(PeerEvent.HANG_UP)
         self.goodbye_sent = Goodbye(code.value, printable(text, MAX_GOODBYE_TEXT - len("...")))
@@ -326,14 +364,15 @@ class Peer:
         return goodbye + self._counted(self.channel.leave(is_fault=code in FAULTS))
 
     def goodbye_came(self) -> None:
-        """The peer sent goodbye: nothing more is sent."""
+        """Move to CLOSING without sending a goodbye, for example because the peer has sent one."""
         self._advance(PeerEvent.HANG_UP)
 
     def closed(self) -> None:
-        """The runtime reports that the stream is gone."""
+        """Move to CLOSED, because the runtime has reported that the stream is closed."""
         self._advance(PeerEvent.CLOSED)
 
     def _advance(self, event: PeerEvent) -> None:
+        """Apply an event to the connection's state, and refresh the flags that are cached from the state."""
         self.state = next_state(self.state, event)
         self._may_come = MAY_COME[self.state]
         self.is_open = self.state not in (PeerState.CLOSING, PeerState.CLOSED)
@@ -341,7 +380,7 @@ class Peer:
 
     @property
     def farewell(self) -> str | None:
-        """Why the connection ends, in one line for a log; None when no side said."""
+        """The reason for the disconnection as one line for the log, or None if neither side sent a goodbye."""
         if self.goodbye_sent is not None:
             return f"{self.goodbye_sent.code}: {self.goodbye_sent.text}"
         if self.goodbye_received is not None:
@@ -349,36 +388,40 @@ class Peer:
         return None
 
 
-# Large answers: a peer may send a frame as large as a block only when it was asked for one.
+# Large responses: a peer may send a frame as large as a block only if we have requested a block from it.
 #
-# So a crowd of strangers that begin large frames cannot take a block's memory each.
+# Otherwise many connections could each start a large frame, never finish it, and occupy a block's worth of memory.
 
 REQUESTS = frozenset((Want, GetBlockTxs))
-"""The messages that large answers may follow."""
+"""The request types whose response may be as large as a block."""
 _TRANSACTION: Final = Kind.TRANSACTION
 
 
 class LargeAnswers:
-    """The answers of one peer that may be large and have not come yet. Late ones stay welcome."""
+    """Tracks the requests to one peer whose responses may be as large as a block.
+
+    An entry has no timeout, so a late response is still accepted.
+    """
 
     def __init__(self) -> None:
         self.due: dict[bytes, Kind] = {}
-        """By block hash, and what was asked for: its transactions count as a whole block."""
+        """Maps a block hash to the form that was requested. A request for a block's transactions counts as BLOCK."""
 
     def asked(self, message: Fields) -> bool:
-        """One of `REQUESTS` goes to the peer. Returns whether its answer may be large."""
+        """Record a `want` or `get_block_txs` that is sent to the peer. Returns True if its response may be large."""
         if isinstance(message, Want):
             if message.kind is _TRANSACTION:
                 return False
             self.due.update(dict.fromkeys(message.hashes, message.kind))
         elif isinstance(message, GetBlockTxs):
             self.due[message.block] = Kind.BLOCK
+        # A peer that never responds must not make this table grow without bound.
         while len(self.due) > limits.SYNC_BLOCKS_MAX:
             del self.due[next(iter(self.due))]
         return True
 
     def came(self, message: Fields) -> None:
-        """This came from the peer."""
+        """Remove the pending requests that a received message answers."""
         match message:
             case Block(raw):
                 self.due.pop(native.sha256d(raw[:HEADER_BYTES]), None)
@@ -388,7 +431,7 @@ class LargeAnswers:
                 for block_hash in hashes:
                     self.due.pop(block_hash, None)
             case CompactBlock(header):
-                # It may have been pushed, with the whole block still on its way.
+                # The peer may have pushed this unasked, while the full block that we requested is still in flight.
                 block_hash = native.sha256d(header)
                 if self.due.get(block_hash) is Kind.COMPACT_BLOCK:
                     del self.due[block_hash]

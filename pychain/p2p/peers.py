@@ -1,4 +1,4 @@
-"""The peers of a node, and the wire through which its managers send."""
+"""The table of a node's connections, through which managers send messages."""
 
 from __future__ import annotations
 
@@ -14,12 +14,14 @@ from pychain.p2p.peer import Peer, Traffic
 from pychain.p2p.streams import Dial, HangUp, Send
 
 GOODBYE_BEHIND = 64 * 1024
-"""Unsent bytes from which on a connection is cut without waiting: the peer would not read the goodbye behind them, and
-they would keep their memory."""
+"""With more unsent bytes than this, a connection is closed without flushing.
+
+The peer would not read as far as the goodbye, and the queued bytes would stay in memory.
+"""
 
 
 class Peers:
-    """Every open connection. Implements `p2p.wire.Wire`."""
+    """All open connections of a node. Implements `p2p.wire.Wire`."""
 
     def __init__(self, outbox: Outbox, max_block_bytes: int) -> None:
         self.outbox = outbox
@@ -28,12 +30,12 @@ class Peers:
         self._frame_limit = limits.frame_limit(max_block_bytes)
         self._unsent_limit = limits.unsent_limit(max_block_bytes)
         self.by_id: dict[int, Peer] = {}
-        """Not to be changed."""
+        """The connections by their numbers. Read-only for other classes."""
         self.get: Callable[[int], Peer | None] = self.by_id.get
-        """The peer with a number, None if it is gone."""
+        """Returns the peer with the given number, or None if it is no longer connected."""
         self._received = Traffic()
         self._sent = Traffic()
-        """Traffic of connections that have ended."""
+        """The traffic of the connections that have closed."""
 
     def __len__(self) -> int:
         return len(self.by_id)
@@ -43,12 +45,13 @@ class Peers:
 
     @property
     def unsent(self) -> int:
-        """Bytes that all peers together have not taken yet."""
+        """The number of bytes queued for all peers together."""
         return sum([peer.unsent() for peer in self.by_id.values()])
 
-    # --- life
+    # --- opening and closing
 
     def opened(self, peer_id: int, endpoint: Endpoint, inbound: bool, channel: Channel, now: Now) -> Peer:
+        """Create the `Peer` for a new connection, add it to the table and return it."""
         limit = self._frame_limit
         peer = Peer(peer_id, endpoint, now, inbound=inbound, frame_limit=limit, channel=channel, codec=self.codec)
         self.by_id[peer_id] = peer
@@ -62,11 +65,12 @@ class Peers:
             self._check_unsent(peer)
 
     def goodbye_came(self, peer: Peer) -> None:
-        """The peer sent goodbye: nothing more is sent, and the stream is closed."""
+        """Close the connection of a peer that has sent goodbye, without sending anything more."""
         peer.goodbye_came()
         self.outbox.emit(HangUp(peer.peer_id, peer.farewell or "peer said goodbye"))
 
     def closed(self, peer_id: int) -> Peer | None:
+        """Remove a closed connection and add its traffic to the totals. Returns the peer, or None if it is unknown."""
         peer = self.by_id.pop(peer_id, None)
         if peer is not None:
             peer.closed()
@@ -75,11 +79,11 @@ class Peers:
         return peer
 
     def is_paused(self, peer: Peer) -> bool:
-        """Whether so much waits to be read by the peer that nothing more is served to it."""
+        """Whether the peer's send queue is so long that its requests are not served for now."""
         return peer.unsent() >= limits.UNSENT_PAUSE
 
     def drained(self, peer_id: int, count: int, now: Now) -> None:
-        """Bytes have left for the network."""
+        """Record that the runtime has written `count` bytes to a peer's socket."""
         peer = self.by_id.get(peer_id)
         if peer is not None:
             peer.drained(count)
@@ -96,20 +100,26 @@ class Peers:
     # --- the wire
 
     def send(self, peer_id: int, message: Fields) -> None:
+        """Queue a message for a peer, unless it is gone or closing.
+
+        Disconnects the peer if its send queue overflows.
+        """
         peer = self.by_id.get(peer_id)
         if peer is None or not peer.can_be_sent_to:
             return
         data = peer.pack(message)
-        if data:  # else the channel holds it
+        if data:  # empty if the channel's flow control holds the bytes back
             self.outbox.effects.append(Send(peer_id, data))
         if not peer.is_bare or peer.sent.bytes - peer.drained_bytes > self._unsent_limit:
             self._check_unsent(peer)
 
     def _check_unsent(self, peer: Peer) -> None:
+        """Disconnect the peer if its send queue is over the limit."""
         if peer.unsent() > self._unsent_limit:
             self.hang_up(peer.peer_id, GoodbyeCode.TOO_SLOW, f"{peer.unsent()} bytes wait to be read")
 
     def hang_up(self, peer_id: int, code: GoodbyeCode, text: str) -> None:
+        """Send a goodbye with `code` and `text`, and close the connection. Does nothing if it is already closing."""
         peer = self.by_id.get(peer_id)
         if peer is None or not peer.is_open:
             return
@@ -120,13 +130,14 @@ class Peers:
         self.outbox.emit(HangUp(peer_id, f"{code.value}: {text}", at_once=is_behind or not goodbye))
 
     def drop(self, peer_id: int, reason: str) -> None:
+        """Close a connection immediately, without sending a goodbye."""
         peer = self.by_id.get(peer_id)
         if peer is not None and peer.is_open:
             peer.goodbye_came()
             self.outbox.emit(HangUp(peer_id, reason, at_once=True))
 
     def dial(self, endpoint: Endpoint, *, from_listener: bool = False, as_listener: bool = False) -> None:
-        """The options are those of `Dial`."""
+        """Ask the runtime to connect to `endpoint`. See `Dial` for the options."""
         self.outbox.emit(Dial(endpoint, from_listener, as_listener))
 
 

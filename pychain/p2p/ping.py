@@ -1,4 +1,4 @@
-"""Liveness: pings for peers that are silent, round-trip times, and a timeout for connections that no longer answer."""
+"""Keepalive: pings silent peers, measures round-trip times, and disconnects peers that stop responding."""
 
 from __future__ import annotations
 
@@ -17,34 +17,39 @@ from pychain.p2p.wire import Wire
 
 
 class _Pinged(Struct):
+    """The ping state of one peer."""
+
     peer: Peer
     allowance: TokenBucket
     nonce: int | None = None
     """The nonce of the pending ping."""
     sent_ns: int = 0
     heard: int = 0
-    """The bytes that had come from the peer at the last look, or with its pong."""
+    """The bytes received from the peer as of the last check or pong."""
     left_out: int = 0
-    """Pings since the last one that were not needed, since the peer talked."""
+    """The number of pings skipped in a row because the peer sent other data."""
 
 
 class PingManager(Manager):
-    """Looks at all peers at once, so that a node with many of them wakes no more often than one with few."""
+    """Pings peers and answers their pings.
+
+    One timer checks all peers, so more peers cause no more periodic wake-ups.
+    """
 
     talks = frozenset((Ping, Pong))
     polls_to_talk = True
 
     def __init__(self, wire: Wire, entropy: Entropy, random: Random, interval_ns: int = PING_INTERVAL_NS) -> None:
-        """`interval_ns`: mean silence of a peer before it is pinged."""
+        """Create the manager. `interval_ns` is the mean time between two checks for silent peers."""
         self._wire = wire
         self._interval_ns = interval_ns
         self._entropy = entropy
         self._random = random
         self._peers: dict[int, _Pinged] = {}
         self._look_ns: int | None = None
-        """When to look which peers are silent; None without peers."""
+        """When to check for silent peers next, or None if there are no peers."""
         self._pending: dict[int, int] = {}
-        """When the pongs of peers are overdue, the earliest first."""
+        """For each peer with a pending ping, when its pong is overdue, earliest first."""
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Ping: self.on_ping, Pong: self.on_pong}
@@ -77,7 +82,10 @@ class PingManager(Manager):
         self._wire.send(peer.peer_id, Pong(ping.nonce))
 
     def on_pong(self, peer: Peer, pong: Pong, now: Now) -> None:
-        """Measure the pong of the pending ping; any other is ignored (it cannot be told from a late one)."""
+        """Record the round-trip time if the pong matches the pending ping.
+
+        Any other pong is ignored, as it may be late.
+        """
         pinged = self._peers.get(peer.peer_id)
         if pinged is None or pinged.nonce != pong.nonce:
             return
@@ -87,7 +95,7 @@ class PingManager(Manager):
         peer.round_trip.measured(now.mono_ns - pinged.sent_ns)
 
     def poll(self, now: Now) -> None:
-        """Disconnect peers whose pong is overdue, and ping those that have been silent since the last look."""
+        """Disconnect peers whose pong is overdue, and ping peers that have been silent since the last check."""
         for peer_id in [each for each, due_ns in self._pending.items() if due_ns <= now.mono_ns]:
             del self._pending[peer_id]
             self._wire.hang_up(peer_id, GoodbyeCode.TIMEOUT, f"no pong within {PING_TIMEOUT_NS // NS} s")
@@ -97,6 +105,7 @@ class PingManager(Manager):
             if pinged.nonce is not None:
                 continue
             heard = pinged.peer.received.bytes
+            # Any data proves that the peer is alive. It is still pinged now and then, to measure the round trip.
             if heard > pinged.heard and pinged.left_out < PINGS_LEFT_OUT:
                 pinged.left_out += 1
                 pinged.heard = heard
@@ -108,6 +117,9 @@ class PingManager(Manager):
         return earliest(self._look_ns, next(iter(self._pending.values()), None))
 
     def _ping(self, pinged: _Pinged, now: Now) -> None:
+        """Send a ping with a random nonce and start its timeout, unless that would exceed our rate of pings to the
+        peer.
+        """
         if not pinged.allowance.take(1, now.mono_ns):
             return
         peer_id = pinged.peer.peer_id
@@ -119,5 +131,6 @@ class PingManager(Manager):
         self._wire.send(peer_id, Ping(pinged.nonce))
 
     def _look_later(self, now: Now) -> None:
+        """Schedule the next check for silent peers, after a randomised interval."""
         self._look_ns = now.mono_ns + spread(self._random, self._interval_ns)
         self.wake(self._look_ns)

@@ -1,7 +1,18 @@
-"""The peer protocol: the life of connections, and dispatching each message to the manager that handles it.
+"""The peer protocol: admits connections, and dispatches each message to the manager that handles it.
 
-The sub-protocols are a list of managers. This module itself does admission: the channel, the hello and the slots decide
-whether a connection becomes a peer, and only then the managers are told.
+Each sub-protocol (ping, sync, relay and so on) is a `Manager`. This module only decides whether a connection becomes a
+peer. A connection has to pass three steps, in this order:
+
+1. The channel is established, and proves the peer id that was dialled, if the address named one.
+2. The handshake accepts the peer's hello.
+3. The slot manager has a slot for the peer.
+
+Invariants:
+
+- Managers get `peer_ready` only after step 3. They get `peer_closed` for every connection, admitted or not.
+- Each message type has exactly one handler.
+- A message is charged to the peer's rate limits before its handler runs.
+- Bad input from a peer ends that connection. It never raises an exception out of this module.
 """
 
 from __future__ import annotations
@@ -31,7 +42,7 @@ from pychain.p2p.streams import PeerDown, PeerUp
 
 
 class PeerProtocol:
-    """Manages every connection, and dispatches its messages."""
+    """Tracks every connection from its opening to its end, and dispatches its messages to the managers."""
 
     def __init__(
         self,
@@ -44,8 +55,10 @@ class PeerProtocol:
         isolation: Isolation,
         managers: Sequence[Manager],
     ) -> None:
-        """`managers`: all of them, in the order in which they are told of a peer. Raises `ConfigError` where two handle
-        one message."""
+        """Build the dispatch table. Raises `ConfigError` if two managers handle the same message type.
+
+        managers: all managers, in the order in which they are notified of a new or closed peer.
+        """
         self._dialects = dialects
         self._peers = peers
         self._by_id = peers.by_id
@@ -56,7 +69,7 @@ class PeerProtocol:
         self._isolation = isolation
         self._managers = managers
         self._listening = [each for each in managers if type(each).channel_spoke is not Manager.channel_spoke]
-        """They hear of all bytes of libp2p programs, and may want a turn after any."""
+        """The managers that override `channel_spoke`. They are called after every read on a libp2p connection."""
         self._handlers: dict[type, Handler] = {
             **dict.fromkeys((NoneType, *peers.codec.types), _ignore),
             Hello: self._on_hello,
@@ -68,10 +81,13 @@ class PeerProtocol:
     # --- connections
 
     def opened(self, peer_id: int, endpoint: Endpoint, inbound: bool, now: Now, *, called_back: bool = False) -> None:
-        """A stream is open. It gets a channel, and becomes a peer once that is established and hello is accepted.
-        called_back: an inbound peer that we had to dial, since it could not dial us."""
+        """Set up a new connection: choose its channel and start the channel's handshake.
+
+        called_back: the peer counts as inbound, but we dialled it because it could not dial us.
+        """
         make = self._dialects.first if inbound else self._dialects.channel_for(endpoint.address)
         is_farewell = not inbound and self._isolation.is_farewell(endpoint.address)
+        # The listener runs a version without encryption, so it can only read our goodbye in plaintext.
         if is_farewell:
             make = outdated_channel
         elif called_back or (not inbound and self._guests.is_dialling(endpoint.address)):
@@ -89,7 +105,12 @@ class PeerProtocol:
         self._advance_channel(peer, now)
 
     def received(self, peer_id: int, data: bytes, now: Now) -> bool:
-        """Bytes of the stream, cut anywhere. Returns whether the node's stages may have something to do now."""
+        """Process bytes from a peer: decrypt them, and pass each complete message to its handler.
+
+        `data` may begin and end anywhere in a frame. A protocol error disconnects the peer.
+
+        Returns True if the ledger may have new work, so that the node has to run a full turn.
+        """
         peer = self._by_id.get(peer_id)
         if peer is None or not peer.is_open:
             return False
@@ -100,6 +121,8 @@ class PeerProtocol:
                 peer.received.bytes += len(data)
             else:
                 data = peer.unseal(data)
+                # While the channel's handshake is in progress, these bytes may have completed it. The state has to
+                # advance first, because the peer's hello may be in the same read.
                 if not peer.can_be_sent_to:
                     self._advance_channel(peer, now)
             for message in peer.receive(data):
@@ -114,26 +137,31 @@ class PeerProtocol:
                 return needs_turn
             self._settle_channel(peer, now)
             return needs_turn or bool(self._listening)
-        except ChannelError as error:  # whoever is to blame, it need not be the peer that was to be reached
+        except ChannelError as error:
+            # No penalty, because the bytes may come from someone other than the peer that we meant to reach.
             self._peers.hang_up(peer_id, GoodbyeCode.PROTOCOL_ERROR, str(error))
         except DecodeError as error:
             self._misbehaviour.offend(peer, Offence.PROTOCOL_ERROR, str(error), now)
         return True
 
     def closed(self, peer_id: int, reason: str, now: Now) -> None:
-        """The stream is gone, whichever side ended it."""
+        """Remove a closed connection, notify all managers and publish `PeerDown`. Either side may have closed it."""
         peer = self._peers.closed(peer_id)
         if peer is None:
             return
+        # The listener may not support the kind of channel that we tried, so the next dial tries the other kind.
         if not (peer.inbound or peer.channel.established or peer.role is Role.GUEST):
             self._dialects.failed(peer.address)
         for manager in self._managers:
             manager.peer_closed(peer, now)
-        if peer.hello or peer.farewell or not peer.inbound:  # the others never were peers
+        if peer.hello or peer.farewell or not peer.inbound:  # a silent inbound connection is not worth an event
             self._peers.outbox.publish(PeerDown(peer_id, str(peer.multiaddr), peer.farewell or printable(reason)))
 
     def _advance_channel(self, peer: Peer, now: Now) -> None:
-        """Send the pending handshake bytes of the channel; once it is established, send hello."""
+        """Send the channel's pending handshake bytes.
+
+        Once the channel is established, check the peer id and send hello.
+        """
         self._peers.send_channel_output(peer)
         if not peer.is_open or not peer.channel.established:
             return
@@ -141,11 +169,12 @@ class PeerProtocol:
         if peer.is_impostor:
             text = f"{peer.identity} answered, {peer.endpoint.peer_id} was expected"
             self._peers.hang_up(peer.peer_id, GoodbyeCode.WRONG_IDENTITY, text)
+        # A connection that we opened only to deliver a goodbye needs no slot.
         elif (peer.is_outdated and not peer.inbound) or self._slots.peer_opened(peer, now):
             self._handshake.peer_secured(peer, now)
 
     def _settle_channel(self, peer: Peer, now: Now) -> None:
-        """Charge and answer what came for the channel itself."""
+        """Handle the channel's own traffic: rate-limit it, pass libp2p events to managers, send replies."""
         overhead = peer.channel.take_overhead()
         if overhead and not peer.buckets.allow_overhead(overhead, now.mono_ns):
             self._misbehaviour.offend(peer, Offence.FLOODING, "streams, pings or other small frames", now)
@@ -153,12 +182,17 @@ class PeerProtocol:
         if peer.is_open and isinstance(channel, Libp2pChannel):
             events = channel.take_events()
             for manager in self._listening:
+                # Any manager may disconnect the peer, so check before each call.
                 if peer.is_open:
                     manager.channel_spoke(peer, channel, events, now)
         if peer.is_open:
             self._peers.send_channel_output(peer)
 
     def _on_hello(self, peer: Peer, hello: Hello, now: Now) -> None:
+        """Check a peer's hello.
+
+        If it is accepted and the peer gets a slot, notify all managers and publish `PeerUp`.
+        """
         if not self._handshake.on_hello(peer, hello):
             self._isolation.refused(peer, hello, now)
             return
@@ -170,11 +204,11 @@ class PeerProtocol:
 
 
 def _ignore(peer: Peer, message: Fields | None, now: Now) -> None:
-    """Handles messages of unknown types, and those that no manager wants."""
+    """Discard a message of an unknown type, or of a type that no manager handles."""
 
 
 def _joined(tables: Iterable[Mapping[type[Fields], Handler]]) -> dict[type[Fields], Handler]:
-    """Join several tables; each message must have one handler."""
+    """Merge the managers' handler tables. Raises `ConfigError` if a message type is in two of them."""
     joined: dict[type[Fields], Handler] = {}
     for table in tables:
         for message, handler in table.items():
@@ -184,28 +218,28 @@ def _joined(tables: Iterable[Mapping[type[Fields], Handler]]) -> dict[type[Field
     return joined
 
 
-# Which channel to dial an address with, where nodes speak two kinds.
+# Choosing the kind of channel for a dial, on a node that supports two kinds.
 
 MAX_REMEMBERED: Final = 256
-"""Addresses for which the second kind is tried next: several times the connections that a node makes."""
+"""The most addresses for which the second kind is remembered. This is several times a node's outbound connections."""
 
 
 class Dialects:
-    """The first kind, and after a handshake that failed the other one at the next dial, in turn."""
+    """Chooses the kind of channel for each dial. After each failed handshake, an address switches to the other kind."""
 
     def __init__(self, first: ChannelFactory, second: ChannelFactory | None, entropy: Entropy) -> None:
         self.first = first
         self.second = second
         self.entropy = entropy
         self._failed: dict[NetAddress, None] = {}
-        """Addresses where the first kind was not understood."""
+        """The addresses at which the handshake of the first kind failed, oldest first."""
 
     def channel_for(self, address: NetAddress) -> ChannelFactory:
-        """How to speak to a listener that was just dialled."""
+        """Returns the factory of the channel to use for an outbound connection to `address`."""
         return self.second if self.second is not None and address in self._failed else self.first
 
     def failed(self, address: NetAddress) -> None:
-        """The listener ended the connection before a channel was established, or never answered."""
+        """Record that no channel could be established with `address`, so that the next dial uses the other kind."""
         if address in self._failed:
             del self._failed[address]
             return

@@ -1,4 +1,11 @@
-"""Block relay: which peer has which blocks, and announcing each new block at once to the peers that lack it."""
+"""Block relay: tracks which blocks each peer has, and announces new blocks to the peers that lack them.
+
+Blocks are announced without delay, by their headers (as in BIP 130), so that a peer can request the body right away. A
+longer run of blocks is announced by an `inv` of the tip, and the peer then requests the headers.
+
+A block counts as known to a peer once either side has sent or announced it to the other. Only recent blocks are
+remembered, which is safe because forgetting one costs only a repeated announcement.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +26,11 @@ class NewBlock(NamedTuple):
 
     block_hash: bytes
     header: bytes
-    """80 bytes."""
+    """The serialised header, 80 bytes."""
 
 
 def _announcement(blocks: Sequence[NewBlock]) -> tuple[Fields, list[bytes]]:
-    """The message that tells of some blocks, and their hashes."""
+    """Returns the message that announces `blocks` (their headers, or an `inv` of the last one), and their hashes."""
     hashes = [block.block_hash for block in blocks]
     if len(blocks) > limits.MAX_ANNOUNCED_HEADERS:
         return Inv(Kind.BLOCK, (hashes[-1],)), hashes
@@ -36,7 +43,7 @@ class RelayManager(Manager):
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
         self._known: dict[int, RollingSet[bytes]] = {}
-        """The blocks that each peer has."""
+        """The hashes of the recent blocks that each peer is known to have."""
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         self._known[peer.peer_id] = RollingSet(limits.KNOWN_BLOCKS)
@@ -45,7 +52,7 @@ class RelayManager(Manager):
         self._known.pop(peer.peer_id, None)
 
     def learned_blocks(self, peer_id: int, hashes: Iterable[bytes]) -> None:
-        """The peer has these blocks: it sent or named them. They are not announced to it."""
+        """Record that a peer has these blocks, so that they are not announced to it."""
         known = self._known.get(peer_id)
         if known is not None:
             known.update(hashes)
@@ -55,12 +62,14 @@ class RelayManager(Manager):
         return block_hash in self._known.get(peer_id, ())
 
     def announce_blocks(self, blocks: Sequence[NewBlock]) -> None:
-        """Announce the blocks that just joined our active chain to all peers at once, oldest first, the new tip last.
-        Of more than `MAX_ANNOUNCED_HEADERS`, only the tip is announced.
+        """Announce new blocks of our active chain to every peer that lacks them.
+
+        `blocks` is ordered from the oldest to the new tip. A peer that lacks more than `MAX_ANNOUNCED_HEADERS` of them
+        gets only the tip's hash.
         """
         announcements: dict[int, tuple[Fields, list[bytes]]] = {}  # by the first block that a peer lacks
         for peer_id, known in self._known.items():
-            # A peer that has a block has its ancestors.
+            # A peer that has a block also has its ancestors, so search back from the tip for the first known block.
             first = len(blocks)
             while first and blocks[first - 1].block_hash not in known:
                 first -= 1

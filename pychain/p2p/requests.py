@@ -1,14 +1,25 @@
-"""Requests for announced transactions: one announcer is asked at a time, the next one when it does not deliver.
+"""Transaction requests: each announced transaction is requested from one peer at a time.
 
-After Bitcoin Core's `txrequest`. For each transaction the announcers are ranked; the best one is asked, and when it
-times out, says `missing`, or disconnects, the next one is. Announcers whose last request did not time out come first,
-then outbound before inbound (an attacker can choose to connect to us), then in a secret order, another one for each
-transaction: announcing early, or from many connections, does not help. So a lying
-peer delays a transaction by one timeout, once, and is asked last from then on. Unlike in Core, requests to inbound
-peers are not delayed: on a small network that only costs time. (`sync` requests blocks.)
+This follows Bitcoin Core's `txrequest`. The best announcer of a transaction is asked first. If it times out, responds
+with `missing` or disconnects, the next one is asked. Announcers are ranked as follows:
 
-Tens of thousands of transactions per second pass through here, nearly all announced by one peer, which is asked at once
-and delivers: this path is short, and data for the other cases is allocated lazily.
+1. Peers whose last request did not time out come first.
+2. Outbound peers come before inbound peers, because an attacker can open inbound connections at will.
+3. Ties are broken in a secret order that differs for each transaction, so a peer cannot choose its position.
+
+So a lying peer delays a transaction by one timeout, and is then ranked last until it delivers. Unlike in Core, requests
+to inbound peers are not delayed, because on a small network that only costs time.
+
+Invariants:
+
+- A transaction has at most one request in flight, and a peer that failed to deliver it is not asked again while it is
+  tracked.
+- A txid is in a peer's `announced` exactly if the peer is asked for it or is in its `waiting`.
+- A tracked transaction without a request is in the `idle` of its waiting announcers. One without announcers is dropped.
+- All requests have the same timeout, so they expire in the order in which they were sent.
+
+Tens of thousands of transactions a second pass through here. Nearly all have one announcer, which is asked at once and
+delivers. That path is short, and the data for other cases is allocated lazily. Blocks are requested by `sync`.
 """
 
 from __future__ import annotations
@@ -31,15 +42,17 @@ from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
 _MAX_OVERDUE_A_TURN = 250
-"""Timed-out transactions handled in one turn, plus the rest of the last request: some milliseconds if each has a
-hundred more announcers."""
+"""The most timed-out transactions that one turn handles, plus the rest of the last request.
+
+They take a few milliseconds even if each has a hundred other announcers.
+"""
 _THROTTLE_NS: Final = seconds(0.05)
-"""How long a peer is not asked once the requests to it have used up `WANT_SEND_RATE`."""
+"""How long requests to a peer are paused after they have used up `WANT_SEND_RATE`."""
 _TRANSACTION: Final = Kind.TRANSACTION
 
 
 class _Request(Struct, eq=False):
-    """The transactions that one peer was asked for at one time. left: those neither delivered nor given up."""
+    """One `want` message to one peer. `left` counts its transactions that are neither delivered nor given up."""
 
     peer: int
     until_ns: int
@@ -52,9 +65,9 @@ class _Wanted(Struct, eq=False):
 
     request: _Request | None = None
     waiting: dict[int, None] | None = None
-    """Announcers not asked yet, in the order of announcement."""
+    """The announcers that have not been asked yet, in the order in which they announced."""
     tried: dict[int, None] | None = None
-    """Announcers that did not deliver; announcing again does not help them."""
+    """The announcers that failed to deliver. Their repeated announcements are ignored."""
 
 
 class _Announcer:
@@ -67,19 +80,19 @@ class _Announcer:
         self.is_throttled = False
         self.outbound = outbound
         self.salt = salt
-        """64 secret bits, which order it among others."""
+        """64 secret random bits that break ties between announcers."""
         self.slow = False
-        """Whether its last request timed out."""
+        """Whether the last request to this peer timed out."""
         self.announced: dict[bytes, None] = {}
-        """All transactions that it is, or may be, asked for."""
+        """The txids that this peer has announced, and that are or may still be requested from it."""
         self.in_flight = 0
-        """Number of transactions that it is asked for."""
+        """The number of transactions that are currently requested from this peer."""
         self.idle: dict[bytes, None] = {}
-        """Transactions that no peer is asked for because all their announcers, this one included, are busy."""
+        """The announced txids that have no request because all their announcers, including this peer, are busy."""
 
     @property
     def room(self) -> int:
-        """How many more transactions it may be asked for now."""
+        """How many more transactions can be requested from this peer now."""
         return 0 if self.is_throttled else limits.MAX_REQUESTS_IN_FLIGHT - self.in_flight
 
 
@@ -89,7 +102,7 @@ class RequestTracker(Manager):
     polls_to_talk = True
 
     def __init__(self, wire: Wire, random: Random, timeout_ns: int) -> None:
-        """`timeout_ns`: how long one announcer has to deliver."""
+        """Create an empty tracker. `timeout_ns` is how long an announcer has to deliver a transaction."""
         self._random = random
         self._wire = wire
         self._timeout_ns = timeout_ns
@@ -99,19 +112,19 @@ class RequestTracker(Manager):
         self._wanted: dict[bytes, _Wanted] = {}
         self._announcers: dict[int, _Announcer] = {}
         self._requests: deque[_Request] = deque()
-        """Oldest first, which is the order in which they time out."""
+        """The requests in flight, oldest first, which is also the order in which they time out."""
 
     def __len__(self) -> int:
-        """Number of known transactions that we do not have."""
+        """Returns the number of announced transactions that we are still trying to get."""
         return len(self._wanted)
 
     def in_flight(self, peer_id: int) -> int:
-        """Pending requests to this peer."""
+        """Returns the number of transactions that are currently requested from a peer."""
         announcer = self._announcers.get(peer_id)
         return 0 if announcer is None else announcer.in_flight
 
     def tracked(self, peer_id: int) -> int:
-        """The transactions that this peer has announced, and that were neither received nor given up."""
+        """Returns how many transactions that a peer has announced are neither received nor given up."""
         announcer = self._announcers.get(peer_id)
         return 0 if announcer is None else len(announcer.announced)
 
@@ -119,7 +132,7 @@ class RequestTracker(Manager):
         self._announcers[peer.peer_id] = _Announcer(not peer.inbound, self._random.u64(), now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """Ask others for what this peer was asked for."""
+        """Forget a peer's announcements, and request the transactions that it owed us from their other announcers."""
         peer_id = peer.peer_id
         announcer = self._announcers.pop(peer_id, None)
         if announcer is None:
@@ -139,17 +152,21 @@ class RequestTracker(Manager):
         self._drop_answered()
 
     def announced(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
-        """A peer announced these transactions, which we do not have. Those beyond the bounds are ignored."""
+        """Record that a peer has announced transactions that we lack, and request those that are not in flight yet.
+
+        Announcements beyond the limits are ignored, and reported through `on_missed`.
+        """
         announcer = self._announcers.get(peer_id)
         if announcer is None:
             return
         request = _Request(peer_id, now.mono_ns + self._timeout_ns, [])
         unasked: list[bytes] = []
         is_full = False
-        # Earlier ones go first: transfers of one account come in order.
+        # New announcements queue behind the peer's backlog, so that the transfers of an account arrive in order.
         room = 0 if announcer.idle else announcer.room
         for txid in txids:
             most = limits.MAX_ANNOUNCED_BY_PEER
+            # When the table is full, each peer still gets an equal share, so attackers cannot crowd out honest peers.
             if len(self._wanted) >= limits.MAX_OBJECTS_TRACKED:
                 most = min(most, limits.MAX_OBJECTS_TRACKED // len(self._announcers))
             if len(announcer.announced) >= most:
@@ -161,7 +178,9 @@ class RequestTracker(Manager):
             elif txid in announcer.announced or (wanted.tried is not None and peer_id in wanted.tried):
                 continue
             announcer.announced[txid] = None
-            if wanted.request is None and wanted.waiting is None and room > 0:  # its only announcer
+            if (
+                wanted.request is None and wanted.waiting is None and room > 0
+            ):  # the only announcer, so skip the ranking
                 room -= 1
                 wanted.request = request
                 request.txids.append(txid)
@@ -172,7 +191,7 @@ class RequestTracker(Manager):
             if wanted.request is None and room > 0:
                 room -= 1
                 unasked.append(txid)
-            elif wanted.request is None:  # its other announcers are busy too
+            elif wanted.request is None:  # this peer is busy, and so are the other announcers
                 announcer.idle[txid] = None
         if request.txids:
             announcer.in_flight += len(request.txids)
@@ -183,7 +202,7 @@ class RequestTracker(Manager):
             self.on_missed(peer_id, now)
 
     def received(self, txids: Iterable[bytes], now: Now) -> None:
-        """These have arrived, from any peer, or are not wanted any more: drop their requests."""
+        """Stop tracking transactions that have arrived from any peer or are no longer wanted, and reuse their slots."""
         freed: dict[int, None] = {}
         for txid in txids:
             wanted = self._wanted.pop(txid, None)
@@ -204,12 +223,13 @@ class RequestTracker(Manager):
         self._drop_answered()
 
     def missing(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
-        """This peer does not have these after all, or sent something unusable: ask the next announcers."""
+        """Request transactions from their next announcers, because this peer lacks them or sent something unusable."""
         announcer = self._announcers.get(peer_id)
         if announcer is None:
             return
         unasked: list[bytes] = []
         for txid in txids:
+            # A peer can cancel only its own announcements, so it cannot disturb the requests to other peers.
             if txid not in announcer.announced:
                 continue
             wanted = self._wanted[txid]
@@ -221,7 +241,10 @@ class RequestTracker(Manager):
         self._drop_answered()
 
     def poll(self, now: Now) -> None:
-        """Ask the next announcers where requests have timed out, in bounded steps."""
+        """Request timed-out transactions from their next announcers, and resume throttled peers.
+
+        One call handles about `_MAX_OVERDUE_A_TURN` transactions at most.
+        """
         unasked: list[bytes] = []
         freed: dict[int, None] = {}
         while self._requests and self._requests[0].until_ns <= now.mono_ns and len(unasked) < _MAX_OVERDUE_A_TURN:
@@ -232,6 +255,7 @@ class RequestTracker(Manager):
             self._announcers[request.peer].slow = True
             for txid in request.txids:
                 wanted = self._wanted.get(txid)
+                # The transaction may have arrived or moved to another request since this request was sent.
                 if wanted is not None and wanted.request is request:
                     self._give_up(txid, wanted, request.peer)
                     unasked.append(txid)
@@ -248,12 +272,12 @@ class RequestTracker(Manager):
         return earliest(self._requests[0].until_ns if self._requests else None, self._throttled.deadline())
 
     def _drop_answered(self) -> None:
-        """Forget the oldest requests once nothing of them is left, and with them their txids."""
+        """Remove finished requests from the front of the queue, which frees their txids."""
         while self._requests and self._requests[0].left == 0:
             self._requests.popleft()
 
     def _give_up(self, txid: bytes, wanted: _Wanted, peer_id: int) -> None:
-        """Drop this peer's request for a transaction, and never ask it for that again."""
+        """Remove a peer's announcement of a transaction and any request for it, and record the peer as tried."""
         announcer = self._announcers[peer_id]
         announcer.announced.pop(txid, None)
         announcer.idle.pop(txid, None)
@@ -268,14 +292,17 @@ class RequestTracker(Manager):
             wanted.request = None
 
     def _forget_waiting(self, txid: bytes, wanted: _Wanted) -> None:
-        """Drop all announcements of this transaction."""
+        """Remove a transaction from the tables of the announcers that were still waiting to be asked for it."""
         for peer_id in wanted.waiting or ():
             announcer = self._announcers[peer_id]
             del announcer.announced[txid]
             announcer.idle.pop(txid, None)
 
     def _assign(self, txids: Iterable[bytes], now: Now) -> None:
-        """For transactions that no peer is asked for: ask the best announcer, wait for a free one, or give up."""
+        """Request each of these transactions, which must not be in flight, from its best available announcer.
+
+        A transaction waits if all its announcers are busy, and is dropped if it has no announcer left.
+        """
         requests: dict[int, _Request] = {}
         for txid in txids:
             wanted = self._wanted[txid]
@@ -303,10 +330,12 @@ class RequestTracker(Manager):
         """Send a request and start its timeout."""
         txids = tuple(request.txids)
         request.left = len(txids)
+        # Requests expire in order, so only the first one in the queue needs a wake-up.
         if not self._requests:
             self.wake(request.until_ns)
         self._requests.append(request)
         self._wire.send(request.peer, Want(_TRANSACTION, txids))
+        # Stay below the peer's rate limit, or it would penalise us for flooding.
         announcer = self._announcers[request.peer]
         announcer.bucket.spend(1, now.mono_ns)
         if not announcer.bucket.available(now.mono_ns):
@@ -315,24 +344,28 @@ class RequestTracker(Manager):
             self.wake(now.mono_ns + _THROTTLE_NS)
 
     def _refill(self, peer_ids: Iterable[int], now: Now) -> None:
-        """Ask peers whose requests were answered or given up for what waited for them.
+        """Request the backlog of these peers, now that some of their requests have ended.
 
-        This is done when they are half idle, so that requests are sent in batches however the answers come in.
+        A peer is refilled only when at least half of its slots are free, so that requests go out in batches even if the
+        responses arrive one by one.
         """
         for peer_id in peer_ids:
             announcer = self._announcers.get(peer_id)
             if announcer is None or announcer.in_flight > limits.MAX_REQUESTS_IN_FLIGHT // 2:
                 continue
             while announcer.idle and announcer.room > 0:
-                # Some may go to a better announcer that became free too, hence the loop; each round asks for some.
+                # Some transactions may go to a better announcer that is also free, which leaves room here.
+                # The loop ends because each pass requests at least one transaction.
                 self._assign(list(islice(announcer.idle, announcer.room)), now)
 
     def _best_announcer(self, txid: bytes, waiting: Iterable[int]) -> int | None:
+        """Returns the best-ranked peer in `waiting` that can take another request, or None if all are busy."""
         best: tuple[bool, bool, int] | None = None
         place = int.from_bytes(txid[:8], "big")
         chosen: int | None = None
         for peer_id in waiting:
             announcer = self._announcers[peer_id]
+            # XOR with the txid gives a different order for each transaction, and the salt keeps that order secret.
             rank = (announcer.slow, not announcer.outbound, announcer.salt ^ place)
             if announcer.room > 0 and (best is None or rank < best):
                 best, chosen = rank, peer_id

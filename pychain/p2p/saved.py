@@ -1,4 +1,4 @@
-"""The disk format of small tables: a head with name and version, a checksum, a MessagePack body."""
+"""The storage format of small tables: a line with the name and version, a checksum, and a MessagePack body."""
 
 from __future__ import annotations
 
@@ -25,8 +25,10 @@ def dump(magic: bytes, table: object) -> bytes:
 
 
 def load(magic: bytes, data: bytes, decoder: msgpack.Decoder[T]) -> T:
-    """Decode what `dump` wrote; the decoder's type bounds every count. Raises `NewerFormatError` if it has a later
-    version than `magic`, and `DecodeError` on any damage."""
+    """Decode a table that `dump` wrote. The decoder's type must bound every count.
+
+    Raises `NewerFormatError` if the data has a later version than `magic`, and `DecodeError` if it is damaged.
+    """
     if not data.startswith(magic):
         if version(data) > version(magic):
             raise NewerFormatError("a table", version(data))
@@ -41,6 +43,6 @@ def load(magic: bytes, data: bytes, decoder: msgpack.Decoder[T]) -> T:
 
 
 def version(data: bytes) -> int:
-    """The version that a saved table names, 0 if it names none."""
+    """Returns the format version in the first line of a saved table, or 0 if there is no such line."""
     head = _HEAD.match(data)
     return 0 if head is None else int(head[2])

@@ -1,5 +1,7 @@
-"""The address table on the disk: a secret key, and a row for each address. Format 1 (of 0.1.0) had neither key nor
-buckets, but named the source of each address."""
+"""The storage format of the address table: a secret key, and a row for each address.
+
+Format 1, written by 0.1.0, has no key and no buckets, but records the source of each address.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ _NewBucket = Annotated[int, Meta(ge=0, lt=limits.NEW_BUCKETS)]
 
 
 class SavedAddress(Struct, array_like=True, frozen=True):
-    """One address, the fields of `address_table.Known`."""
+    """One stored address, with the fields of `address_table.AddressInfo`."""
 
     address: Annotated[str, Meta(max_length=_MAX_TEXT)]
     services: U64
@@ -31,8 +33,10 @@ class SavedAddress(Struct, array_like=True, frozen=True):
 
 
 class SavedAddress1(Struct, array_like=True, frozen=True):
-    """One address in format 1. `source`: the network group that named it, empty where that was the address itself, a
-    seed or the operator."""
+    """One stored address in format 1.
+
+    source: the network group that sent the address. Empty if it came from that node itself, a seed or the operator.
+    """
 
     address: Annotated[str, Meta(max_length=_MAX_TEXT)]
     services: U64
@@ -51,18 +55,18 @@ class SavedTable(Struct, array_like=True, frozen=True):
 
 
 _MOST_1: Final = 4096
-"""Rows that a table of format 1 had at most."""
+"""The most rows in a table of format 1."""
 _DECODER: Final = msgpack.Decoder(SavedTable)
 _DECODER_1: Final = msgpack.Decoder(Annotated[tuple[SavedAddress1, ...], Meta(max_length=_MOST_1)])
 
 
 def dump(table: SavedTable) -> bytes:
-    """The table for the disk."""
+    """Serialise the address table in the current format."""
     return saved.dump(_MAGIC, table)
 
 
 def load(data: bytes) -> SavedTable | tuple[SavedAddress1, ...]:
-    """The table that `dump` wrote, or the rows of format 1. Raises `DecodeError` on any damage."""
+    """Decode a stored address table, or only its rows if it has format 1. Raises `DecodeError` if it is damaged."""
     if data.startswith(_MAGIC_1):
         return saved.load(_MAGIC_1, data, _DECODER_1)
     return saved.load(_MAGIC, data, _DECODER)

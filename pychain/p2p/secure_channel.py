@@ -1,4 +1,4 @@
-"""The secure channel: Noise between nodes that prove their identities, and the choice among the kinds of channel."""
+"""The secure channel, which uses Noise to encrypt and authenticate, and the detection of a peer's kind of channel."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from pychain.p2p.libp2p_channel import Libp2pChannel
 
 PROLOGUE: Final = b"pychain/1"
 GREETING_BYTES: Final = 2
-"""The first bytes of the dialler, which say what kind of channel it begins."""
+"""How many initial bytes of a stream, its greeting, identify the kind of channel."""
 SECURE_GREETING: Final = KEY_BYTES.to_bytes(LENGTH_BYTES, "big")
-"""The length of the first Noise message, which is a key."""
+"""A secure stream begins with the length of the first Noise message, which is one key."""
 PLAIN_GREETING: Final = bytes(GREETING_BYTES)
 """A plain stream begins with the length of hello in four bytes."""
 LIBP2P_GREETING: Final = encoded(HEADER)[:GREETING_BYTES]
@@ -36,7 +36,7 @@ LIBP2P_GREETING: Final = encoded(HEADER)[:GREETING_BYTES]
 
 
 class SecureChannel(SecuredStream, ChannelBase):
-    """One end. `remote` is the proved identity."""
+    """One end of a Noise channel. `remote` is the peer id that the other side has proved."""
 
     transport = "noise"
 
@@ -51,11 +51,14 @@ class SecureChannel(SecuredStream, ChannelBase):
 
 
 class GreetedChannel(ChannelBase):
-    """The first two bytes of the other side say which channel it is."""
+    """Detects the kind of channel from the first two bytes that the other side sends, and then delegates to it."""
 
     def __init__(self, kinds: Mapping[bytes, Callable[[], Channel]], begun: Channel | None = None) -> None:
-        """`kinds`: those that are accepted, by greeting. begun: the one that we begin, where we dialled; all other
-        greetings go to it."""
+        """Create the detector.
+
+        kinds: a factory for each accepted greeting.
+        begun: the channel whose handshake we started, if we dialled. It is used for all other greetings.
+        """
         self._kinds = kinds
         self._begun = begun
         self._greeting = b""
@@ -85,6 +88,10 @@ class GreetedChannel(ChannelBase):
         return self._chosen.seal(plaintext)
 
     def receive(self, data: bytes) -> bytes:
+        """Choose the channel once the greeting is complete, and pass all bytes to it.
+
+        Raises `ChannelError` if the greeting is not accepted.
+        """
         if self._chosen is None:
             self._greeting += data
             if len(self._greeting) < GREETING_BYTES:
@@ -106,8 +113,12 @@ def channels(
     dials_plain: bool = False,
     libp2p: ChannelFactory | None = None,
 ) -> ChannelFactory:
-    """The channels of a node with this identity: secure, unless plain ones are allowed. libp2p: what it accepts from
-    libp2p's diallers (`libp2p_channels`), None for nothing."""
+    """Returns the channel factory of a node with this identity. Channels are secure unless plaintext is allowed.
+
+    accepts_plain: accept inbound plaintext connections.
+    dials_plain: use plaintext for outbound connections.
+    libp2p: the factory for inbound libp2p connections (`libp2p_channels`), or None to refuse them.
+    """
 
     def make(dialled: bool, entropy: Entropy) -> Channel:
         if dialled:
@@ -128,6 +139,9 @@ def channels(
 
 
 def libp2p_channels(identity: Identity, ours: About, whereabouts: Whereabouts | None = None) -> ChannelFactory:
-    """libp2p connections that carry the peer protocol. ours: what identify tells others. whereabouts: its addresses, at
-    the time of each connection; None for those of `ours`."""
+    """Returns a factory of libp2p channels that carry the peer protocol.
+
+    ours: the information that identify sends about this node.
+    whereabouts: the current addresses to advertise on each new connection, or None to use the addresses in `ours`.
+    """
     return lambda dialled, entropy: Libp2pChannel(identity, dialled, entropy, ours, whereabouts)

@@ -1,4 +1,12 @@
-"""Serving: answering the requests of peers, in order, no faster than they read."""
+"""Serves the requests of peers for blocks, headers and transactions, no faster than the peers read.
+
+A request is tiny and its response can be megabytes, so memory is bounded in three ways:
+
+- A peer is not served while its send queue is above `UNSENT_PAUSE`. Its block requests wait as hashes, in order.
+- All peers share `SERVING_BYTES` of send queues and `MAX_READS` disk reads. While that budget is used up, peers wait,
+  and the one that was served least goes next.
+- While peers wait for the budget, a peer that holds memory and reads nothing is disconnected.
+"""
 
 from __future__ import annotations
 
@@ -32,24 +40,25 @@ from pychain.p2p.transfer_announcer import TransferAnnouncer
 
 READ_BYTES = 512 * 1024
 READ_BLOCKS = 64
-"""Read from disk for one peer at once: small blocks share a job, a large one has its own."""
+"""The most bytes and blocks in one disk read for a peer. Small blocks share a read, and a large one has its own."""
 MAX_READS = 4
-"""Pending reads for all peers: each holds a block of the largest size at most, beside small ones."""
+"""The most pending disk reads for all peers. Each holds at most one block of the maximum size, plus small ones."""
 MAX_QUEUED_BLOCKS = 2 * limits.MAX_INV
 """Blocks queued per peer; further requests are answered with `missing`."""
 BLOCKS_A_TURN = 128
-"""Small blocks sent to one peer in one turn, about a millisecond; large ones fill its send queue earlier. The next are
-sent when it has drained some."""
+"""The most blocks sent to one peer in one turn.
+
+Small ones take about a millisecond, and large ones hit the pause first.
+"""
 
 
 STALLED_BYTES = 64 * 1024
-"""A peer that takes nothing is left alone while it holds less memory than this."""
+"""A peer that reads nothing is tolerated while its send queue is smaller than this."""
 _TRANSACTION: Final = Kind.TRANSACTION
 
 
 class Serving(Manager):
-    """Answers `want` and `get_headers`. Blocks are sent one by one as the peer drains those before, and all peers share
-    the memory that this takes."""
+    """Responds to `want` and `get_headers`. Blocks are sent as the peer drains earlier ones, within a shared budget."""
 
     talks = frozenset((Want, GetHeaders))
 
@@ -61,8 +70,11 @@ class Serving(Manager):
         pushed: Callable[[bytes], Block | None],
         announcer: TransferAnnouncer,
     ) -> None:
-        """compact: makes the compact form of a block. pushed: a block that was pushed lately, by its hash: peers may
-        ask for it before it is verified here."""
+        """Create the manager.
+
+        compact: builds the compact form of a block.
+        pushed: returns a recently pushed block by its hash. Peers may request it before we have verified it.
+        """
         self._tree = ledger.tree
         self._bodies = ledger.bodies
         self._pending = ledger.mempool.by_txid
@@ -73,18 +85,18 @@ class Serving(Manager):
         self._peers = peers
         self._queues: dict[int, deque[bytes]] = {}
         self._headers: dict[int, GetHeaders] = {}
-        """The last unanswered request of each peer for headers."""
+        """Each peer's latest `get_headers` that has not been answered yet."""
         self._reads: dict[int, int] = {}
-        """Pending reads: job -> peer. A peer has one at a time."""
+        """Maps the job number of each pending disk read to its peer. A peer has at most one read at a time."""
         self._reading: dict[int, None] = {}
         self._held: dict[int, None] = {}
-        """Peers whose blocks wait for room in the shared memory."""
+        """The peers whose blocks are waiting for space in the shared budget."""
         self._served: dict[int, int] = {}
-        """Bytes of blocks that each peer got since room became short: who got least is served next."""
+        """The bytes of blocks sent to each peer since the budget ran out. The peer with the fewest is served next."""
         self._taken: dict[int, int] = {}
-        """Bytes that each peer had taken when room was last short."""
+        """The bytes that each peer had read at the last check for stalled peers."""
         self._check_ns: int | None = None
-        """When to look again for peers that take nothing, while others wait."""
+        """When to check again for stalled peers, or None while no peer waits for the budget."""
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Want: self._on_want, GetHeaders: self._on_get_headers}
@@ -99,9 +111,11 @@ class Serving(Manager):
         self._resume_held()
 
     def _on_want(self, peer: Peer, want: Want, now: Now) -> None:
+        """Serve a request for transactions, full blocks or compact blocks."""
         if want.kind is _TRANSACTION:
             self._serve_transactions(peer, want.hashes, now)
             return
+        # A peer requests a block only after it has the header, so this may close its header gap.
         if peer.header_gap and want.hashes and (last := self._tree.get(want.hashes[-1])) is not None:
             peer.has_header_at(last.height)
         if want.kind is Kind.BLOCK:
@@ -110,7 +124,7 @@ class Serving(Manager):
             self._serve_compact(peer, want.hashes)
 
     def _serve_compact(self, peer: Peer, hashes: Sequence[bytes]) -> None:
-        """Send recent blocks in their compact form, and others whole."""
+        """Send the requested blocks in compact form if they are cached, and otherwise queue them as full blocks."""
         for block_hash in hashes:
             block = self._bodies.recent(block_hash)
             if block is None or self._peers.is_paused(peer):
@@ -119,6 +133,7 @@ class Serving(Manager):
                 self._peers.send(peer.peer_id, self._compact(block))
 
     def _serve_blocks(self, peer_id: int, hashes: Sequence[bytes]) -> None:
+        """Queue requested blocks for a peer and start sending. Those that overflow its queue get `missing`."""
         queue = self._queues.setdefault(peer_id, deque())
         room = MAX_QUEUED_BLOCKS - len(queue)
         queue.extend(hashes[:room])
@@ -131,8 +146,10 @@ class Serving(Manager):
         self._send_headers(peer)
 
     def _send_headers(self, peer: Peer) -> None:
-        """Answer the last request for headers once the peer reads: those of our chain after the first hash of the
-        locator that is on it."""
+        """Respond to a peer's pending `get_headers`, unless its send queue is too long.
+
+        The response has up to `MAX_HEADERS` headers of our active chain, from the fork point with the peer's locator.
+        """
         if peer.peer_id not in self._headers or self._peers.is_paused(peer):
             return
         request = self._headers.pop(peer.peer_id)
@@ -148,13 +165,12 @@ class Serving(Manager):
             peer.header_gap = 0
 
     def waits_for(self, peer_id: int) -> bool:
-        """Whether something can be served once this peer has drained some bytes."""
+        """Whether more could be served, to this peer or to waiting ones, once this peer has drained some bytes."""
         has_blocks = bool(self._queues.get(peer_id)) and peer_id not in self._reading
         return has_blocks or peer_id in self._headers or bool(self._held)
 
     def resume(self, peer_id: int) -> None:
-        """Serve a peer, as far as it has drained earlier answers and the disk has answered, then those that wait for
-        room."""
+        """Continue to serve a peer after it has drained bytes or a disk read has ended, and then the waiting peers."""
         peer = self._peers.get(peer_id)
         if peer is not None:
             self._send_headers(peer)
@@ -162,6 +178,7 @@ class Serving(Manager):
         self._resume_held()
 
     def _resume_held(self) -> None:
+        """Serve the peers that wait for the shared budget while it has space, the least served peer first."""
         while self._held and self._has_room:
             peer_id = min(self._held, key=lambda held: self._served.get(held, 0))
             del self._held[peer_id]
@@ -171,12 +188,14 @@ class Serving(Manager):
 
     @property
     def _has_room(self) -> bool:
-        """Whether the memory for all peers has room for more blocks."""
+        """Whether the shared budget of disk reads and send queues allows serving another block."""
         return len(self._reads) < MAX_READS and self._peers.unsent < limits.SERVING_BYTES
 
     def _send_blocks(self, peer: Peer) -> None:
+        """Send a peer its queued blocks in order, until it is paused, the budget runs out or a disk read is needed."""
         peer_id = peer.peer_id
         queue = self._queues.get(peer_id)
+        # Nothing may overtake a pending read, because its result is matched to the front of the queue.
         if not queue or peer_id in self._reading:
             return
         for _ in range(BLOCKS_A_TURN):
@@ -204,16 +223,17 @@ class Serving(Manager):
         self._peers.send(peer_id, BlockMessage(raw))
 
     def _is_on_disk(self, block_hash: bytes) -> bool:
+        """Whether we can serve a block, but only by reading it from disk."""
         entry = self._tree.get(block_hash)
         return entry is not None and self._has(block_hash) and self._raw(entry) is None
 
     def _raw(self, entry: Entry) -> bytes | None:
-        """A block that need not be read from the disk."""
+        """Returns a block's bytes if they are in memory, and None if they would have to be read from disk."""
         pushed = self._pushed(entry.hash)
         return self._bodies.raw(entry) if pushed is None else pushed.raw
 
     def _send_missing(self, peer_id: int, queue: deque[bytes]) -> None:
-        """Answer the next blocks in the queue that are not here with `missing`."""
+        """Pop the blocks that we cannot serve from the front of a peer's queue, and report them as `missing`."""
         missing = []
         while queue and not self._has(queue[0]):
             missing.append(queue.popleft())
@@ -221,13 +241,17 @@ class Serving(Manager):
             self._peers.send(peer_id, Missing(Kind.BLOCK, tuple(missing[start : start + limits.MAX_INV])))
 
     def _has(self, block_hash: bytes) -> bool:
+        """Whether we can serve a block: it is not invalid, and we have its body or have recently pushed it."""
         entry = self._tree.get(block_hash)
         if entry is None or entry.invalid:
             return False
         return entry.has_body or self._pushed(block_hash) is not None
 
     def read(self, job: int, blocks: Sequence[Block | bytes | None]) -> bool:
-        """Process the result of a read; False where the job is not one of ours."""
+        """Send the blocks of a finished disk read to the peer that requested them, and continue serving.
+
+        Blocks that could not be read are reported as `missing`. Returns False if this manager did not start `job`.
+        """
         peer_id = self._reads.pop(job, None)
         if peer_id is None:
             return False
@@ -246,16 +270,17 @@ class Serving(Manager):
         self.resume(peer_id)
         return True
 
-    # --- who takes nothing while others wait
+    # --- stalled peers
 
     def _hold(self, peer_id: int) -> None:
+        """Make a peer wait for the shared budget, and start the checks for stalled peers if they are not running."""
         self._held[peer_id] = None
         if self._check_ns is None:
             self._served.clear()
             self.wake(0)
 
     def poll(self, now: Now) -> None:
-        """Disconnect the peers that hold memory and take nothing, while others wait for it."""
+        """While peers wait for the shared budget, disconnect those with a long send queue that have read nothing."""
         if not self._held:
             self._check_ns = None
             return
@@ -276,11 +301,12 @@ class Serving(Manager):
     # --- transactions
 
     def _serve_transactions(self, peer: Peer, txids: Iterable[bytes], now: Now) -> None:
+        """Send the requested mempool transactions, and `missing` for the rest. A paused peer gets `missing` for all."""
         peer_id, is_paused = peer.peer_id, self._peers.is_paused(peer)
         missing, found = [], []
         wanted = dict.fromkeys(txids)
         self._announcer.on_requested(peer_id, len(wanted), now)
-        if is_paused:  # the peer will take our `missing` for final
+        if is_paused:  # the peer treats `missing` as final, so announce the transactions again later
             self._announcer.replay(peer_id, now)
         for txid in wanted:
             pending = self._pending.get(txid)
@@ -295,5 +321,5 @@ class Serving(Manager):
 
 
 def _taken(peer: Peer) -> int:
-    """Bytes that have left for the peer's network."""
+    """Returns how many of the bytes sent to a peer have left our send queue."""
     return peer.sent.bytes - peer.unsent()

@@ -1,9 +1,16 @@
-"""Connection slots: which addresses to dial, which peers to accept, and what to do about duplicate connections.
+"""Connection slots: decides which addresses to dial, which peers to accept, and which duplicate connection to close.
 
-Manual peers are dialled for ever, with backoff. Beside them, eight outbound connections are kept to addresses from the
-table, each in a different network group, and two more for blocks only. Once they stand, feelers find out now and then
-whether a new address answers. Inbound connections are accepted up to a limit, then one is evicted for the next.
-Half-open connections, eviction, anchors and seeds stand below.
+There are four kinds of outbound connection:
+
+- Manual peers are configured by the operator. They are redialled forever, with backoff, and use no slot.
+- Eight full connections go to addresses from the address table, each in a different network group.
+- Two more connections relay only blocks.
+- Once those slots are full, an occasional feeler tests whether a new address is reachable.
+
+Inbound connections are accepted up to a limit, and after that a new one evicts an existing one. An inbound peer's
+listening port is only a claim, so on an authenticated channel it never earns the privileges of a manual peer.
+
+Half-open connections, eviction, anchors and seeds follow in their own sections.
 """
 
 from __future__ import annotations
@@ -48,13 +55,13 @@ class _Manual:
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
         self.identity = endpoint.peer_id
-        """The node there: the expected one, or the one that answered last."""
+        """The peer id of the node there: the configured one, or the one that answered last."""
         self.failures = 0
         """Consecutive failures."""
 
 
 class SlotManager(Manager):
-    """Tracks every connection and every pending dial."""
+    """Fills the outbound slots and admits inbound peers. It tracks every connection and every pending dial."""
 
     def __init__(
         self,
@@ -71,7 +78,11 @@ class SlotManager(Manager):
         max_inbound: int = limits.MAX_INBOUND,
         feelers: bool = True,
     ) -> None:
-        """`nonce` is that of our hello. With `connect_only`, only manual peers are dialled."""
+        """Create the manager, and schedule the dials of the `manual` endpoints.
+
+        nonce: the nonce of our hello, which breaks the tie between duplicate connections.
+        connect_only: dial only manual peers.
+        """
         self._wire = wire
         self._random = random
         self._addresses = addresses
@@ -79,30 +90,33 @@ class SlotManager(Manager):
         self._nonce = nonce
         self._active = True
         self._most = {} if connect_only else {Role.OUTBOUND: max_outbound, Role.BLOCKS_ONLY: max_blocks_only}
-        """Connections of each kind that we dial by ourselves."""
+        """The number of automatic outbound slots for each role."""
         self._max_inbound = max_inbound
         self._feeler_ns = 0 if feelers and self._most else None
-        """When the next feeler is due; None where there are none."""
+        """When the next feeler is due, or None if feelers are off."""
         self.anchors = Anchors()
         self.half_open = HalfOpen(wire)
         self._order = random.u64()
-        """Decides which network groups are protected from eviction."""
+        """The secret that decides which network groups are protected from eviction."""
         self._peers: dict[int, Peer] = {}
         self._outbound: dict[int, Peer] = {}
-        """Those that we dialled."""
+        """The peers that we dialled."""
         self._dialling: dict[NetAddress, Role | None] = {}
-        """Pending dials, and the slots that they fill; None for those that the operator asked for."""
+        """The pending dials, with the role of the slot that each fills.
+
+        The role is None for a manual or one-off dial.
+        """
         self._manual: dict[NetAddress, _Manual] = {}
         """The endpoints of manual peers, by address."""
         self._redials: Timers[NetAddress] = Timers()
         self._own: dict[NetAddress, None] = {}
         """Addresses that turned out to be our own."""
         self._duplicates: dict[NetAddress, int] = {}
-        """Other addresses of nodes that are connected already, with their peer."""
+        """Maps a further address of an already connected node to that node's connection, so that it is not dialled."""
         self._looked_at_ns: int | None = None
-        """When the table was last asked for an address to dial."""
+        """When the address table was last searched for an address to dial."""
         self._found_none_at: int | None = None
-        """The table's count of additions when it had no address to dial."""
+        """The table's count of additions when the last search failed, or None if that search succeeded."""
         addresses.on_addition = self._address_added
         for endpoint in manual:
             self._keep(endpoint, 0)
@@ -119,13 +133,13 @@ class SlotManager(Manager):
         return address in self._manual
 
     def add_manual(self, endpoint: Endpoint, now: Now) -> None:
-        """Keep a connection to this endpoint from now on. Raises `AddressError` when there are too many."""
+        """Add a manual peer, to which a connection is kept from now on. Raises `AddressError` if there are too many."""
         self._keep(endpoint, now.mono_ns)
         for peer in self._peers.values():
             peer.manual = peer.manual or self._is_wanted(peer)
 
     def remove_manual(self, address: NetAddress) -> bool:
-        """No longer keep a connection to this address (an open one stays); False when it was not manual."""
+        """Stop redialling a manual peer, but leave an open connection. Returns False if the address was not manual."""
         self._redials.cancel(address)
         was_manual = self._manual.pop(address, None) is not None
         for peer in self._peers.values():
@@ -139,10 +153,10 @@ class SlotManager(Manager):
         return self._active
 
     def set_active(self, active: bool) -> None:
-        """Switch networking on, or off: then all peers are disconnected, and no connections are made or accepted."""
+        """Switch networking on or off. Switching it off disconnects all peers, and refuses new connections."""
         self._active = active
         if active:
-            for manual in self._manual.values():  # what failed meanwhile tells nothing about them
+            for manual in self._manual.values():  # failures while networking was off were not their fault
                 manual.failures = 0
                 self._redial_at(manual.endpoint.address, 0)
             self._look_soon()
@@ -151,14 +165,17 @@ class SlotManager(Manager):
                 self._wire.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "networking is off here")
 
     def dial_once(self, endpoint: Endpoint) -> None:
-        """Dial now, once, beside all slots, unless the address is connected or being dialled."""
+        """Dial an endpoint once without using a slot, unless networking is off or it is connected or being dialled."""
         if self._active and not self._is_met(endpoint.address):
             self._dial(endpoint, None)
 
     # --- connections
 
     def peer_opened(self, peer: Peer, now: Now) -> bool:
-        """A channel is established. True to continue with hello; False when the peer was refused and disconnected."""
+        """Register a peer whose channel is established, and return True if the handshake may continue.
+
+        The peer is disconnected if networking is off, or if it is banned and not manual.
+        """
         self._peers[peer.peer_id] = peer
         if not peer.inbound:
             peer.role = self._dialling.pop(peer.address, None) or peer.role
@@ -176,8 +193,10 @@ class SlotManager(Manager):
         return True
 
     def admits(self, peer: Peer, now: Now) -> bool:
-        """The hello is accepted. False when this node is connected already, or there is no slot for it, and this
-        connection was ended for that."""
+        """Give a slot to a peer whose hello was accepted. This may close a duplicate connection or evict another peer.
+
+        Returns False if the new peer itself was disconnected, as a duplicate or because there is no slot.
+        """
         assert peer.hello is not None
         peer.manual = peer.manual or self._is_wanted(peer)
         is_duplicate = any(
@@ -188,6 +207,10 @@ class SlotManager(Manager):
         return not is_duplicate and (not peer.inbound or peer.manual or self._make_room(peer, now))
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Record an outbound peer's identity if it is manual, and its address if it is an anchor.
+
+        Close it if a feeler.
+        """
         if peer.inbound:
             return
         manual = self._manual.get(peer.address)
@@ -199,7 +222,7 @@ class SlotManager(Manager):
             self._wire.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "this was a test whether the address answers")
 
     def dial_failed(self, address: NetAddress, now: Now) -> None:
-        """The dial failed, or no channel could be established."""
+        """Free the slot of a failed dial, and schedule a retry if the address is a manual peer."""
         self._dialling.pop(address, None)
         manual = self._manual.get(address)
         if manual is not None:
@@ -208,7 +231,8 @@ class SlotManager(Manager):
         self._look_soon()
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """The stream is gone: forget the peer, and schedule the next dial of a manual one."""
+        """Free the slot of a closed connection, and schedule the next dial if it led to a manual peer."""
+        # An unregistered peer never established its channel, which counts as a failed dial.
         if self._peers.pop(peer.peer_id, None) is None:
             if not peer.inbound and peer.role is not Role.GUEST:
                 self.dial_failed(peer.address, now)
@@ -222,6 +246,7 @@ class SlotManager(Manager):
             del self._duplicates[address]
         if peer.listen_address is not None:
             released.append(peer.listen_address)
+        # A short connection counts as a failure, so that a peer that drops us at once is redialled with backoff.
         stood = peer.hello is not None and now.mono_ns - peer.opened_at.mono_ns >= limits.REDIAL_RESET_NS
         for address in released:
             manual = self._manual.get(address)
@@ -250,14 +275,19 @@ class SlotManager(Manager):
     # --- outbound
 
     def _keep(self, endpoint: Endpoint, mono_ns: int) -> None:
+        """Add a manual peer, unless it is one already, and schedule its dial.
+
+        Raises `AddressError` if there are too many.
+        """
         if endpoint.address in self._manual:
             return
         if len(self._manual) >= limits.MAX_MANUAL:
-            raise AddressError(f"connections to {limits.MAX_MANUAL} addresses are kept already")
+            raise AddressError(f"there are {limits.MAX_MANUAL} manual peers already: remove one first")
         self._manual[endpoint.address] = _Manual(endpoint)
         self._redial_at(endpoint.address, mono_ns)
 
     def _redial_later(self, manual: _Manual, now: Now) -> None:
+        """Schedule the next dial of a manual peer, with randomised exponential backoff."""
         doublings = min(max(manual.failures - 1, 0), 16)
         wait = min(limits.REDIAL_BASE_NS << doublings, limits.REDIAL_MAX_NS)
         self._redial_at(manual.endpoint.address, now.mono_ns + spread(self._random, wait))
@@ -271,25 +301,32 @@ class SlotManager(Manager):
         self._wire.dial(endpoint)
 
     def _look_soon(self) -> None:
-        """Look for an address to dial as soon as that is allowed, after something relevant changed."""
+        """Schedule the next automatic dial for the earliest time that is allowed, if one is needed."""
         due = self._look_deadline()
         if due is not None:
             self.wake(due)
 
     def _address_added(self) -> None:
-        # Else the next look is planned already.
+        """Schedule an automatic dial if the new address may be what the slots were waiting for."""
+        # In all other cases the next dial is scheduled already.
         if self._looked_at_ns is None or self._found_none_at is not None or len(self._addresses) == 1:
             self._look_soon()
 
     def _free_slot(self) -> Role | None:
-        """The kind of the next connection to make by ourselves: first those to the anchors, then full ones."""
+        """Returns the role of the next outbound slot to fill, or None if all are full.
+
+        Anchors go first, then full peers.
+        """
         roles = [*self._dialling.values(), *[peer.role for peer in self._outbound.values() if _holds_slot(peer)]]
         free = [role for role, most in self._most.items() if roles.count(role) < most]
         return Role.BLOCKS_ONLY if self.anchors.left and Role.BLOCKS_ONLY in free else next(iter(free), None)
 
     def _look_deadline(self) -> int | None:
-        """When to look in the table for an address to dial. Where a slot is free, later if the table just had none and
-        has not grown since; else when the next feeler is due."""
+        """Returns when the next automatic dial is due, or None if there is nothing to dial.
+
+        With a free slot that is soon, unless the last search failed and the table has not grown since. With all slots
+        full it is the time of the next feeler.
+        """
         has_addresses = len(self._addresses) > 0
         if not (has_addresses or self.anchors.left):
             return None
@@ -301,7 +338,7 @@ class SlotManager(Manager):
         return self._looked_at_ns + (limits.DIAL_IDLE_NS if is_useless else limits.DIAL_SPACING_NS)
 
     def _look(self, now: Now) -> None:
-        """Fill a free slot, or send a feeler."""
+        """Make one automatic dial: an anchor or a table address for a free slot, or a feeler if all slots are full."""
         role = self._free_slot()
         if role is None:
             self._feeler_ns = now.mono_ns + spread(self._random, limits.FEELER_INTERVAL_NS)
@@ -317,12 +354,12 @@ class SlotManager(Manager):
             self._found_none_at = None if has_found else self._addresses.additions
 
     def _dial_one(self, role: Role, now: Now) -> bool:
-        """Dial an address of the table, in a network group of its own; False where there is none."""
+        """Dial a table address in a network group that no outbound peer uses. Returns False if there is none."""
         groups = {address.netgroup: None for address, fills in self._dialling.items() if fills is not None}
         groups.update({peer.address.netgroup: None for peer in self._outbound.values() if peer.is_open})
 
-        # Inbound peers name the port at which they listen. It may be another node's, which we then do not dial by
-        # ourselves.
+        # Skip the addresses at which inbound peers claim to listen, to avoid duplicate connections. A false claim keeps
+        # us from dialling that node automatically, but not as a manual peer.
         claimed = {peer.listen_address: None for peer in self._peers.values()}
 
         def refuse(address: NetAddress) -> bool:
@@ -342,14 +379,17 @@ class SlotManager(Manager):
         return chosen is not None
 
     def _is_wanted(self, peer: Peer) -> bool:
-        """Whether the operator asked for this node. An inbound peer must have proved it: its address is only a claim.
-        (Where the channel proves nothing, the address decides.)"""
+        """Whether a peer is one of the operator's manual peers.
+
+        An inbound peer has to prove this by its peer id, because its listening address is only a claim. On a channel
+        without authentication, the address decides.
+        """
         if peer.identity is None or not peer.inbound:
             return peer.listen_address in self._manual
         return any(peer.identity == manual.identity for manual in self._manual.values())
 
     def _is_connected(self, manual: _Manual) -> bool:
-        """Whether a manual peer need not be dialled."""
+        """Whether a manual peer needs no dial, because it is connected, is being dialled, or is this node itself."""
         address = manual.endpoint.address
         if address in self._dialling or address in self._own or address in self._duplicates:
             return True
@@ -361,7 +401,7 @@ class SlotManager(Manager):
         )
 
     def _is_met(self, address: NetAddress) -> bool:
-        """Whether the address is our own or a peer's, or is being dialled."""
+        """Whether an address is being dialled, belongs to a connected peer, or is our own."""
         return (
             address in self._dialling
             or address in self._own
@@ -370,6 +410,7 @@ class SlotManager(Manager):
         )
 
     def _remember_own(self, address: NetAddress) -> None:
+        """Record that an address leads to this node itself, and remove it from the address table."""
         self._addresses.forget(address)
         if len(self._own) >= limits.MAX_OWN_ADDRESSES:
             del self._own[next(iter(self._own))]
@@ -378,7 +419,10 @@ class SlotManager(Manager):
     # --- inbound
 
     def _make_room(self, newcomer: Peer, now: Now) -> bool:
-        """Whether a new inbound peer may stay; evicts another one if needed."""
+        """Find a slot for a new inbound peer, evicting another peer if all slots are taken.
+
+        Returns False, and disconnects the newcomer, if it is discouraged or all other peers are protected.
+        """
         inbound = [
             peer
             for peer in self._peers.values()
@@ -401,9 +445,11 @@ class SlotManager(Manager):
     # --- duplicate connections
 
     def _is_same_node(self, one: Peer, other: Peer) -> bool:
-        """Whether two connections lead to one node: it has proved the same identity on both or, where the channels
-        prove nothing, nonce and host are equal. A nonce alone could be replayed to get another peer refused, and a host
-        alone may be shared."""
+        """Whether two connections lead to the same node: both have proved the same peer id.
+
+        Without authentication, both the nonce and the host must be equal. A nonce could be replayed to get another peer
+        refused, and a host may be shared by several nodes.
+        """
         if not one.is_open or one.hello is None or other.hello is None:
             return False
         if one.identity is not None or other.identity is not None:
@@ -411,10 +457,11 @@ class SlotManager(Manager):
         return one.hello.nonce == other.hello.nonce and one.address.host == other.address.host
 
     def _end_one(self, older: Peer, newer: Peer) -> Peer | None:
-        """End one of two connections to the same node; returns which.
+        """Close one of two connections to the same node, and return it. Returns None if the remote side has to close
+        one.
 
-        When each side dialled the other, both end the connection dialled by the greater nonce, so that they never end
-        one each. When one side dialled twice, that side ends the newer one.
+        If each side dialled the other, both close the connection that the side with the greater nonce dialled, so that
+        they never close one each. If one side dialled twice, that side closes the newer connection.
         """
         assert newer.hello is not None
         if older.inbound != newer.inbound:
@@ -432,25 +479,28 @@ class SlotManager(Manager):
 
 
 def _holds_slot(peer: Peer) -> bool:
-    """Whether an outbound peer fills one of the slots of its kind."""
+    """Whether an outbound peer occupies an automatic slot. Manual and closing peers do not."""
     return peer.is_open and not peer.manual
 
 
 def _proved_address(peer: Peer) -> NetAddress | None:
-    """Where the peer can be dialled for sure. The port that an inbound one names may be another node's, which it would
-    keep from being dialled. (Where the channel proves nothing, it is believed.)"""
+    """Returns the address that certainly belongs to a peer, or None.
+
+    The listening port of an authenticated inbound peer is ignored, because it could name another node's port to keep us
+    from dialling it. Without authentication the port is trusted.
+    """
     return peer.address if peer.identity is not None and peer.inbound else peer.listen_address
 
 
 def _ended_as(peer: Peer, code: GoodbyeCode) -> bool:
-    """Whether either side said goodbye with this code."""
+    """Whether either side sent a goodbye with this code."""
     return any(goodbye is not None and goodbye.code == code for goodbye in (peer.goodbye_sent, peer.goodbye_received))
 
 
-# Half-open connections: inbound ones that have not said hello. They are bounded in number and hold no slot.
+# Half-open connections: inbound connections that have not sent hello yet. They hold no slot, but are limited in number.
 #
-# Each costs some kilobytes and a timer. For one too many the oldest of the largest network group is closed without a
-# word: a crowd from one network competes with itself, and who completes the handshake is not affected.
+# Each costs a few kilobytes and a timer. Over the limit, the oldest one of the largest network group is dropped. So a
+# flood from one network displaces only its own connections, and peers that have completed the handshake are safe.
 
 
 class HalfOpen(Manager):
@@ -460,11 +510,11 @@ class HalfOpen(Manager):
         self._wire = wire
         self._most = most
         self._groups: dict[str, dict[int, None]] = {}
-        """By network group, the oldest first; private and loopback hosts are one group each."""
+        """The connections by network group, oldest first. Each private or loopback host is a group by itself."""
         self._count = 0
 
     def peer_opened(self, peer: Peer) -> None:
-        """A stream is open."""
+        """Track a new inbound connection. Over the limit, drop the oldest one of the largest network group."""
         if not peer.inbound:
             return
         self._groups.setdefault(peer.address.source_group, {})[peer.peer_id] = None
@@ -490,14 +540,17 @@ class HalfOpen(Manager):
 
 # Eviction: choosing the inbound peer that makes room for a new one, so that early peers cannot hold every slot.
 #
-# After Bitcoin Core's `node/eviction`. Protected are some peers of each merit that an attacker cannot have cheaply for
-# all its connections: network groups that a secret order prefers, the lowest ping, the latest new block and
-# transaction; then half of the rest, the longest connected, with a share for private and loopback hosts. Of the others,
-# the youngest in the largest network group is evicted.
+# This follows Bitcoin Core's `node/eviction`. Peers are protected for qualities that an attacker cannot cheaply have on
+# all its connections: a network group that a secret order prefers, a low ping, and a recent new block or transaction.
+# Then the longest connected half of the rest is protected, with a share for private and loopback hosts. Of the
+# remaining peers, the youngest in the largest network group is evicted.
 
 
 def choose_victim(inbound: Iterable[Peer], is_discouraged: Callable[[Peer], bool], secret: int) -> Peer | None:
-    """The peer to disconnect, None when all are protected. `secret` orders the network groups."""
+    """Choose the inbound peer to evict. Returns None if all are protected.
+
+    Manual peers are never chosen, and discouraged peers are chosen first. `secret` orders the network groups.
+    """
     candidates = [peer for peer in inbound if not peer.manual]
     discouraged = [peer for peer in candidates if is_discouraged(peer)]
     if discouraged:
@@ -522,7 +575,7 @@ def _age(peer: Peer) -> tuple[int, int]:
 
 
 def _without_groups(peers: list[Peer], secret: int) -> list[Peer]:
-    """All but the oldest peer of each of a few network groups."""
+    """Returns the eviction candidates without the oldest peer of each of a few secretly chosen network groups."""
 
     def order(group: str) -> bytes:
         return blake2b(group.encode(), digest_size=8, key=secret.to_bytes(8, "big")).digest()
@@ -535,7 +588,10 @@ def _without_groups(peers: list[Peer], secret: int) -> list[Peer]:
 
 
 def _without_best(peers: list[Peer], merit: Callable[[Peer], int | None], *, lowest: bool) -> list[Peer]:
-    """All but the few with the best merit; a peer without that merit is not protected."""
+    """Returns the eviction candidates without the `EVICTION_PROTECTED` best by `merit`. A merit of None never protects.
+
+    lowest: whether a lower value is better.
+    """
     ranked: list[tuple[int, int]] = []
     for peer in peers:
         value = merit(peer)
@@ -546,16 +602,19 @@ def _without_best(peers: list[Peer], merit: Callable[[Peer], int | None], *, low
 
 
 def _without_oldest(peers: list[Peer]) -> list[Peer]:
-    """The younger half, oldest first; up to half of the protected ones are private or loopback hosts."""
+    """Returns the eviction candidates without the longest connected half, oldest first.
+
+    Up to half of the protected slots are reserved for private and loopback hosts.
+    """
     by_age = sorted(peers, key=_age)
     local = [peer for peer in by_age if peer.address.is_local][: len(by_age) // 4]
     others = [peer for peer in by_age if peer not in local]
     return others[len(by_age) // 2 - len(local) :]
 
 
-# Anchors: the peers for blocks only, remembered over a restart and dialled first (as in Bitcoin Core).
+# Anchors: the block-relay-only peers, which are saved and dialled first after a restart (as in Bitcoin Core).
 #
-# Who fills our address table before a restart could otherwise choose all our peers after it.
+# Otherwise an attacker who fills our address table before a restart could choose all our peers after it.
 
 _MAGIC: Final = b"pychain anchors 1\n"
 _Text = Annotated[str, Meta(max_length=MAX_ADDRESS_TEXT)]
@@ -563,7 +622,7 @@ _DECODER: Final = msgpack.Decoder(Annotated[tuple[_Text, ...], Meta(max_length=M
 
 
 class Anchors:
-    """Those of the last run that are left to dial, and those of this one."""
+    """The anchors of the previous run that are still to be dialled (`left`), and the anchors that are connected now."""
 
     def __init__(self) -> None:
         self.left: list[NetAddress] = []
@@ -576,12 +635,12 @@ class Anchors:
         self._connected.pop(peer_id, None)
 
     def dump(self) -> bytes:
-        """The present ones for the disk, with those that are still to be dialled."""
+        """Serialise the connected anchors, and those that are still to be dialled, for storage."""
         anchors = [*self._connected.values(), *self.left]
         return saved.dump(_MAGIC, [str(address) for address in anchors[:MAX_BLOCKS_ONLY]])
 
     def load(self, data: bytes) -> None:
-        """Dial the anchors of the last run too. Raises `DecodeError` on any damage, and then changes nothing."""
+        """Queue the saved anchors for dialling. Raises `DecodeError`, and changes nothing, if the data is damaged."""
         anchors = [NetAddress.parse(text) for text in saved.load(_MAGIC, data, _DECODER)]
         self.left = [*anchors, *self.left][-MAX_BLOCKS_ONLY:]
 
@@ -594,8 +653,11 @@ dead. Core also waits this long for its address table before it asks the seeds."
 
 
 class Seeds:
-    """Resolves the seeds: at once where the address table is empty, later whenever there is no peer. Behind a proxy it
-    connects to them instead, and asks them for addresses as any peer that it has dialled.
+    """Finds peers through the network's seeds: at startup if the address table is empty, and later while there is no
+    peer.
+
+    The seeds' names are resolved through the DNS. Behind a proxy the seeds are dialled instead, and asked for addresses
+    like any outbound peer.
     """
 
     def __init__(
@@ -619,7 +681,7 @@ class Seeds:
         self._wake = deadlines.add(self)
 
     def start(self, now: Now) -> None:
-        """The address table is loaded: schedule the first lookup."""
+        """Schedule the first lookup. Call this after the address table is loaded."""
         if self._seeds:
             self._next_ns = now.mono_ns + (SEED_INTERVAL_NS if len(self._addresses) else 0)
             self._wake(self._next_ns)

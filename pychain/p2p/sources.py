@@ -1,4 +1,4 @@
-"""Peers as sources of blocks: how many blocks each may be asked for, and which peer is asked first."""
+"""Peers as sources of blocks: how many blocks can be requested from each peer, and which peer is asked first."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from pychain.p2p.header_states import HeaderState
 from pychain.p2p.peer import Peer
 
 SENDING_BYTES = 32 * 1024
-"""In the time that a new block is waited for, half a second at least: a link of half a megabit a second."""
+"""A peer that sends this many bytes between two checks counts as sending a block.
+
+Checks are at least half a second apart, so a link of about 0.5 Mbit/s is enough.
+"""
 
 
 class Source:
-    """A peer as a source of headers and blocks.
+    """The sync state of one peer, as a source of headers and blocks.
 
-    Its quota works like a congestion window (RFC 5681): it grows by one with each block that comes in time, and halves
-    at a timeout. So a slow peer holds up few blocks, and a new one even fewer.
+    Its quota of blocks in flight works like a congestion window (RFC 5681). The quota grows by one with each block that
+    arrives in time, and halves at a timeout. So a slow or new peer can hold up only a few blocks.
     """
 
     __slots__ = (
@@ -43,41 +46,44 @@ class Source:
     def __init__(self, peer: Peer, claimed_weight: int) -> None:
         self.peer = peer
         self.claimed_weight = claimed_weight
-        """Weight that its chain has by its own claim; lowered to what it has shown."""
+        """The chain weight that the peer claims. It is lowered to the proved weight if the peer fails to deliver."""
         self.best: bytes | None = None
-        """The heaviest known header that it has shown."""
+        """The hash of the heaviest valid header that the peer has sent."""
         self.other: bytes | None = None
-        """The last header that it has shown, if that is lighter than `best`: it may have gone to a lighter branch."""
+        """The last header that the peer sent, if it is lighter than `best`.
+
+        The peer may have switched to that branch.
+        """
         self.headers = HeaderState.IDLE
         self.headers_allowance = TokenBucket(limits.GET_HEADERS_PACE, 0)
         self.headers_due_ns: int | None = None
-        """When the answer to a get_headers is overdue."""
+        """When the pending `get_headers` times out."""
         self.in_flight: dict[bytes, int] = {}
-        """Blocks requested from it, with the time of the request, oldest first."""
+        """The blocks requested from the peer, with the time of each request, oldest first."""
         self.late: dict[bytes, None] = {}
-        """Blocks whose requests have timed out. If they still come, they are no offence."""
+        """The blocks whose requests have timed out. The peer is not penalised if they still arrive."""
         self.lacks: dict[bytes, None] = {}
-        """Blocks that it does not have."""
+        """The blocks that the peer has reported as missing, or sent a wrong body for."""
         self.asked_again_ns: int | None = None
-        """When it may be asked for those again: a peer fetches blocks that its disk has lost, so it may have them."""
+        """When `lacks` is cleared. A peer downloads damaged blocks again, so it may have them by then."""
         self.quota = limits.SYNC_BLOCKS_START
         self.has_delivered = False
         self.stalls = 0
-        """Consecutive timeouts in which nothing came."""
+        """The number of consecutive timeouts without a delivery."""
         self._stalled_ns: int | None = None
         self._received = 0
-        """Bytes that it had sent when this was last of interest."""
+        """The bytes received from the peer as of the last request or `is_sending` check."""
 
     @property
     def tips(self) -> tuple[bytes, ...]:
-        """The last headers of the chains that it may deliver."""
+        """The hashes of the tips of the chains that the peer can deliver: none, one or two."""
         if self.best is None:
             return ()
         return (self.best,) if self.other is None else (self.best, self.other)
 
     @property
     def has_room(self) -> bool:
-        """Whether it can be asked for another block."""
+        """Whether another block can be requested from the peer."""
         return self.best is not None and self.peer.is_open and len(self.in_flight) < self.quota
 
     @property
@@ -87,45 +93,50 @@ class Source:
 
     @property
     def rank(self) -> tuple[int, bool, int, int]:
-        """Sort key, best first: the least stalled, with inbound peers last until they have delivered a block, then the
-        least loaded, then the longest connected.
+        """The sort key for choosing a peer, lowest first.
+
+        It prefers fewer stalls, then outbound peers and peers that have delivered a block, then fewer blocks in flight,
+        and then the older connection.
         """
         is_unproven = self.peer.inbound and not self.has_delivered
         return self.stalls, is_unproven, len(self.in_flight), self.peer.peer_id
 
     def asked(self, block_hash: bytes, mono_ns: int) -> None:
-        """A block is requested from it."""
+        """Record that a block was requested from the peer at `mono_ns`."""
         self.in_flight[block_hash] = mono_ns
         self._received = self.peer.received.bytes
 
     def is_sending(self) -> bool:
-        """Whether much has come since this was last asked: probably a part of a large block."""
+        """Whether at least `SENDING_BYTES` have arrived since the last call or request, as for a large block."""
         before, self._received = self._received, self.peer.received.bytes
         return self._received - before >= SENDING_BYTES
 
     def delivered(self) -> None:
-        """It delivered a requested block in time."""
+        """Raise the peer's quota and reset its stall count, because it delivered a requested block in time."""
         self.has_delivered = True
         self.quota = min(self.quota + 1, limits.SYNC_BLOCKS_A_PEER)
         self.stalls = 0
         self._stalled_ns = None
 
     def may_have(self, block_hash: bytes) -> bool:
-        """Whether it can be asked for this block: it neither lacks it nor is asked already."""
+        """Whether the peer can be asked for a block: it is not known to lack it, and was not asked already."""
         return block_hash not in self.lacks and block_hash not in self.in_flight
 
     def lacks_block(self, block_hash: bytes) -> None:
-        """It does not have this block, or sent a wrong body for it."""
+        """Record that the peer does not have a block, or sent a wrong body for it."""
         self.lacks[block_hash] = None
         if len(self.lacks) > limits.SYNC_BLOCKS_MAX:
             del self.lacks[next(iter(self.lacks))]
 
     def due_ns(self, timeout_ns: int) -> int | None:
-        """When the first requested block is overdue."""
+        """Returns when the oldest block request times out, or None if no block is in flight."""
         return next(iter(self.in_flight.values())) + timeout_ns if self.in_flight else None
 
     def take_overdue(self, mono_ns: int, timeout_ns: int) -> list[bytes]:
-        """The requested blocks that are overdue. They count as at most one stall per timeout."""
+        """Return the overdue blocks, mark them as late, and halve the quota.
+
+        The caller removes them from `in_flight`.
+        """
         overdue = []
         for block_hash, asked_ns in self.in_flight.items():
             if mono_ns < asked_ns + timeout_ns:
@@ -134,6 +145,7 @@ class Source:
         self.late.update(dict.fromkeys(overdue))
         while len(self.late) > limits.SYNC_BLOCKS_MAX:
             del self.late[next(iter(self.late))]
+        # Blocks that were requested close together time out close together. They count as one stall per timeout period.
         if overdue and (self._stalled_ns is None or mono_ns >= self._stalled_ns + timeout_ns):
             self.quota = max(1, self.quota // 2)
             self.stalls += 1
@@ -142,10 +154,12 @@ class Source:
 
 
 class Ranking:
-    """Sources with room, best first, while the blocks of one chain are assigned from the lowest up."""
+    """A priority queue of the peers that can take requests, used while a chain's blocks are assigned from the lowest
+    up.
+    """
 
     def __init__(self, sources: Iterable[tuple[Source, int]]) -> None:
-        """`sources`: each with the height up to which it has this chain."""
+        """Build the queue. Each source is paired with the height up to which it has the chain."""
         self._heap = [(source.rank, reach, source) for source, reach in sources]
         heapify(self._heap)
         self._reach = 0
@@ -154,8 +168,9 @@ class Ranking:
         return bool(self._heap)
 
     def take(self, block_hash: bytes, height: int) -> Source | None:
-        """Take the best source that has this block. A source whose chain ends below it has no later block either, and
-        is dropped.
+        """Remove and return the best source that can be asked for this block, or None.
+
+        A source whose chain ends below `height` is dropped from the queue, because it has no later block either.
         """
         lacking = []
         found: Source | None = None
@@ -171,6 +186,6 @@ class Ranking:
         return found
 
     def put(self, source: Source) -> None:
-        """Put the source that was just taken back at its new rank, if it can be asked for more."""
+        """Put the source that was just popped back at its new rank, if it can take more requests."""
         if source.has_room:
             heappush(self._heap, (source.rank, self._reach, source))

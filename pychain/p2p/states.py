@@ -1,4 +1,4 @@
-"""The states of a connection as two tables: where each event leads, and which messages each state allows.
+"""The state machine of a connection, as two tables: the transitions, and the messages that each state allows.
 
                secured                  hello accepted
     SECURING ───────────> AWAITING_HELLO ───────────────> READY
@@ -11,7 +11,7 @@ A pending dial has no stream, hence no state here: `slots` keeps the addresses t
 
 Rules for editing this file
 - Every state has a row in both tables, even an empty one.
-- An event that is missing from a state's row is a bug of ours: `next_state` asserts.
+- An event that is missing from a state's row is our bug, so `next_state` asserts.
 - A message that is missing from a state's row is a protocol error of the peer, raised where the message is read.
 - Private messages and those of unknown type are only allowed in READY: unknown ones are ignored there, and are a
   protocol error before hello.
@@ -30,7 +30,7 @@ class PeerState(Enum):
     SECURING = "securing"
     """The stream is open, and the channel's handshake in progress. No message can be sent yet, not even goodbye."""
     AWAITING_HELLO = "awaiting hello"
-    """The channel is established; each side sends its hello unprompted."""
+    """The channel is established, and we are waiting for the peer's hello."""
     READY = "ready"
     """Both hellos are accepted."""
     CLOSING = "closing"
@@ -44,11 +44,11 @@ class Role(Enum):
     INBOUND = "inbound"
     OUTBOUND = "outbound"
     BLOCKS_ONLY = "block-relay-only"
-    """No transactions and no addresses go over it, so that it is hard to find out who has it with whom."""
+    """Carries no transactions or addresses, which makes the connection hard for others to detect."""
     FEELER = "feeler"
-    """It ends once we know that the address answers."""
+    """A test connection, which is closed as soon as the address proves reachable."""
     GUEST = "guest"
-    """It was dialled for something else than the peer protocol: as a libp2p program, or only for a goodbye."""
+    """Dialled for something other than the peer protocol: for other libp2p protocols, or only to deliver a goodbye."""
 
     def __init__(self, value: str) -> None:
         self.relays = value in ("inbound", "outbound")
@@ -60,7 +60,7 @@ class PeerEvent(Enum):
     """The channel is established, with the right identity."""
     HELLO_ACCEPTED = "hello accepted"
     HANG_UP = "hang up"
-    """We end the connection, or the peer said goodbye."""
+    """We have ended the connection, or the peer has sent goodbye."""
     CLOSED = "closed"
     """The runtime reports that the stream is gone."""
 
@@ -93,10 +93,11 @@ MAY_COME: Final[dict[PeerState, frozenset[int]]] = {
     PeerState.CLOSING: frozenset(),
     PeerState.CLOSED: frozenset(),
 }
+"""The type bytes of the messages that a peer may send in each state."""
 
 
 def next_state(state: PeerState, event: PeerEvent) -> PeerState:
-    """The state after an event; an impossible event is a bug."""
+    """Returns the state that follows `state` after `event`. Asserts that the event is possible in that state."""
     following = TRANSITIONS[state].get(event)
     assert following is not None, f"{event.value} cannot happen to a connection that is {state.value}"
     return following

@@ -1,4 +1,4 @@
-"""Streams: what the peer protocol asks of the runtime, each beside the inputs that answer it. Frozen data."""
+"""The effects by which the peer protocol asks the runtime for network I/O, and the inputs that report the results."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from pychain.p2p.netaddress import NetAddress
 
 
 class Dial(Struct, frozen=True):
-    """Open a connection; `PeerOpened` or `DialFailed` follows.
+    """Effect: open a connection. The runtime responds with `PeerOpened` or `DialFailed`.
 
-    from_listener: from the port where this node listens, if that can be done. So a router shows the port to the other
-    side under which it lets packets in. as_listener: the other side dials at the same time (a simultaneous open), and
-    `PeerOpened` calls the connection inbound.
+    from_listener: dial from our listening port if possible, so that the other side sees the port that our NAT maps to
+        it.
+    as_listener: the other side dials at the same time (a simultaneous open), and `PeerOpened` reports the connection as
+        inbound.
     """
 
     endpoint: Endpoint
@@ -22,8 +23,10 @@ class Dial(Struct, frozen=True):
 
 
 class PeerOpened(Struct, frozen=True):
-    """A connection is open. `peer` is an id that the runtime never reuses; `endpoint` is the remote end (for an
-    outbound connection, the endpoint as dialled).
+    """Input: a connection is open.
+
+    peer: the number of the connection, which the runtime never reuses.
+    endpoint: the remote end. For an outbound connection, this is the endpoint that was dialled.
     """
 
     peer: int
@@ -32,63 +35,65 @@ class PeerOpened(Struct, frozen=True):
 
 
 class DialFailed(Struct, frozen=True):
-    """A `Dial` failed."""
+    """Input: a `Dial` has failed."""
 
     endpoint: Endpoint
     reason: str
 
 
 class Resolve(Struct, frozen=True):
-    """Resolve a host name; `NameResolved` follows. `port` is for the addresses found."""
+    """Effect: resolve a host name. The runtime responds with `NameResolved`, whose addresses all have `port`."""
 
     name: str
     port: int
 
 
 class NameResolved(Struct, frozen=True):
-    """Result of `Resolve`: the addresses of the name, none where it could not be resolved."""
+    """Input: the result of `Resolve`. `addresses` is empty if the name could not be resolved."""
 
     name: str
     addresses: tuple[NetAddress, ...]
 
 
 class PortMapped(Struct, frozen=True):
-    """A router forwards a port to this node. host: the router's public address, empty if that is unknown."""
+    """Input: a router now forwards `port` to this node. `host` is the router's public address, or empty if unknown."""
 
     port: int
     host: str = ""
 
 
 class Moved(Struct, frozen=True):
-    """The machine has other addresses than before. addresses: where this node listens now."""
+    """Input: the machine's network addresses have changed. `addresses` lists where this node listens now."""
 
     addresses: tuple[NetAddress, ...]
 
 
 class BytesReceived(Struct, frozen=True, gc=False):
-    """Bytes of the stream, cut anywhere."""
+    """Input: bytes have arrived from a peer. They may begin and end anywhere in a frame."""
 
     peer: int
     data: bytes
 
 
 class Send(Struct, frozen=True, gc=False, array_like=True):
-    """Write bytes to a peer's stream, in the order of the `Send`s; report them by `BytesDrained` as they leave."""
+    """Effect: write bytes to a peer's stream, in order. The runtime reports its progress with `BytesDrained`."""
 
     peer: int
     data: bytes
 
 
 class BytesDrained(Struct, frozen=True, gc=False):
-    """`count` bytes of earlier `Send`s have left our memory."""
+    """Input: `count` bytes of earlier `Send` effects have left the runtime's buffer."""
 
     peer: int
     count: int
 
 
 class HangUp(Struct, frozen=True):
-    """Close a connection once what was sent has left (or a short time has passed), or `at_once`; `PeerClosed`
-    follows."""
+    """Effect: close a connection. The runtime responds with `PeerClosed`.
+
+    at_once: close immediately. Otherwise the runtime waits a short time for queued bytes to be sent.
+    """
 
     peer: int
     reason: str
@@ -96,14 +101,14 @@ class HangUp(Struct, frozen=True):
 
 
 class PeerClosed(Struct, frozen=True):
-    """The connection is gone, whoever ended it."""
+    """Input: a connection was closed, by either side."""
 
     peer: int
     reason: str
 
 
 class PeerUp(Struct, frozen=True, gc=False):
-    """A peer's handshake is complete."""
+    """Event: a peer's handshake is complete."""
 
     peer: int
     address: str
@@ -112,7 +117,7 @@ class PeerUp(Struct, frozen=True, gc=False):
 
 
 class PeerDown(Struct, frozen=True, gc=False):
-    """A connection ended."""
+    """Event: a connection has ended."""
 
     peer: int
     address: str

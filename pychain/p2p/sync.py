@@ -1,8 +1,21 @@
-"""Sync: headers first from one peer (`header_sync`), then blocks from all peers in parallel, in a window that moves
-with the chain.
+"""Headers-first sync: decides which blocks to request from which peer.
 
-The manager tracks peers and requests; `targets` chooses the branch to fetch. When a peer stalls, its blocks are
-requested from others; a peer that keeps stalling is disconnected.
+`header_sync` downloads the headers, and `targets` chooses the branch to download. This module plans a window of that
+branch's missing blocks, and requests them from all peers in parallel, lowest first. The window moves as blocks arrive.
+Each peer has a quota that grows with timely deliveries and shrinks with timeouts (`sources`).
+
+A block that times out is requested again, and a peer that keeps stalling is disconnected. Near the tip a timeout would
+be too slow, so a late block is also requested from further peers while the first request stays open.
+
+Events only update the state and call `schedule_requests`. Blocks are requested in `poll` at the end of the turn, so
+that each peer gets them in batches.
+
+Invariants:
+
+- `_asked` maps each block in flight to the peer that was asked last. Peers that were asked before it are in
+  `_earlier`. The block is in the `in_flight` of all those peers, and `_release` removes it from all of them.
+- A peer is asked only for blocks on a chain whose headers it has sent.
+- `_plan` is only a cache. Each entry is checked again before it is requested, so the plan can be dropped at any time.
 """
 
 from __future__ import annotations
@@ -25,14 +38,15 @@ from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
 _WINDOW = 2 * limits.SYNC_BLOCKS_MAX
-"""Blocks planned ahead: enough that some are left to request while the maximum is in flight."""
+"""How many blocks are planned ahead. Some are left to request even while the maximum is in flight."""
 _REMEMBERED_WHOLE = 64
+"""How many blocks are remembered as needing a full download."""
 _MAX_PASSED_OVER = 8
-"""The search ends after this many planned blocks that no peer with room has."""
+"""A round of requests ends after this many planned blocks that no available peer has."""
 
 
 _MAX_ASKED_TOO = 8
-"""Peers that are asked for a late block at the same time: each may send all of it."""
+"""The most additional peers that are asked for a late block at once. Each of them may send the whole block."""
 
 
 class SyncManager(Manager):
@@ -41,8 +55,11 @@ class SyncManager(Manager):
     def __init__(
         self, wire: Wire, view: Ledger, spacing_s: int, max_block_bytes: int, on_synced: Callable[[Now], None]
     ) -> None:
-        """`spacing_s`: seconds between blocks, which decide how long a peer has to deliver one. `on_synced` is called
-        when the node is no longer behind, which can happen without a new tip."""
+        """Create a sync manager without peers.
+
+        spacing_s: the target time between blocks, from which the download timeouts are derived.
+        on_synced: called when the node is no longer behind, which can happen without a new tip.
+        """
         self._on_synced = on_synced
         self._was_behind = False
         self._wire = wire
@@ -51,33 +68,35 @@ class SyncManager(Manager):
         self._patience_ns = limits.tip_patience_ns(spacing_s)
         self._peers: dict[int, Source] = {}
         self._busy: dict[int, Source] = {}
-        """Peers with pending requests, now or before the last poll."""
+        """The peers that have pending requests. A peer is removed at the first poll after its last request ends."""
         self._lacking: dict[int, Source] = {}
-        """Peers that do not have some block."""
+        """The peers that have reported a block as missing, or sent a wrong body for it."""
         self._headers = HeaderSync(wire, view, self._peers, self._busy)
         self._targets = Targets(view, self._peers, self._timeout_ns)
         self._hashes_allowed = TokenBucket(limits.WANT_BLOCKS_PACE, 0)
         self._rounds_allowed = TokenBucket(limits.WANT_MESSAGES_PACE, 0)
         self._allowed_ns: int | None = None
-        """When there is a token for the next round of requests; None while there is one."""
+        """When the rate limit allows the next round of requests, or None if it allows one now."""
         self._asked: dict[bytes, int] = {}
+        """Maps each block in flight to the peer that was asked for it last."""
         self._patience: Timers[bytes] = Timers()
-        """When another peer is asked for a new block too."""
+        """For each new block in flight, when to request it from another peer as well."""
         self._earlier: dict[bytes, list[Source]] = {}
-        """New blocks that further peers were asked for -> those who were asked before, and may still deliver."""
+        """For each block that was requested from several peers, the earlier peers, which may still deliver it."""
         self._plan: list[bytes] = []
-        """Missing blocks that are not requested yet, highest first, as of the last look at the chain."""
+        """The missing blocks that were not requested when the plan was made, highest first."""
         self._plan_is_stale = True
         self._competing: dict[bytes, None] = {}
-        """Blocks of competing branches, which may become the best one."""
+        """Blocks of competing branches that should be downloaded, because such a branch may become the best one."""
         self._only_whole: RollingSet[bytes] = RollingSet(_REMEMBERED_WHOLE)
-        """Blocks whose compact form did not help."""
+        """Blocks that must be requested in full, because their compact form failed or a request timed out."""
         self._usual_size = max_block_bytes
-        """Moving average of block sizes; starts with the maximum."""
+        """A moving average of block sizes. It starts at the maximum, so that the first window cannot be too large."""
 
     # --- peers
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Add a peer as a source of blocks, with the chain weight that its hello claims."""
         hello = peer.hello
         assert hello is not None
         claimed = self._view.claimed_weight(int.from_bytes(hello.tip_work, "big"), hello.tip_height)
@@ -86,7 +105,7 @@ class SyncManager(Manager):
         self.look()
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """Release this peer's requests: the next poll asks others."""
+        """Remove a peer and release its block requests, so that the next poll sends them to other peers."""
         gone = self._peers.pop(peer.peer_id, None)
         self._busy.pop(peer.peer_id, None)
         self._lacking.pop(peer.peer_id, None)
@@ -99,25 +118,28 @@ class SyncManager(Manager):
             self.replan()
 
     def look(self) -> None:
-        """Decide about requests at the end of this turn, because something relevant has changed."""
+        """Schedule a poll at the end of this turn, which sends the header and block requests that are needed."""
         self.wake(0)
 
     # --- headers
 
     def ask_headers(self, peer_id: int, now: Now) -> None:
-        """Ask a peer for headers, because it announced something that does not connect to ours."""
+        """Request headers from a peer, for example because it announced a block whose parent is unknown."""
         source = self._peers.get(peer_id)
         if source is not None:
             self._headers.ask(source, now)
             self.look()
 
     def best_announced(self, peer_id: int) -> bool:
-        """A peer announced our best header; False where that may lead to requests, and is to be checked as other
-        headers are. Most announcements are of this kind, since one peer brings a block and the others tell of it too.
+        """Handle a peer's announcement of our own best header, if that cannot lead to any request.
+
+        Returns True if the header was recorded as the peer's best. Returns False if the announcement has to take the
+        normal path through header validation.
         """
         source = self._peers.get(peer_id)
         if source is None or source.headers is not HeaderState.IDLE or self._competing:
             return False
+        # While blocks are missing, this peer may be a new source for them, and only the normal path replans.
         if not self._view.is_complete() and (source.lacks or not self._is_last_coming()):
             return False
         source.best, source.other = self._view.best_header(), None
@@ -125,22 +147,26 @@ class SyncManager(Manager):
         return True
 
     def _is_last_coming(self) -> bool:
-        """Whether at most one block is missing, and that one is requested."""
+        """Whether at most one block is missing, that block is already requested, and no stored block is damaged."""
         missing = self._view.missing_blocks(2)
         return len(missing) < 2 and (not missing or missing[0] in self._asked) and not self._view.damaged_blocks()
 
     def headers_answered(self, peer_id: int) -> bool:
-        """A headers message that may be an answer came; True if one was pending. `headers_checked` must follow."""
+        """Match a `headers` message to our pending request to that peer.
+
+        Returns True if a request was pending. The caller must then call `on_headers_checked`.
+        """
         source = self._peers.get(peer_id)
         return source is not None and self._headers.answered(source)
 
     def headers_checked(self, peer_id: int, result: HeaderCheck, now: Now) -> None:
-        """A peer's headers have been checked."""
+        """Continue header sync with a peer after its headers were validated, and replan the block downloads."""
         source = self._peers.get(peer_id)
         if source is None:
             return
         self._headers.checked(source, result, now)
         if result.last is not None:
+            # The peer's chain has changed, so it may now have the blocks that it reported as missing.
             source.lacks.clear()
             self.replan()
         self.look()
@@ -148,7 +174,7 @@ class SyncManager(Manager):
     # --- blocks
 
     def fetch(self, hashes: Iterable[bytes]) -> None:
-        """Fetch these blocks too, although they do not lead to the best header."""
+        """Schedule the download of blocks on a competing branch, which does not lead to the best header."""
         self.look()
         for block_hash in hashes:
             self._competing[block_hash] = None
@@ -161,9 +187,10 @@ class SyncManager(Manager):
         return source is not None and (block_hash in source.in_flight or block_hash in source.late)
 
     def block_arrived(self, block_hash: bytes, size: int, peer_id: int) -> None:
-        """A body came in: it is not requested while it is verified."""
+        """Record that a block of `size` bytes has arrived from a peer, and cancel all pending requests for it."""
         source = self._peers.get(peer_id)
-        if source is not None and block_hash in source.in_flight:  # only blocks that this peer was asked for count
+        # Only requested blocks count, so a peer cannot raise its quota or skew the average size with unrequested ones.
+        if source is not None and block_hash in source.in_flight:
             self._usual_size += (size - self._usual_size) // 8
             source.delivered()
         elif source is not None:
@@ -172,8 +199,10 @@ class SyncManager(Manager):
         self.look()
 
     def fetch_whole(self, block_hash: bytes, stalled: Iterable[int] = ()) -> None:
-        """The compact form of this block did not help: request the whole block, from peers that did not stall if there
-        are any."""
+        """Schedule the download of a full block, because its compact form could not be rebuilt.
+
+        stalled: the peers that did not send the missing transactions. They are ranked behind other peers.
+        """
         for peer_id in stalled:
             source = self._peers.get(peer_id)
             if source is not None:
@@ -183,11 +212,12 @@ class SyncManager(Manager):
         self.replan()
 
     def blocks_missing(self, peer_id: int, hashes: Iterable[bytes]) -> None:
-        """A peer does not have these blocks after all, or sent a wrong body: ask others."""
+        """Request these blocks from other peers, because this peer does not have them or sent a wrong body."""
         source = self._peers.get(peer_id)
         if source is None:
             return
         for block_hash in hashes:
+            # Other hashes are ignored, so that a peer cannot fill the table with invented ones.
             if block_hash in source.in_flight or self._view.is_missing(block_hash):
                 source.lacks_block(block_hash)
                 self._lacking[peer_id] = source
@@ -196,7 +226,7 @@ class SyncManager(Manager):
         self.replan()
 
     def best_header_of(self, peer_id: int) -> bytes | None:
-        """The heaviest known header that a peer has shown. Returns None if it has shown none."""
+        """Returns the hash of the heaviest valid header that a peer has sent, or None if it has sent none."""
         source = self._peers.get(peer_id)
         return None if source is None else source.best
 
@@ -206,11 +236,11 @@ class SyncManager(Manager):
         return len(self._asked)
 
     def warnings(self) -> list[str]:
-        """Returns a line while the blocks of the heaviest known branch do not come."""
+        """Returns a warning if no peer delivers the blocks of the heaviest known branch, or else an empty list."""
         return self._targets.warnings()
 
     def replan(self) -> None:
-        """Drop the plan and look at the chain again, because other blocks may be needed."""
+        """Discard the download plan and schedule a new one, because the needed blocks or their sources have changed."""
         self._plan.clear()
         self._plan_is_stale = True
         self._targets.reconsider()
@@ -220,7 +250,7 @@ class SyncManager(Manager):
     # --- time
 
     def poll(self, now: Now) -> None:
-        """Give up requests that are overdue, then request what is needed next."""
+        """Expire overdue requests, and then request the headers and blocks that are needed next."""
         for peer_id, source in list(self._busy.items()) if self._busy else ():
             self._check_overdue(source, now)
             if not source.is_busy:
@@ -235,6 +265,9 @@ class SyncManager(Manager):
         self._ask_for_blocks(now)
 
     def _update_target(self, now: Now) -> None:
+        """Choose the branch to download, drop the plan if the branch changed, and call `on_synced` if the sync has
+        ended.
+        """
         before = self._targets.target
         self._targets.update(now)
         if self._targets.target is not before:
@@ -247,7 +280,7 @@ class SyncManager(Manager):
             self._on_synced(now)
 
     def deadline(self) -> int | None:
-        """When the first answer is overdue, or a peer may be asked again for blocks that it did not have."""
+        """Returns the earliest time at which a request times out, or at which a postponed request can be sent."""
         due_ns = earliest(self._headers.deadline(), self._targets.deadline(), self._allowed_ns)
         if self._patience.live:
             due_ns = earliest(due_ns, self._patience.deadline())
@@ -258,14 +291,19 @@ class SyncManager(Manager):
         return due_ns
 
     def _ask_others(self, now: Now) -> None:
-        """New blocks that do not come soon are requested from another peer as well; and if neither of them is sending,
-        from many at a time, so that a crowd that announces first and never serves delays them little."""
+        """Request late new blocks from additional peers, without cancelling the earlier requests.
+
+        The first retry asks one more peer. Later retries ask up to `_MAX_ASKED_TOO` peers at once, so that many
+        attackers who announce a block first and never send it cannot delay it for long.
+        """
         for block_hash in self._patience.due(now.mono_ns):
             if block_hash not in self._asked:
                 continue
             earlier = self._earlier.setdefault(block_hash, [])
             asked = [*earlier, self._peers[self._asked[block_hash]]]
             sending = [source for source in asked if source.is_sending()]
+            # Two or more peers were asked and data is arriving. The block is probably just large, and further copies
+            # would compete for our bandwidth.
             if sending and earlier:
                 self._patience.set(block_hash, now.mono_ns + self._patience_ns)
                 continue
@@ -280,6 +318,7 @@ class SyncManager(Manager):
                 self._patience.set(block_hash, now.mono_ns + self._patience_ns)
 
     def _check_lacks(self, peer_id: int, source: Source, now: Now) -> None:
+        """Start or check the timer after which a peer may be asked again for the blocks that it reported as missing."""
         if source.asked_again_ns is None:
             source.asked_again_ns = now.mono_ns + limits.LACKS_NS
         elif now.mono_ns >= source.asked_again_ns:
@@ -289,9 +328,11 @@ class SyncManager(Manager):
             self.replan()
 
     def _check_overdue(self, source: Source, now: Now) -> None:
+        """Expire a peer's overdue header and block requests, and disconnect the peer if it has stalled too often."""
         self._headers.overdue(source, now)
         overdue = source.take_overdue(now.mono_ns, self._timeout_ns)
         if overdue:
+            # The retry asks for full blocks, which need no second round trip.
             self._only_whole.update(overdue)
             for block_hash in overdue:
                 self._release(block_hash)
@@ -302,22 +343,29 @@ class SyncManager(Manager):
                 self._wire.hang_up(source.peer.peer_id, GoodbyeCode.TIMEOUT, text)
 
     def _ask_for_blocks(self, now: Now) -> None:
+        """Send one round of block requests, within the rate limits and the limit on blocks in flight."""
         self._allowed_ns = None
         if self._view.is_complete() and not self._competing:
             return
+        # These blocks are outside the plan: competing branches, damaged stored blocks, and the first missing block of
+        # each stalled branch.
         apart = (*self._competing, *self._view.damaged_blocks(), *self._targets.probes)
-        if not (apart or self._plan or self._plan_is_stale):  # all is requested
+        if not (apart or self._plan or self._plan_is_stale):  # everything is requested already
             return
+        # Backpressure: while verification lags behind, more downloads would only pile up in memory.
         if self._view.is_congested() or not any(source.has_room for source in self._peers.values()):
             return
         if self._hashes_allowed.available(now.mono_ns) < 1:
             self._allowed_ns = self._hashes_allowed.next_token_ns(now.mono_ns)
             return
+        # The round still runs without a token, but `_available_sources` then returns only idle peers. So the requests
+        # become fewer and larger.
         if self._rounds_allowed.available(now.mono_ns) < 1:
             self._allowed_ns = self._rounds_allowed.next_token_ns(now.mono_ns)
         batches: dict[int, list[bytes]] = {}
         if apart:
             self._ask_apart(apart, batches, now)
+        # The limit is meant in bytes, but sizes are unknown before the download, so use the average size.
         room = max(limits.SYNC_BLOCKS_MIN, limits.SYNC_BYTES_IN_FLIGHT // max(1, self._usual_size))
         room = min(room, limits.SYNC_BLOCKS_MAX) - len(self._asked)
         if room > 0:
@@ -328,22 +376,25 @@ class SyncManager(Manager):
         self._send_wants(batches)
 
     def _send_wants(self, batches: Mapping[int, list[bytes]]) -> None:
+        """Send each peer one `want` for its batch of blocks."""
         for peer_id, hashes in batches.items():
+            # Only a single block that extends our tip is likely to have its transactions in our mempool.
             is_compact = len(hashes) == 1 and hashes[0] not in self._only_whole and self._view.is_next(hashes[0])
             self._wire.send(peer_id, Want(Kind.COMPACT_BLOCK if is_compact else Kind.BLOCK, tuple(hashes)))
 
     def _ask_apart(self, hashes: Iterable[bytes], batches: dict[int, list[bytes]], now: Now) -> None:
-        """Request blocks that do not lead to the target."""
+        """Add blocks that are outside the plan to `batches`, each for the best peer that has it."""
         for block_hash in hashes:
             if self._is_wanted(block_hash):
                 able = [source for source in self._peers.values() if self._can_give(source, block_hash)]
                 if not able:
+                    # A competing block stays scheduled until some peer can deliver it.
                     continue
                 self._assign(min(able, key=lambda source: source.rank), block_hash, batches, now)
             self._competing.pop(block_hash, None)
 
     def _ask_for_planned(self, room: int, batches: dict[int, list[bytes]], now: Now) -> None:
-        """Go through the plan from the lowest block, and request each from the best peer that has it."""
+        """Add up to `room` planned blocks to `batches`, lowest first, each for the best peer that has it."""
         ranked: Ranking | None = None
         passed_over: list[bytes] = []
         for block_hash in self._planned():
@@ -358,11 +409,15 @@ class SyncManager(Manager):
                 room -= 1
             if room == 0 or not ranked or len(passed_over) == _MAX_PASSED_OVER:
                 break
+        # Put the skipped blocks back, so that the next round tries them first.
         self._plan.extend(reversed(passed_over))
 
     def _reaching(self, height: int) -> list[tuple[Source, int]]:
-        """The sources with room that have the target's chain up to a height or further, and how far."""
-        reaches: dict[bytes, int] = {}  # most have the same tip
+        """Returns the peers that can take a request and have the target branch up to at least `height`.
+
+        Each peer is paired with the height up to which it has that branch.
+        """
+        reaches: dict[bytes, int] = {}  # a cache, because most peers have the same tip
         able = []
         for source in self._peers.values():
             reach = 0
@@ -375,8 +430,11 @@ class SyncManager(Manager):
         return able
 
     def _planned(self) -> Iterator[bytes]:
-        """Take the wanted blocks out of the plan, lowest first. Where it is used up, plan the next window, but only
-        once: another look in this turn would find the same."""
+        """Pop and yield the planned blocks that still need a request, lowest first.
+
+        When the plan runs out, the next window is planned. That happens at most once for each call, because planning
+        again in the same turn would find the same blocks.
+        """
         has_looked = False
         while True:
             while self._plan:
@@ -389,30 +447,34 @@ class SyncManager(Manager):
             has_looked = True
 
     def _look_ahead(self) -> None:
-        """Plan the next window."""
+        """Fill the plan with the next window of missing blocks on the target branch."""
         target = self._targets.target
         window = self._view.missing_blocks(_WINDOW, target)
         self._plan = list(reversed(window))
+        # If the window stops short of the branch's last header, there is more to plan once it is used up.
         self._plan_is_stale = not window or window[-1] != (self._view.best_header() if target is None else target.hash)
 
     def _is_wanted(self, block_hash: bytes) -> bool:
+        """Whether a block is missing and not yet requested."""
         return block_hash not in self._asked and self._view.is_missing(block_hash)
 
     def _can_give(self, source: Source, block_hash: bytes) -> bool:
+        """Whether a peer can be asked for a block now: it is on the peer's chain, and the peer has quota left."""
         has_it = any(self._view.is_on_chain(block_hash, tip) for tip in source.tips)
         return has_it and source.has_room and source.may_have(block_hash)
 
     def _assign(self, source: Source, block_hash: bytes, batches: dict[int, list[bytes]], now: Now) -> None:
-        """Put a block into the next request to this peer."""
+        """Record a block as in flight from `source`, and add it to that peer's batch in `batches`."""
         source.asked(block_hash, now.mono_ns)
         self._busy[source.peer.peer_id] = source
         self._asked[block_hash] = source.peer.peer_id
         batches.setdefault(source.peer.peer_id, []).append(block_hash)
+        # Duplicate requests are worth their bandwidth only near the tip, where latency matters more than throughput.
         if not self._view.is_behind():
             self._patience.set(block_hash, now.mono_ns + self._patience_ns)
 
     def _release(self, block_hash: bytes) -> None:
-        """Drop the pending request for this block."""
+        """Cancel the pending requests for a block, at every peer that was asked for it."""
         peer_id = self._asked.pop(block_hash, None)
         if peer_id is not None:
             self._peers[peer_id].in_flight.pop(block_hash, None)

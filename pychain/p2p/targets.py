@@ -1,13 +1,13 @@
-"""The target of sync: the heaviest branch whose blocks connected peers deliver.
+"""Chooses the target of sync: the heaviest branch whose blocks connected peers deliver.
 
 Usually that is the branch of the best header. But a header is no promise of a block. The peer that sent it may have
-left, follow other rules, have pruned the block, or keep it back. Such headers must not hide a lighter branch that can
+left, follow other rules, have pruned the block, or withhold it. Such headers must not hide a lighter branch that can
 be fetched, and must not keep a node from mining and relaying, as a sync does.
 
 So each branch is judged by its first missing block. A branch is *stalled* while no peer can be asked for that block, or
 once the block is overdue. The clock belongs to the block and not to a peer, so reconnecting does not restart it. Sync
 then follows the next lighter branch, and requests only the first missing block of each stalled branch. If the block
-comes, its branch is the target again.
+arrives, its branch is the target again.
 """
 
 from __future__ import annotations
@@ -23,14 +23,16 @@ from pychain.ledger.ledger import BEHIND_BLOCKS, Ledger
 from pychain.p2p.sources import Source
 
 PATIENCE_NS: Final = 60 * NS
-"""When a branch's first missing block has not come for this long, the node stops waiting for the branch: it mines and
-relays on the chain that it has, as Bitcoin Core does once its initial download is over."""
+"""How long the node waits for the first missing block of a heavier branch.
+
+After that it mines and relays on the chain that it has, as Bitcoin Core does once its initial download is over.
+"""
 MAX_AWAITED: Final = 256
 """Missing blocks whose waiting time is remembered: two for each peer. Each one costs an attacker a proof of work."""
 
 
 class _Branch(NamedTuple):
-    """A branch that outweighs the tip: its last header, its first missing block, and since when that is awaited."""
+    """A branch that outweighs the tip: its last header, its first missing block, and when we began to wait for it."""
 
     last: Entry
     first_missing: Entry | None
@@ -41,13 +43,17 @@ class Targets:
     """Chooses the branch to fetch, and decides whether the node still counts as syncing."""
 
     def __init__(self, ledger: Ledger, sources: Mapping[int, Source], timeout_ns: int) -> None:
-        """`sources`: all peers, kept by the owner. `timeout_ns`: how long a requested block may take."""
+        """Create the chooser.
+
+        sources: all peers, in a table that `SyncManager` owns.
+        timeout_ns: how long a requested block may take to arrive.
+        """
         self._ledger = ledger
         self._tree = ledger.tree
         self._sources = sources
         self._timeout_ns = timeout_ns
         self._awaited: dict[bytes, int] = {}
-        """The first missing blocks of branches, and since when each is awaited, the oldest first."""
+        """Maps the first missing block of each branch to the time at which we began to wait for it, oldest first."""
         self._other_tips: list[Entry] | None = None
         """The tips of peers that are not on the best header's branch; None if they must be collected again."""
         self._withheld: _Branch | None = None
@@ -61,11 +67,14 @@ class Targets:
         """Whether the branch of the best header is stalled."""
 
     def reconsider(self) -> None:
-        """The headers of peers, or the validity of blocks, have changed."""
+        """Drop the cached tips of peers, because their headers or the validity of blocks have changed."""
         self._other_tips = None
 
     def update(self, now: Now) -> None:
-        """Choose the target again, and set `Ledger.is_withheld`."""
+        """Choose the branch to download, and the blocks with which to probe heavier branches that are stalled.
+
+        Also sets `Ledger.is_withheld`, which lets the node mine and relay although it knows heavier headers.
+        """
         tree = self._tree
         self.target, self.probes, self.is_stalled, self._due_ns = None, [], False, None
         if not tree.outweighs_tip(tree.best_header):
@@ -80,7 +89,7 @@ class Targets:
             branches.append(followed)
             if not self._is_stalled(followed, now):
                 break
-        # If all branches are stalled, the lightest is the target, and the others keep their chance through a probe.
+        # If all branches are stalled, the lightest is the target, and the others are still probed.
         if followed is not best:
             self.target = followed.last
             self.probes = [each.first_missing.hash for each in branches[:-1] if each.first_missing is not None]
@@ -92,11 +101,11 @@ class Targets:
         self._set_withheld(None if best in awaited else best)
 
     def deadline(self) -> int | None:
-        """When a missing block becomes overdue, or the node stops waiting for it."""
+        """Returns when a missing block becomes overdue, or when the node stops waiting for it."""
         return self._due_ns
 
     def warnings(self) -> list[str]:
-        """Returns a line while the blocks of the heaviest known branch do not come."""
+        """Returns a warning if no peer delivers the blocks of the heaviest known branch, or else an empty list."""
         if self._withheld is None or self._withheld.first_missing is None:
             return []
         last, first = self._withheld.last, self._withheld.first_missing
@@ -108,12 +117,13 @@ class Targets:
         return [text]
 
     def _set_withheld(self, branch: _Branch | None) -> None:
-        """Log the warning once for each missing block."""
+        """Record the branch whose blocks are withheld, or None, and log a warning once for each missing block."""
         before, self._withheld = self._withheld, branch
         if branch is not None and (before is None or before.first_missing is not branch.first_missing):
             self._ledger.outbox.publish(Notice("warning", *self.warnings()))
 
     def _branch(self, last: Entry, now: Now) -> _Branch:
+        """Describe the branch that ends at `last`, and start the clock of its first missing block if that is new."""
         first = self._tree.first_unlinked(last)
         if first is None:
             return _Branch(last, None, now.mono_ns)
@@ -126,11 +136,15 @@ class Targets:
         return _Branch(last, first, since_ns)
 
     def _forget_some(self) -> None:
-        """Forget the blocks that have come, and the oldest ones if too many have not."""
+        """Shrink `_awaited`: drop the blocks that have arrived, and then the oldest ones down to half the limit."""
         missing = [each for each in self._awaited.items() if self._ledger.is_missing(each[0])]
         self._awaited = dict(missing[-MAX_AWAITED // 2 :])
 
     def _is_stalled(self, branch: _Branch, now: Now) -> bool:
+        """Whether a branch's first missing block is overdue or offered by no peer.
+
+        Schedules a wake-up for its timeout.
+        """
         first = branch.first_missing
         if first is None:
             return False
@@ -142,11 +156,11 @@ class Targets:
         return not any(self._offers(source, first) for source in self._sources.values())
 
     def _offers(self, source: Source, block: Entry) -> bool:
-        """Whether a peer has shown a chain with this block, and has not answered that it lacks the block."""
+        """Whether a block is on a chain that the peer has announced, and the peer has not reported it as missing."""
         return block.hash not in source.lacks and any(self._ledger.is_on_chain(block.hash, tip) for tip in source.tips)
 
     def _heavier_than_tip(self) -> list[Entry]:
-        """Returns the tips of peers on other branches than the best one that outweigh our tip, the heaviest first."""
+        """Returns the peers' tips that outweigh our tip but are not on the best header's branch, heaviest first."""
         tree = self._tree
         if self._other_tips is None:
             shown = dict.fromkeys([tip for source in self._sources.values() for tip in source.tips])

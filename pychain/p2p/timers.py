@@ -1,4 +1,4 @@
-"""Many timers behind one deadline: at most one per key, fired in order of time, then of insertion."""
+"""A set of timers with at most one timer for each key. They fire in order of time, and then of insertion."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Timers(Generic[K]):
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, K]] = []
         self.live: dict[K, int] = {}
-        """The keys whose timers run, not to be changed."""
+        """Maps the key of each running timer to the serial of its heap entry. Read-only for other classes."""
         self._serial = 0
 
     def __contains__(self, key: K) -> bool:
@@ -40,7 +40,7 @@ class Timers(Generic[K]):
         self.live.pop(key, None)
 
     def deadline(self) -> int | None:
-        """When the next timer fires, monotonic ns."""
+        """Returns the monotonic time in ns at which the next timer fires, or None if no timer is running."""
         heap = self._heap
         while heap:
             at_ns, serial, key = heap[0]

@@ -1,7 +1,7 @@
-"""Announcing our tip to peers, no faster than they accept.
+"""Announces our tip to peers without exceeding their rate limits.
 
-Blocks can come much faster than a peer's message rates allow, for example on a new network whose first difficulty is
-too easy. Announcements then wait, and one message covers all blocks since the last one.
+Blocks can be mined much faster than a peer's message rates allow, for example on a new network whose initial difficulty
+is too low. Announcements are then delayed, and one message covers all blocks since the last announcement.
 """
 
 from __future__ import annotations
@@ -29,12 +29,16 @@ class TipAnnouncer(Manager):
         """The last tip that was announced."""
 
     def restart(self) -> None:
-        """The tree has forgotten headers, perhaps the announced one."""
+        """Treat the current tip as announced, because the block tree has dropped headers and may lack the announced
+        one.
+        """
         self.announced = self._tree.tip
 
     def poll(self, now: Now) -> None:
-        """Announce the blocks that joined our chain since the last time, unless the node is syncing. They need not be
-        on the disk yet, because that would only delay them."""
+        """Announce the blocks that have joined our chain since the last announcement, unless the node is syncing.
+
+        This does not wait until the blocks are on disk, because that would only delay them.
+        """
         tip, self._due_ns = self._tree.tip, None
         if tip is self.announced or self._ledger.is_behind():
             return
@@ -43,6 +47,8 @@ class TipAnnouncer(Manager):
             self.wake(self._due_ns)
             return
         fork = self._tree.fork_point(self.announced, tip)
+        # One block more than the limit is enough to make `announce_blocks` send an `inv`, so a longer path is not
+        # needed.
         first = max(fork.height, tip.height - limits.MAX_ANNOUNCED_HEADERS - 1)
         entries = self._tree.path(tip.ancestor(first), tip)
         self.announced = tip

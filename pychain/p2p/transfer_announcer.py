@@ -1,17 +1,17 @@
-"""Announcing transactions to peers: each new one once, and the whole mempool again when a peer may lack some of it.
+"""Announces transactions to peers: each new one once, and the whole mempool again when a peer may lack some of it.
 
 All transactions of the mempool are in one log (`announcement_log`), and a peer has three positions in it:
 
     0 ──── replayed ──── position ──── released ──── end
            old ones      sent         may be sent    wait for the random delay
 
-New transactions are released to a peer after a random delay, so that the order in which peers hear of one says little
+New transactions are released to a peer after a random delay, so that the order in which peers get one reveals little
 about where it came from. The delay is drawn for each outbound peer, and once for all inbound peers, so that a monitor
 with many connections learns no more than with one (as in Bitcoin Core). Released transactions are sent as fast as the
 peer's window allows (`inv_window`).
 
 A replay announces the transactions before `position` again, whether or not the peer is thought to have them. It starts
-after the same random delay and never passes `position`, so it shows no transaction earlier than the usual way does.
+after the same random delay and never passes `position`, so it reveals no transaction earlier than normal relay.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
 MAX_URGENT: Final = 10_000
-"""Transactions that wait to be announced to one peer without a delay."""
+"""The most transactions that can be queued for one peer to be announced without a delay."""
 _BATCHES_A_TURN: Final = 16
-"""Announcements made in one turn: a few milliseconds even at full length."""
+"""The most `inv` messages that one turn sends. They take a few milliseconds even at full length."""
 _INBOUND: Final = -1
-"""Key of the timer that all inbound peers share; those of outbound peers have the numbers of the peers."""
+"""The key of the timer that all inbound peers share. An outbound peer's timer has the peer's number as its key."""
 _WAITS_AT_ONCE: Final = 64
-"""Delays that are drawn together: a few kilobytes, for a dozen transactions."""
+"""How many random delays are drawn in one batch."""
 _REPLAY_TOKEN_NS: Final = limits.REPLAY_RATE.period_ns // limits.REPLAY_RATE.tokens
 _TRANSACTION: Final = Kind.TRANSACTION
 
@@ -67,18 +67,18 @@ class _Receiver:
         self.peer_id = peer.peer_id
         self.window = window
         self.timer = _INBOUND if peer.inbound else peer.peer_id
-        """The key of its timer."""
+        """The key of this peer's delay timer."""
         self.delay_ns = delay_ns
-        """The mean of its random delays."""
+        """The mean of this peer's random delays."""
         self.bit = bit
-        """Its bit among the holders of transactions."""
+        """This peer's bit in `Holders`."""
         self.fee_filter = 0
         self.position = self.released = position
         self.replayed = self.replay_end = 0
         self.wants_replay = False
-        """Whether a replay is to start, after the one that is running."""
+        """Whether a replay should start, after any replay that is running."""
         self.urgent: dict[bytes, None] = {}
-        """Transactions that it hears of first, without a delay."""
+        """The txids to announce to this peer without a random delay."""
 
     @property
     def has_backlog(self) -> bool:
@@ -86,7 +86,7 @@ class _Receiver:
 
 
 class TransferAnnouncer(Manager):
-    """Sends `inv` for transactions."""
+    """Announces the mempool's transactions to peers with `inv` messages."""
 
     talks = frozenset((FeeFilter, GetMempool, InvAck))
     polls_to_talk = True
@@ -111,7 +111,7 @@ class TransferAnnouncer(Manager):
         self._wire = wire
         self._random = random
         self._waits: list[int] = []
-        """The next delays, last first, as `Random.waits` gives them."""
+        """The next random delays from `Random.waits`, reversed so that they can be popped."""
         self._pending = pending
         self._ping = ping
         self._hides_origins = hides_origins
@@ -123,7 +123,7 @@ class TransferAnnouncer(Manager):
         self._log = AnnouncementLog(pending)
         self._replay_bucket = TokenBucket(limits.REPLAY_RATE, 0)
         self._release_ns: dict[int, int] = {}
-        """When the random delays end, by the keys of their timers: too few for a heap."""
+        """When each random delay ends, by timer key. There are too few timers to need a heap."""
         self._send_ns: dict[int, int] = {}
         """When to try to send, for the peers that have a backlog. The peer that has waited longest is the first."""
 
@@ -133,6 +133,7 @@ class TransferAnnouncer(Manager):
     # --- peers
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Start to announce to a new peer, if it relays transactions, and schedule a replay of the mempool for it."""
         delay_ns = limits.TRICKLE_INBOUND_NS if peer.inbound else limits.TRICKLE_OUTBOUND_NS
         delay_ns = round(delay_ns * self._trickle) if self._hides_origins else limits.TRICKLE_DEV_NS
         if peer.role.relays:
@@ -152,7 +153,7 @@ class TransferAnnouncer(Manager):
             self._send_ns.pop(peer.peer_id, None)
 
     def on_fee_filter(self, peer: Peer, message: FeeFilter, now: Now) -> None:
-        """The peer wants no announcements of transactions that pay less."""
+        """Store the fee rate below which the peer wants no announcements."""
         receiver = self._receivers.get(peer.peer_id)
         if receiver is not None:
             receiver.fee_filter = message.fee_per_kb
@@ -161,13 +162,14 @@ class TransferAnnouncer(Manager):
         self.replay(peer.peer_id, now)
 
     def on_inv_ack(self, peer: Peer, message: InvAck, now: Now) -> None:
+        """Apply a peer's acknowledgement to its window, and resume announcing if it has a backlog."""
         receiver = self._receivers.get(peer.peer_id)
         if receiver is not None:
             receiver.window.on_acknowledged(message.count)
             self._send_soon(receiver, now)
 
     def on_requested(self, peer_id: int, count: int, now: Now) -> None:
-        """A peer has requested so many transactions."""
+        """Record that a peer has requested `count` transactions, which opens the window of a peer without `inv_ack`."""
         receiver = self._receivers.get(peer_id)
         if receiver is not None:
             receiver.window.on_requested(count, now)
@@ -179,29 +181,30 @@ class TransferAnnouncer(Manager):
         if receiver is None:
             return
         self._holders.add(txids, receiver.bit)
-        # If the only transaction that waits for the peer is among them, its timer can go.
+        # If the peer has the only transaction that was queued for it, cancel its timer to save a wake-up.
         if self._log.last in txids and receiver.position == self._log.end - 1:
             receiver.position = receiver.released = self._log.end
             if receiver.timer != _INBOUND and not receiver.wants_replay:
                 self._release_ns.pop(receiver.timer, None)
 
     def forget_holders(self, txids: Iterable[bytes]) -> None:
-        """Assume that no peer has these transactions, the next time that they are announced."""
+        """Forget which peers have these transactions, so that all peers get the announcement if they return."""
         self._holders.forget(txids)
 
     # --- what to announce
 
     def announce(self, txids: Sequence[bytes], now: Now) -> None:
-        """Announce transactions to the peers that do not have them: after a random delay, or at once if they fill a
-        message, which hides their origin as well."""
+        """Schedule new transactions to be announced to every peer that lacks them, after that peer's random delay."""
         if not txids:
             return
         before = self._log.end
         self._log.add(txids)
         end, have_all = self._log.end, self._holders.of_all(txids)
         for receiver in self._receivers.values():
+            # The peer has all of them and nothing else is queued, so it skips them without starting a timer.
             if receiver.bit & have_all and receiver.position == before:
                 receiver.position = receiver.released = end
+            # A full message is sent without a delay, because so large a batch hides the origins just as well.
             elif end - receiver.released >= limits.MAX_INV:
                 receiver.released = end
                 self._send_soon(receiver, now)
@@ -218,7 +221,7 @@ class TransferAnnouncer(Manager):
         return True
 
     def replay(self, peer_id: int, now: Now) -> None:
-        """Announce the whole mempool to a peer again."""
+        """Schedule the whole mempool to be announced to a peer again, after a random delay."""
         receiver = self._receivers.get(peer_id)
         if receiver is not None and self._pending:
             receiver.wants_replay = True
@@ -232,20 +235,24 @@ class TransferAnnouncer(Manager):
     # --- when
 
     def _start_delay(self, receiver: _Receiver, now: Now) -> None:
-        """Exponential delays are memoryless, so a timer that runs only while something waits looks from outside like
-        one that always runs."""
+        """Start the timer after which a peer's queued transactions are released, with an exponential random delay.
+
+        Exponential delays are memoryless. So a timer that runs only while something is queued cannot be distinguished
+        from one that always runs.
+        """
         if not self._waits:
             self._waits = self._random.waits(_WAITS_AT_ONCE)[::-1]
         at_ns = self._release_ns[receiver.timer] = now.mono_ns + (receiver.delay_ns * self._waits.pop() >> WAIT_BITS)
         self.wake(at_ns)
 
     def _send_soon(self, receiver: _Receiver, now: Now) -> None:
+        """Schedule an `inv` for the peer in this turn, if it has a backlog."""
         if receiver.has_backlog:
             self._send_ns[receiver.peer_id] = now.mono_ns
             self.wake(now.mono_ns)
 
     def poll(self, now: Now) -> None:
-        """End the delays that are over, and send the announcements that are due."""
+        """Release the transactions whose random delays have ended, and send the announcements that are due."""
         mono_ns = now.mono_ns
         for timer, at_ns in tuple(self._release_ns.items()):
             if at_ns <= mono_ns:
@@ -256,6 +263,7 @@ class TransferAnnouncer(Manager):
         for peer_id, at_ns in tuple(self._send_ns.items()):
             if at_ns <= mono_ns and budget:
                 budget -= 1
+                # Deleting and reinserting moves the peer to the back, so that peers share the budget in turn.
                 del self._send_ns[peer_id]
                 retry_ns = self._send(self._receivers[peer_id], now)
                 if retry_ns != NEVER:
@@ -266,6 +274,7 @@ class TransferAnnouncer(Manager):
         return min(times) if times else None
 
     def _release(self, receiver: _Receiver, mono_ns: int) -> None:
+        """End a peer's random delay: allow all queued transactions to be sent, and start a replay if one is wanted."""
         receiver.released = self._log.end
         if receiver.fee_filter == limits.NO_TRANSACTIONS:
             receiver.position, receiver.wants_replay = receiver.released, False
@@ -278,7 +287,10 @@ class TransferAnnouncer(Manager):
     # --- sending
 
     def _send(self, receiver: _Receiver, now: Now) -> int:
-        """Send one `inv` if the window allows it. Returns when to try again."""
+        """Send one `inv` to a peer if its window allows it.
+
+        Returns when to try again, or NEVER if there is no backlog or only a message from the peer can open the window.
+        """
         closed_until = receiver.window.closed_until(now)
         if closed_until is not None:
             return closed_until
@@ -300,7 +312,10 @@ class TransferAnnouncer(Manager):
         return NEVER
 
     def _next_new(self, receiver: _Receiver, count: int) -> list[bytes]:
-        """Take up to `count` of the released and the urgent transactions, without those that the peer has."""
+        """Consume up to `count` released and urgent txids, and return those to announce to the peer.
+
+        Txids that the peer already has, or that are below its fee filter, are left out. The others are marked as known.
+        """
         txids, receiver.position = self._log.read(receiver.position, receiver.released, count)
         if receiver.urgent:
             for txid in list(islice(receiver.urgent, count - len(txids))):
@@ -310,6 +325,7 @@ class TransferAnnouncer(Manager):
         return self._holders.add(self._above_filter(receiver, txids), receiver.bit)
 
     def _above_filter(self, receiver: _Receiver, txids: list[bytes]) -> list[bytes]:
+        """Returns the txids whose fee rate is at least the peer's fee filter."""
         wanted = []
         for txid in txids:
             if fee_rate(self._pending[txid].transfer) >= receiver.fee_filter:

@@ -2,7 +2,7 @@
 
 A transfer is announced once on each connection, and three mechanisms repair what is lost on the way:
 
-1. A new peer hears of the whole mempool (`transfer_announcer`).
+1. A new peer gets announcements of the whole mempool (`transfer_announcer`).
 2. A node that knows that it has missed something asks that peer to announce its mempool again (`transfer_recovery`).
 3. If a block has room for a transfer that has long been pending, every node that has the transfer announces its mempool
    again (this module). This covers the losses that nobody noticed, and peers of older versions. It does not show where
@@ -34,11 +34,11 @@ from pychain.p2p.transfer_announcer import TransferAnnouncer
 from pychain.p2p.transfer_recovery import TransferRecovery
 
 _SETTLING_NS: Final = seconds(1)
-"""Time for the mempool to remove the transfers of a new block."""
+"""The delay after a new block that lets the mempool remove the block's transfers."""
 
 
 class TransferGossip(Manager):
-    """Connects the managers that announce and request transfers with the ledger's intake."""
+    """Connects the managers that announce and request transfers with the ledger, which validates them."""
 
     polls_to_talk = True
 
@@ -61,7 +61,7 @@ class TransferGossip(Manager):
         self._requests = requests
         self._recovery = recovery
         self._room = (0, 0)
-        """The free bytes of the last block, and the wall second at which it came."""
+        """The unused bytes of the last block, and the Unix time at which it arrived."""
         self._check_ns: int | None = None
         """When to check whether that block has left out an old transfer."""
         self._next_replay_ns = 0
@@ -75,18 +75,20 @@ class TransferGossip(Manager):
     # --- messages from peers
 
     def on_inv(self, peer: Peer, txids: Sequence[bytes], now: Now) -> None:
-        """Request the announced transfers that this node lacks."""
+        """Request the unknown transfers that a peer has announced, and count all of them for the acknowledgement."""
         peer_id = peer.peer_id
         self._announcer.mark_known(peer_id, txids)
         if self._own.held:
             self._own.on_inv(peer_id, txids, now)
-        # Where transfers come one by one, most announcements name a single transfer that is pending already.
+        # When transfers arrive one by one, most announcements name a single transfer that is pending already.
         unknown = () if len(txids) == 1 and txids[0] in self._pending else self._ledger.transfers.unknown(txids)
         if unknown and peer.role.relays:
+            # Transfers cannot be validated against an outdated state. Ask for this peer's mempool after the sync.
             if self._ledger.is_behind():
                 self._recovery.on_missed(peer_id, now)
             else:
                 self._requests.announced(peer_id, unknown, now)
+        # This comes last, because an announcement may be acknowledged only when it is no longer tracked as a request.
         self._recovery.on_announced(peer_id, len(txids))
 
     def on_missing(self, peer: Peer, txids: Sequence[bytes], now: Now) -> None:
@@ -95,6 +97,10 @@ class TransferGossip(Manager):
         self._recovery.acknowledge()
 
     def _on_txs(self, peer: Peer, txs: Txs, now: Now) -> None:
+        """Queue a peer's transfers for validation.
+
+        During a sync they are dropped, and its mempool is requested later.
+        """
         if self._ledger.is_behind():
             self._recovery.on_missed(peer.peer_id, now)
         else:
@@ -103,7 +109,7 @@ class TransferGossip(Manager):
     # --- outcomes
 
     def react(self, outcomes: Outcomes, now: Now) -> None:
-        """Act on the outcomes of a turn that concern transfers."""
+        """Update the requests, penalise senders and announce accepted transfers, after the ledger's work in a turn."""
         # A transfer that has left the mempool may come back, and by then peers may have dropped it too.
         if outcomes.removed:
             self._announcer.forget_holders(outcomes.removed)
@@ -126,6 +132,7 @@ class TransferGossip(Manager):
             self._announce(outcomes.accepted, now)
 
     def _on_refused(self, refusal: Refusal, now: Now) -> None:
+        """Penalise the sender of an invalid transfer, or plan to request its mempool after a sequence gap."""
         peer = None if refusal.peer is None else self._peers.get(refusal.peer)
         if peer is None:
             return
@@ -135,12 +142,14 @@ class TransferGossip(Manager):
             self._recovery.on_gap(peer.peer_id, now)
 
     def _announce(self, accepted: list[Candidate], now: Now) -> None:
+        """Announce newly accepted transfers, and credit the peers that delivered them. Our own go to `OwnAnnouncer`."""
         relayed: list[bytes] = []
         own: list[bytes] = []
         for each in accepted:
             sender = None if each.peer is None else self._peers.get(each.peer)
             if sender is not None:
                 sender.last_transaction_ns = now.mono_ns
+            # A transfer may have been replaced or evicted later in the same turn.
             if each.transfer.txid in self._pending:
                 (own if each.is_own else relayed).append(each.transfer.txid)
         self._announcer.announce(relayed, now)
@@ -150,12 +159,12 @@ class TransferGossip(Manager):
     # --- transfers that miners overlook
 
     def _note_room(self, block: Block, now: Now) -> None:
-        """Plan a check for overlooked transfers, if the mempool has old ones and the block had room."""
+        """If the mempool has old transfers, record a new block's unused space and schedule a check for them."""
         oldest = self._oldest()
         if oldest is None or oldest.since > now.wall_s - limits.OVERLOOKED_S or block.coinbase is None:
             return
         max_bytes = rules_at(self._ledger.tree.rulebook.spec, block.coinbase.height).max_block_bytes
-        # A template keeps room for the longest coinbase.
+        # A template reserves space for the longest coinbase.
         self._room = max_bytes - len(block.raw) - MAX_EXTRA_BYTES, now.wall_s
         if self._check_ns is None:
             self._check_ns = max(now.mono_ns + _SETTLING_NS, self._next_replay_ns)
@@ -165,7 +174,7 @@ class TransferGossip(Manager):
         return next(iter(self._pending.values()), None)
 
     def poll(self, now: Now) -> None:
-        """Announce the mempool again if the last block has left out a transfer that it should have had."""
+        """Announce the mempool again if the last block had space for our oldest transfer but left it out."""
         if self._check_ns is None or now.mono_ns < self._check_ns:
             return
         self._check_ns = None

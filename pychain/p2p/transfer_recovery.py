@@ -4,7 +4,7 @@ A node has good reasons to ignore or lose an announced transaction: it is syncin
 out. It does not remember which transactions those were, because that memory would have no bound. It only remembers the
 peer, and later sends it `get_mempool`. Only that peer is asked, so a hostile peer cannot make honest ones work.
 
-Both messages go only to peers whose hello has the name `transfer_recovery`.
+Both messages go only to peers whose hello has the named value `transfer_recovery`.
 """
 
 from __future__ import annotations
@@ -27,11 +27,12 @@ HELLO_NAME: Final = "transfer_recovery"
 
 
 def hello_value() -> dict[str, Raw]:
-    """The named value by which our hello announces `get_mempool` and `inv_ack`."""
+    """Returns the named value with which our hello advertises support for `get_mempool` and `inv_ack`."""
     return {HELLO_NAME: Raw(msgpack.encode(True))}
 
 
 def supports_recovery(peer: Peer) -> bool:
+    """Whether the peer's hello advertises support for `get_mempool` and `inv_ack`."""
     return peer.hello is not None and HELLO_NAME in peer.hello.named
 
 
@@ -41,17 +42,20 @@ class _Source(Struct):
     announced: int = 0
     acknowledged: int = 0
     has_missed: bool = False
-    """Whether a transaction from it was ignored or lost since our last `get_mempool`."""
+    """Whether a transaction from this peer was ignored or lost since our last `get_mempool`."""
     next_request_ns: int = 0
 
 
 class TransferRecovery(Manager):
-    """Sends `inv_ack` and `get_mempool`."""
+    """Acknowledges peers' announcements with `inv_ack`, and recovers missed transactions with `get_mempool`."""
 
     polls_to_talk = True
 
     def __init__(self, wire: Wire, ledger: Ledger, tracked: Callable[[int], int]) -> None:
-        """`tracked` returns how many of a peer's announcements are still being worked on."""
+        """Create the manager.
+
+        `tracked` returns how many of a peer's announced transactions are still being requested.
+        """
         self._wire = wire
         self._ledger = ledger
         self._tracked = tracked
@@ -72,7 +76,10 @@ class TransferRecovery(Manager):
     # --- acknowledgements
 
     def on_announced(self, peer_id: int, count: int) -> None:
-        """A peer has announced so many transactions, and those that this node needs are being tracked."""
+        """Count `count` announcements from a peer, and acknowledge them if enough are done.
+
+        Call this after the needed transactions were passed to the request tracker.
+        """
         source = self._sources.get(peer_id)
         if source is not None:
             source.announced += count
@@ -83,6 +90,7 @@ class TransferRecovery(Manager):
     def acknowledge(self) -> None:
         """Send the acknowledgements that are due. Call this when tracked transactions were received or given up."""
         for peer_id, source in list(self._unacknowledged.items()):
+            # Announcements that are still tracked occupy our table, so they must not open the peer's window.
             done = source.announced - self._tracked(peer_id)
             if done - source.acknowledged >= limits.ACKNOWLEDGED_AT_ONCE:
                 source.acknowledged = done
@@ -93,7 +101,7 @@ class TransferRecovery(Manager):
     # --- asking again
 
     def on_missed(self, peer_id: int, now: Now) -> None:
-        """A transaction that a peer announced or sent was ignored or lost."""
+        """Schedule a `get_mempool` to a peer, because a transaction that it announced or sent was ignored or lost."""
         source = self._sources.get(peer_id)
         if source is not None:
             source.has_missed = True
@@ -101,18 +109,23 @@ class TransferRecovery(Manager):
             self.acknowledge()
 
     def on_gap(self, peer_id: int, now: Now) -> None:
-        """A transaction from a peer waits for an earlier one of its account, which that peer must have."""
+        """Schedule a `get_mempool` to a peer whose transfer is waiting for an earlier one of the same account.
+
+        The peer must have that earlier transfer. Nothing is sent if the gap closes in the meantime.
+        """
         source = self._sources.get(peer_id)
         if source is not None:
             self._ask_later(peer_id, source, now)
 
     def _ask_later(self, peer_id: int, source: _Source, now: Now) -> None:
+        """Start a peer's `get_mempool` timer unless it is running, keeping the minimum interval between requests."""
         if peer_id not in self._timers:
             at_ns = max(now.mono_ns + limits.GET_MEMPOOL_DELAY_NS, source.next_request_ns)
             self._timers.set(peer_id, at_ns)
             self.wake(at_ns)
 
     def poll(self, now: Now) -> None:
+        """Send `get_mempool` to the peers whose timers have ended, if a transaction from them is still missing."""
         transfers = self._ledger.transfers
         for peer_id in self._timers.due(now.mono_ns):
             source = self._sources[peer_id]

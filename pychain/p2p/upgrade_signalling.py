@@ -1,11 +1,11 @@
-"""Upgrades among peers: which peers follow other rules, and from which block on.
+"""Upgrade signalling: detects peers that follow other consensus rules, and the height at which the rules diverge.
 
-Hello lists the heights at which a node's rules change. Before such a height the operators on both sides are warned.
-From the block before it on, an upgraded node disconnects the peers that lack the upgrade, because each side would
+Hello lists a node's upgrades with their activation heights. Before such a height, the operators on both sides are
+warned. From the block before it, an upgraded node disconnects the peers that lack the upgrade, because each side would
 reject the other's blocks. No peer is disconnected for an optional mark.
 
-A warning outlasts the connection, because the disconnection is the moment at which it comes true. It ends when that
-peer returns with our rules, or a day after it was last seen.
+A warning outlasts the connection, because the disconnection is the moment at which it matters most. It ends when that
+peer returns with our rules, or a day after the peer was last seen.
 """
 
 from __future__ import annotations
@@ -30,11 +30,13 @@ NAME: Final = "upgrades"
 MARK_NAME: Final = "shared_accounts_mark"
 """The name of the value in hello that distinguishes this version from 0.3, which lists the same mark."""
 NOTICE_BLOCKS: Final = 10_000
-"""Operators are warned this many blocks ahead: a week, with a block a minute."""
+"""Operators are warned this many blocks before an upgrade activates. That is a week at one block a minute."""
 FAREWELL_BLOCKS: Final = 1_000
-"""This many blocks ahead, peers that know of no upgrades get a goodbye, whose text older versions log."""
+"""From this many blocks before an upgrade, peers that list no upgrades get a goodbye, because old versions log its
+text.
+"""
 FAREWELL_NS: Final = 86_400 * NS
-"""The least time between two such goodbyes to one host. It may connect again at once."""
+"""The minimum time between two such goodbyes to one host. The host may reconnect at once."""
 REMEMBERED_NS: Final = 86_400 * NS
 """How long a peer with other rules is remembered after its connection has ended."""
 MAX_REMEMBERED: Final = 1_000
@@ -46,13 +48,13 @@ _decoder = msgspec.msgpack.Decoder(_Lines)
 
 
 def said(upgrades: Upgrades) -> dict[str, msgspec.Raw]:
-    """Returns the named values of hello for these upgrades."""
+    """Encode our upgrades as named values for hello. Empty values are left out."""
     values = {NAME: [tuple(line) for line in upgrades.adopted], MARK_NAME: upgrades.shared_accounts_mark}
     return {name: msgspec.Raw(msgspec.msgpack.encode(value)) for name, value in values.items() if value}
 
 
 def heard(hello: Hello) -> tuple[Adopted, ...]:
-    """Returns the upgrades that a peer's hello lists; none if the list is missing or malformed."""
+    """Returns the upgrades that a peer's hello lists, or an empty tuple if the list is missing or malformed."""
     try:
         return tuple([Adopted(*line) for line in _decoder.decode(hello.named.get(NAME, b"\x90"))])
     except msgspec.MsgspecError:
@@ -99,7 +101,7 @@ class _Other(msgspec.Struct, frozen=True):
 
 
 class Adoption(Manager):
-    """Compares the upgrades of each peer with ours."""
+    """Compares each peer's upgrades with ours, warns about differences, and disconnects peers at a hard fork."""
 
     def __init__(self, ledger: Ledger, peers: Peers) -> None:
         self._tree = ledger.tree
@@ -116,6 +118,7 @@ class Adoption(Manager):
         self._published: list[str] = []
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Compare a new peer's upgrades with ours, replacing what was remembered from its earlier connections."""
         assert peer.hello is not None
         for peer_id in [peer_id for peer_id, other in self._gone.items() if other.is_same_node(peer)]:
             self._forget(peer_id)
@@ -125,6 +128,7 @@ class Adoption(Manager):
         self.watch(now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
+        """Remember a disconnected peer with other rules for a day, so that the warning about it stays."""
         other = self._connected.pop(peer.peer_id, None)
         # A node that restarted may be back before its earlier connection is known to be dead.
         if other is None or any(other.is_same_node(each) for each in self._peers.all() if each.is_open and each.hello):
@@ -163,7 +167,10 @@ class Adoption(Manager):
         return _Difference(height, bool(we_add), they_add, height in we_add, is_strict, lacks_mark, not theirs)
 
     def watch(self, now: Now) -> None:
-        """The tip has moved, or there is a new peer: disconnect the peers that lack an upgrade, and log warnings."""
+        """Disconnect the peers that lack an upgrade which is about to activate, and log new warnings.
+
+        This is called when the tip has changed or a peer has connected.
+        """
         coming = self._tree.tip.height + 1
         for peer_id, other in list(self._connected.items()):
             height = other.difference.height
@@ -178,7 +185,7 @@ class Adoption(Manager):
         self._publish()
 
     def _may_tell(self, host: str, now: Now) -> bool:
-        """Whether a host has had no goodbye today. If so, it counts as having one now."""
+        """Returns True, and records the time, if a host has had no advance goodbye in the last day."""
         if now.mono_ns < self._told.get(host, -FAREWELL_NS) + FAREWELL_NS:
             return False
         if len(self._told) >= MAX_REMEMBERED:
@@ -195,7 +202,7 @@ class Adoption(Manager):
         self._published = lines
 
     def warnings(self) -> list[str]:
-        """Returns a line for each way in which the rules of peers differ from ours, now or soon."""
+        """Returns a warning for each way in which peers' rules differ from ours, now or within `NOTICE_BLOCKS`."""
         if not (self._connected or self._gone):
             return []
         near = self._tree.tip.height + NOTICE_BLOCKS

@@ -1,4 +1,4 @@
-"""The wire: all that a manager can do to the outside is send a message, end a connection, or ask for a new one."""
+"""The interface through which a manager acts: it can send a message, close a connection or dial a new one."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from pychain.p2p.messages import Fields, GoodbyeCode
 
 
 class Wire(Protocol):
-    """Passed to each manager, implemented by the node.
+    """The operations on connections that the node offers to each manager.
 
-    Calls for a peer that is gone or closing are silently ignored. No call re-enters a manager before it returns: the
-    node notes what happened and tells the managers afterwards.
+    Calls for a peer that is gone or closing are ignored. No call re-enters a manager, because the node records what
+    happened and notifies the managers later.
     """
 
     def send(self, peer_id: int, message: Fields) -> None:
@@ -20,13 +20,13 @@ class Wire(Protocol):
         ...
 
     def hang_up(self, peer_id: int, code: GoodbyeCode, text: str) -> None:
-        """Send goodbye with a reason for people, then close. A second call for the same peer does nothing."""
+        """Send a goodbye with a human-readable `text`, and then close. A second call for the same peer does nothing."""
         ...
 
     def drop(self, peer_id: int, reason: str) -> None:
-        """Close at once, without a word to the peer."""
+        """Close a connection immediately, without sending a goodbye."""
         ...
 
     def dial(self, endpoint: Endpoint) -> None:
-        """Ask for a connection; the runtime reports an opened peer or a failure, once."""
+        """Request an outbound connection. The runtime later reports either `PeerOpened` or `DialFailed`."""
         ...
