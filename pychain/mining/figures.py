@@ -1,4 +1,4 @@
-"""A miner's figures as the live views show them."""
+"""Formats mining metrics for the live views."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from pychain.system.sensors import cpu_temperature
 
 
 def rate_text(hash_rate: float, threads: int, limit: native.SearchBound | None) -> str:
-    """A rate, how near it is to what this CPU allows, and the CPU's temperature, as far as these are known:
-    '43.10 MH/s on 1 thread, 94% of this CPU's bound, at 61 °C'."""
+    """Format a hash rate, with its share of this CPU's theoretical maximum and the CPU's temperature if they are known.
+
+    For example: "43.10 MH/s on 1 thread, 94% of this CPU's bound, at 61 °C".
+    """
     text = f"{format_hash_rate(hash_rate)} on {threads} {'thread' if threads == 1 else 'threads'}"
     if limit is not None and hash_rate:
         text += f", {limit.share(hash_rate / threads, versions=True):.0%} of this CPU's bound"
@@ -18,5 +20,8 @@ def rate_text(hash_rate: float, threads: int, limit: native.SearchBound | None) 
 
 
 def wait_text(block_hashes: float, hash_rate: float) -> str:
-    """The mean time between the blocks of a miner that needs so many hashes for one: 'one in 5 min on average'."""
+    """Format the expected time between blocks, such as "one in 5 min on average", or return "" if it is unknown.
+
+    block_hashes: the expected number of hashes for one block.
+    """
     return f"one in {format_span(round(block_hashes / hash_rate))} on average" if hash_rate and block_hashes else ""

@@ -1,4 +1,4 @@
-"""Jobs of a Stratum server, as the search threads take them."""
+"""Adapts the jobs of a Stratum server to the interface of the search threads."""
 
 from __future__ import annotations
 
@@ -12,15 +12,16 @@ from pychain.mining.stratum.client import Assignment, Share
 from pychain.mining.stratum.jobs import rolled_versions
 
 ROOM_WAIT_S = 0.1
-"""How often a thread that waits for answers checks whether its work is still wanted."""
+"""How often a thread that waits to submit a share checks whether its job was stopped."""
 
 
 class PoolJob:
-    """One assignment: each unit of work takes the next second extra nonce.
+    """One Stratum job for the search threads. Each unit of work uses the next extranonce2.
 
-    `found` is called on the thread that found a share. Each share first acquires `room`: when too many shares are
-    unanswered, the threads wait. A share that is a block ends the job, since the next one is on its way. `numbers` are
-    the connection's extra nonces: if a server repeats a job, no header is searched twice."""
+    numbers: the connection's extranonce2 counter. Jobs share it, so no header is searched twice if a job is repeated.
+    room: acquired for each share, so that the threads wait while too many shares are unanswered.
+    found: called with each share, on the thread that found it.
+    """
 
     def __init__(
         self,
@@ -39,28 +40,33 @@ class PoolJob:
         self._begun_ns = time.monotonic_ns()
 
     def work(self) -> ExtranonceWork:
+        """Returns a new unit of work with the next extranonce2."""
         size = self.assignment.extranonce2_bytes
         return ExtranonceWork(self, (next(self._numbers) % (1 << 8 * size)).to_bytes(size, "big"))
 
     def time(self) -> int:
-        """The header's time now: the job's, plus the time since it arrived."""
+        """Returns the timestamp for a header: the job's time plus the seconds since the job arrived."""
         return (self.assignment.job.time + (time.monotonic_ns() - self._begun_ns) // NS) % 2**32
 
     def share(self, share: Share) -> None:
-        """Report a share as soon as there is room; a share of a replaced job is dropped."""
+        """Pass a share to the `found` callback, blocking while too many are unanswered.
+
+        Drops it if the job has stopped.
+        """
         while not self._room.acquire(timeout=ROOM_WAIT_S):
             if self.stop.is_set():
                 return
         if self.stop.is_set():
             self._room.release()
             return
+        # After a block the server sends a new job, so further work on this one would be wasted.
         if share.is_block:
             self.stop.set()
         self._found(share)
 
 
 class ExtranonceWork:
-    """The headers of one second extra nonce."""
+    """A unit of work: the headers that share one extranonce2, and so one Merkle root."""
 
     def __init__(self, job: PoolJob, extranonce2: bytes) -> None:
         self._pool_job = job
@@ -70,11 +76,13 @@ class ExtranonceWork:
         self._time = 0
 
     def header(self) -> bytes:
+        """Returns the header to search, with a fresh timestamp."""
         self._time = self._pool_job.time()
         job = self._pool_job.assignment.job
         return job.header(self._merkle_root, job.version, self._time)
 
     def found(self, header: bytes, nonce: int, version: int) -> None:
+        """Turn a solution for the last header into a share, check whether it is also a block, and submit it."""
         assignment = self._pool_job.assignment
         solved = assignment.job.header(self._merkle_root, version, self._time, nonce)
         value = int.from_bytes(native.header_hash(solved), "little")

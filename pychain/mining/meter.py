@@ -8,11 +8,11 @@ from collections import deque
 from pychain.base.time import NS
 
 WINDOW_NS = 10 * NS
-"""Long enough for a steady display, short enough to follow a change of load."""
+"""The averaging window. It is long enough for a steady display, and short enough to follow a change of load."""
 
 
 class HashMeter:
-    """Any thread adds and reads; times are monotonic nanoseconds."""
+    """A thread-safe moving average of the hash rate. Times are monotonic nanoseconds."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -20,17 +20,17 @@ class HashMeter:
         self._in_window = 0
         self._since_ns: int | None = None
         self.total = 0
-        """Hashes since the beginning."""
+        """The number of hashes since the meter was created."""
 
     def begin(self, now_ns: int) -> None:
-        """Mining starts again: earlier reports do not count."""
+        """Start a new measurement at `now_ns`, discarding earlier samples. `total` is kept."""
         with self._lock:
             self._samples.clear()
             self._in_window = 0
             self._since_ns = now_ns
 
     def add(self, hashes: int, now_ns: int) -> None:
-        """A thread reports hashes tried up to now."""
+        """Record that a thread has computed `hashes` more hashes by `now_ns`."""
         with self._lock:
             self._samples.append((now_ns, hashes))
             self._in_window += hashes
@@ -38,7 +38,7 @@ class HashMeter:
             self._forget(now_ns)
 
     def rate(self, now_ns: int) -> float:
-        """Hashes per second over the window, or over the time since `begin` if that is shorter."""
+        """Returns the hashes per second over the window, or since `begin` if that is shorter."""
         with self._lock:
             self._forget(now_ns)
             if self._since_ns is None:
@@ -47,5 +47,6 @@ class HashMeter:
             return self._in_window * NS / span_ns if span_ns > 0 else 0.0
 
     def _forget(self, now_ns: int) -> None:
+        """Drop the samples that have left the window. The caller holds the lock."""
         while self._samples and self._samples[0][0] <= now_ns - WINDOW_NS:
             self._in_window -= self._samples.popleft()[1]

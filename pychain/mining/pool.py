@@ -1,5 +1,8 @@
-"""The connection to a Stratum server: log in, pass its jobs to the search threads and their shares to it, and reconnect
-after a pause when the connection is lost."""
+"""The miner's connection to a Stratum server.
+
+It logs in, passes jobs to the search threads, submits their shares, and reconnects with backoff if the connection is
+lost.
+"""
 
 from __future__ import annotations
 
@@ -38,26 +41,26 @@ from pychain.system.proxy import PROXY_TIMEOUT_S, ProxyClient
 
 AGENT = f"pychain/{__version__}"
 SCHEMES = ("stratum+tcp", "tcp")
-_NO_URL = "this is no URL of a Stratum server: stratum+tcp://HOST:PORT is expected"
-"""It may have a password, so it is not repeated."""
+_NO_URL = "invalid URL of a Stratum server: expected stratum+tcp://HOST:PORT"
+"""The message does not quote the URL, because the URL may contain a password."""
 READ_BYTES = 64 * 1024
 DIAL_TIMEOUT_S = 15.0
 LOGIN_TIMEOUT_S = 30.0
-"""Time for one answer during the login."""
+"""The time allowed for each response during the login."""
 SILENCE_S = 300.0
-"""A server sends a job at least once a minute; one that is silent for this long is gone."""
+"""A server sends a job at least once a minute, so a connection that is silent for this long counts as lost."""
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 1.0, 60.0
-"""Pause between attempts; each is twice the one before, until a login works."""
+"""The bounds of the delay between connection attempts. The delay doubles until a login succeeds."""
 MAX_UNANSWERED = 32
-"""Shares that wait for the server's answer: there are more only if shares are far too easy."""
+"""The most shares that may await the server's response. The limit is reached only if shares are far too easy."""
 MAX_REASONS = 8
-"""Reasons for rejected shares that are counted apart."""
+"""The most rejection reasons that are counted separately."""
 SOLVED_WAIT_S = 2.0
-"""After a block the next job is due at once. If it does not come, the search continues with the old one."""
+"""How long to wait for a new job after finding a block, before the search resumes on the old job."""
 
 Fields = dict[str, str | int | float | bool | dict[str, int]]
 Tell = Callable[[str, str, Fields], None]
-"""Receives events: the kind, one line for a person, fields for a program."""
+"""A callback for miner events. It receives the kind of event, a human-readable line, and machine-readable fields."""
 
 
 class UnreachableServerError(PychainError):
@@ -65,12 +68,12 @@ class UnreachableServerError(PychainError):
 
 
 class RefusedUserError(PychainError):
-    """The server refuses this user."""
+    """The server rejected the login."""
 
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """The address of a server, and the login. `password` is kept out of text forms."""
+    """The address of a Stratum server and the login for it. `password` is left out of the repr."""
 
     host: str
     port: int
@@ -79,7 +82,7 @@ class Server:
 
     @classmethod
     def parse(cls, url: str) -> Server:
-        """`[stratum+tcp://][user[:password]@]host:port`. DecodeError if it is none."""
+        """Parse `[stratum+tcp://][user[:password]@]host:port`. Raises `DecodeError` if the URL is invalid."""
         try:
             parts = urlsplit(url if "://" in url else f"{SCHEMES[0]}://{url}")
             host, port = parts.hostname, parts.port
@@ -96,8 +99,13 @@ class Server:
 
 @dataclass
 class Tally:
-    """A miner's counts. `refusals` are rejected shares by the server's reason; `stale` shares were found too late to be
-    sent; `blocks` met the chain's own target, as one hash in `block_hashes` does."""
+    """A miner's statistics.
+
+    block_hashes: the expected number of hashes for one block.
+    refusals: the number of rejected shares for each reason that the server gave.
+    stale: the shares that were found too late to be submitted.
+    blocks: the accepted shares that also met the network's target.
+    """
 
     begun_ns: int = field(default_factory=time.monotonic_ns)
     connected: bool = False
@@ -114,7 +122,7 @@ class Tally:
         return self.refusals.total()
 
     def reject(self, reason: str) -> None:
-        """Count a rejected share. A server may invent reasons; only so many are told apart."""
+        """Count a rejected share. Reasons beyond the first `MAX_REASONS` are counted together, to bound the memory."""
         self.refusals[reason if reason in self.refusals or len(self.refusals) < MAX_REASONS else "other reasons"] += 1
 
 
@@ -143,20 +151,23 @@ class PoolMiner:
 
     @property
     def hashes(self) -> int:
-        """Headers tried so far."""
+        """The number of hashes computed so far."""
         return self._search.hashes
 
     def hash_rate(self) -> float:
-        """The recent hash rate."""
+        """Returns the recent hash rate, in hashes per second."""
         return self._search.hash_rate()
 
     def average_rate(self) -> float:
-        """The hash rate since the beginning, pauses included."""
+        """Returns the average hash rate since the start, including pauses."""
         return self.hashes * NS / max(time.monotonic_ns() - self.tally.begun_ns, 1)
 
     async def run(self, *, patient: bool) -> None:
-        """Mine; never returns. UnreachableServerError if the first connection fails, unless `patient`; RefusedUserError
-        if the server refuses the user; the exception of a failed search thread."""
+        """Mine until cancelled.
+
+        Raises `UnreachableServerError` if the first connection fails, unless `patient` is set. Raises
+        `RefusedUserError` if the server rejects the login. If a search thread fails, its exception is raised here.
+        """
         serving = self._loop.create_task(self._keep_up(patient))
         try:
             await asyncio.wait((serving, self._failed), return_when=asyncio.FIRST_COMPLETED)
@@ -169,6 +180,10 @@ class PoolMiner:
             self._search.close()
 
     async def _keep_up(self, patient: bool) -> None:
+        """Connect and mine forever, reconnecting with exponential backoff.
+
+        Raises `UnreachableServerError` if the first attempt fails and `patient` is not set.
+        """
         while True:
             try:
                 reason = await self._attempt()
@@ -184,7 +199,7 @@ class PoolMiner:
             await asyncio.sleep(pause_s)
 
     async def _attempt(self) -> str:
-        """One connection, from dialling to its end; returns why it ended. OSError if it could not be made."""
+        """Connect and mine until the connection ends, and return the reason. Raises `OSError` if the dial fails."""
         async with asyncio.timeout(DIAL_TIMEOUT_S if self._proxy is None else PROXY_TIMEOUT_S):
             reader, self._writer = await self._dial(self.server.host, self.server.port)
         session = PoolSession(self.server.user, self.server.password, AGENT, roll_versions=self._roll_versions)
@@ -194,6 +209,8 @@ class PoolMiner:
         try:
             return await self._serve(session, reader)
         finally:
+            # If the connection ended during `mining.configure`, the server may not support it, so the next attempt
+            # skips it.
             self._roll_versions = session.state is not ClientState.CONFIGURING
             self._session = self._job = None
             self._search.stop()
@@ -206,6 +223,10 @@ class PoolMiner:
         return await asyncio.open_connection(sock=await self._proxy.connect(host, port))
 
     async def _serve(self, session: PoolSession, reader: asyncio.StreamReader) -> str:
+        """Run a Stratum session until it ends, and return the reason.
+
+        Raises `RefusedUserError` if the login is rejected.
+        """
         framer = LineFramer(MAX_LINE_BYTES)
         lost = self._carry(session.open())
         while lost is None:
@@ -229,7 +250,10 @@ class PoolMiner:
         return lost.reason
 
     def _carry(self, events: list[Event]) -> Lost | None:
-        """Act on the session's events; returns the one that ends it, if any."""
+        """Execute the session's events in order.
+
+        Returns the `Lost` event if the session has ended, and None otherwise.
+        """
         assert self._writer is not None
         for event in events:
             match event:
@@ -256,14 +280,16 @@ class PoolMiner:
     # --- work and shares
 
     def _start(self, assignment: Assignment) -> None:
+        """Start the search threads on a job, replacing the previous job."""
         self._job = PoolJob(assignment, self._numbers, self._room, self._found)
         self._search.start(self._job)
 
     def _found(self, share: Share) -> None:
-        """On a mining thread."""
+        """Hand a share from a mining thread over to the event loop."""
         self._loop.call_soon_threadsafe(self._submit, share)
 
     def _submit(self, share: Share) -> None:
+        """Send a share to the server, or count it as stale if the connection is lost or the chain tip has changed."""
         job = self._job
         if self._session is None or job is None or job.assignment.job.prev_hash != share.assignment.job.prev_hash:
             self.tally.stale += 1
@@ -274,11 +300,12 @@ class PoolMiner:
             self._loop.call_later(SOLVED_WAIT_S, self._resume, job)
 
     def _resume(self, job: PoolJob) -> None:
-        """No job came after a block."""
+        """Restart the search on `job` if the server has sent no new job since we found a block."""
         if self._job is job:
             self._start(job.assignment)
 
     def _judged(self, judged: Judged) -> None:
+        """Count and report the server's verdict on a share, and allow another share to be submitted."""
         self._room.release()
         tally, share = self.tally, judged.share
         fields: Fields = {
@@ -295,7 +322,7 @@ class PoolMiner:
             self._tell("share", f"share rejected: {judged.refusal}", {**fields, "refusal": judged.refusal})
 
     def _fail(self, error: BaseException) -> None:
-        """On a mining thread."""
+        """Hand an exception from a mining thread over to the event loop, where it ends `run`."""
         self._loop.call_soon_threadsafe(self._end_with, error)
 
     def _end_with(self, error: BaseException) -> None:
@@ -304,6 +331,7 @@ class PoolMiner:
 
 
 def _reason(error: OSError) -> str:
-    """An error of the network in the system's words: asyncio adds its own, and the resolver's have no number."""
+    """Returns the operating system's description of a network error, in lower case."""
+    # asyncio replaces the system's text with its own, so look it up by number. Resolver errors have no valid errno.
     words = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
     return (words or str(error) or "timed out").lower()

@@ -25,7 +25,7 @@ from pychain.system.terminal.screen import Screen
 _log = logging.getLogger(__name__)
 
 RATE_PERIOD_S = 30.0
-"""How often lines report the hash rate."""
+"""The interval between two log lines with the hash rate."""
 REDRAW_S = 0.5
 RECENT_LINES = 6
 
@@ -36,12 +36,12 @@ class Reporter(Protocol):
     def tell(self, event: str, text: str, fields: Fields) -> None: ...
 
     async def watch(self, miner: PoolMiner) -> None:
-        """Show its state, until cancelled."""
+        """Display the miner's state periodically, until cancelled."""
         ...
 
 
 def summary(miner: PoolMiner, hash_rate: float) -> Fields:
-    """A miner's state, in numbers."""
+    """Returns a miner's statistics as the fields of a JSON event."""
     tally = miner.tally
     return {
         "connected": tally.connected,
@@ -58,7 +58,7 @@ def summary(miner: PoolMiner, hash_rate: float) -> Fields:
 
 
 def summary_line(miner: PoolMiner, hash_rate: float) -> str:
-    """The same, for a person."""
+    """Returns a miner's hash rate, share counts and block count as one human-readable line."""
     return f"{format_hash_rate(hash_rate)}, {_shares(miner)}, {miner.tally.blocks} blocks"
 
 
@@ -69,7 +69,7 @@ def _shares(miner: PoolMiner) -> str:
 
 
 class LineReporter:
-    """One line per event, passed to `write` with its kind, text and fields; the rate from time to time."""
+    """Passes each event to `write` with its kind, text and fields, and adds a periodic event with the hash rate."""
 
     def __init__(self, write: Callable[[str, str, Fields], None]) -> None:
         self._write = write
@@ -85,17 +85,17 @@ class LineReporter:
 
 
 def write_log(event: str, text: str, fields: Fields) -> None:
-    """A line of the log."""
+    """Write an event to the log."""
     _log.info("%s", text, extra={"fields": {"event": event, **fields}})
 
 
 def write_json(event: str, text: str, fields: Fields) -> None:
-    """A JSON object on standard output."""
+    """Print an event to standard output as one line of JSON."""
     print(msgspec.json.encode({"event": event, **fields}).decode(), flush=True)
 
 
 class LiveReporter:
-    """The live view, as a context manager."""
+    """Shows a miner's state in a live terminal view. Use it as a context manager."""
 
     def __init__(self) -> None:
         self._screen = Screen(self.sections)
@@ -124,11 +124,12 @@ class LiveReporter:
             await asyncio.sleep(REDRAW_S)
 
     def sections(self, columns: int, rows: int) -> list[Section]:
-        """The present picture."""
+        """Returns the sections of the current screen."""
         return [] if self._miner is None else _sections(self._miner, self._limit, self._recent, columns)
 
 
 def _sections(miner: PoolMiner, limit: native.SearchBound | None, recent: Iterable[str], columns: int) -> list[Section]:
+    """Build the live view: a title, the hash rate and shares, the server, and the recent events."""
     tally = miner.tally
     rate = miner.hash_rate()
     wait = wait_text(tally.block_hashes, rate)

@@ -1,8 +1,8 @@
-"""The search engine: threads at idle priority that share one job until it is replaced.
+"""The nonce search: threads at idle priority that share one job until it is replaced.
 
-No two threads hash the same header: each takes a unit of work (a coinbase of its own) and scans its 32-bit nonces in
-slices, each with several versions; every slice updates the time in the header. A new job stops all running slices at
-once.
+No two threads hash the same header, because each takes its own unit of work with its own coinbase. A thread scans the
+32-bit nonces in slices, trying several header versions for each nonce. Each slice gets a fresh timestamp. A new job
+stops all running slices at once.
 """
 
 from __future__ import annotations
@@ -22,21 +22,26 @@ _log = logging.getLogger(__name__)
 
 NONCES = 2**32
 SLICE_NS = NS // 4
-"""Duration of a slice: the header's time is at most this old; the interpreter's lock is taken four times a second."""
+"""The target duration of a slice. It bounds the age of the header's time, and a thread takes the GIL once per slice."""
 FIRST_SLICE = 1 << 8
-"""Nonces of a thread's first slice, and the minimum: microseconds in C, milliseconds in pure Python."""
+"""The nonces in a thread's first slice, which is also the minimum.
+
+They take microseconds in C, milliseconds in Python.
+"""
 
 
 class Work(Protocol):
     """One coinbase, searched by one thread."""
 
     def header(self) -> bytes:
-        """80 bytes, with the present time; the search sets nonce and version."""
+        """Returns the 80-byte header to search, with the current time. The search sets the nonce and the version."""
         ...
 
     def found(self, header: bytes, nonce: int, version: int) -> None:
-        """A header of this work meets the target. Called on the thread that found it, which goes on unless the job is
-        stopped."""
+        """Handle a solution: `header` meets the target with this nonce and version.
+
+        This is called on the thread that found it. The thread continues unless the job is stopped.
+        """
         ...
 
 
@@ -51,16 +56,19 @@ class Job(Protocol):
 
     @property
     def versions(self) -> Sequence[int]:
-        """Tried for each nonce, at most `native.MAX_VERSIONS`: several at once cost less per hash."""
+        """The header versions to try for each nonce, at most `native.MAX_VERSIONS`.
+
+        Several at once cost less per hash.
+        """
         ...
 
     def work(self) -> Work:
-        """New work at every call; any thread may call it."""
+        """Returns a new, distinct unit of work. Any thread may call this."""
         ...
 
 
 class SearchThreads:
-    """The threads; they start with the first job. If one of them hits a bug, it calls `fail` with the exception."""
+    """A pool of mining threads, which start with the first job. A thread that raises passes its exception to `fail`."""
 
     def __init__(self, threads: int, fail: Callable[[BaseException], None]) -> None:
         self.threads = threads
@@ -72,7 +80,7 @@ class SearchThreads:
         self._running: list[threading.Thread] = []
 
     def start(self, job: Job) -> None:
-        """Search for this job instead of the one before it."""
+        """Replace the current job by `job`, and start the threads if they are not running."""
         if self._job is None:
             self._meter.begin(time.monotonic_ns())
         self._replace(job)
@@ -94,15 +102,16 @@ class SearchThreads:
             thread.join()
 
     def hash_rate(self) -> float:
-        """The recent hash rate, 0 while there is no job."""
+        """Returns the recent hashes per second, or 0 while there is no job."""
         return 0.0 if self._job is None else self._meter.rate(time.monotonic_ns())
 
     @property
     def hashes(self) -> int:
-        """Headers tried so far."""
+        """The number of hashes computed so far."""
         return self._meter.total
 
     def _replace(self, job: Job | None) -> None:
+        """Stop the current job, install `job` (None to idle), and wake the threads."""
         with self._changed:
             if self._job is not None:
                 self._job.stop.set()
@@ -119,7 +128,8 @@ class SearchThreads:
             self._fail(error)
 
     def _mine(self) -> None:
-        if native.compiled:  # pure Python searches with the interpreter's lock, which no idle thread should hold
+        """The main loop of a mining thread: search each job until it is stopped, and return when the pool is closed."""
+        if native.compiled:  # a pure Python search holds the GIL, so at idle priority it could block all other threads
             _log.debug("mining at priority: %s", lower_priority() or "as the process")
         slice_nonces = FIRST_SLICE
         done: Job | None = None
@@ -132,14 +142,17 @@ class SearchThreads:
             done = job
 
     def _next_job(self, done: Job | None) -> Job | None:
-        """Wait for a job other than the one that is done; None at the end."""
+        """Block until there is a job other than `done`, and return it. Returns None if the pool is closed."""
         with self._changed:
             while not self._closed and (self._job is None or self._job is done):
                 self._changed.wait()
             return None if self._closed else self._job
 
     def _scan(self, job: Job, slice_nonces: int) -> int:
-        """Try all nonces of one unit of work, in slices; returns the slice size that fits `SLICE_NS`."""
+        """Search all nonces of one new unit of work in slices, until they run out or the job is stopped.
+
+        Returns the slice size to use next, adapted to take about `SLICE_NS`.
+        """
         work, versions = job.work(), job.versions
         start = 0
         while start < NONCES and not job.stop.is_set():
@@ -160,7 +173,10 @@ class SearchThreads:
 
 
 def _next_slice(nonces: int, took_ns: int, before: int) -> int:
-    """Nonces that should take `SLICE_NS`, at most four times as many as before."""
+    """Returns the size of the next slice, given that `nonces` took `took_ns` in a slice of size `before`.
+
+    The result aims at `SLICE_NS`, and is at most four times `before`.
+    """
     if took_ns <= 0 or nonces < before // 2:  # stopped early: not representative
         return before
     return max(FIRST_SLICE, min(nonces * SLICE_NS // took_ns, 4 * before, NONCES))

@@ -1,4 +1,4 @@
-"""The miner's side of one connection without I/O: lines of the server in, lines to send and events out.
+"""The miner's side of a Stratum connection, without I/O. It turns the server's lines into events and lines to send.
 
                   configure answered            subscribe answered             authorize answered
     CONFIGURING ────────────────────> SUBSCRIBING ────────────────> AUTHORIZING ────────────────> WORKING
@@ -22,10 +22,10 @@ from pychain.mining.stratum.jobs import NOTIFY, ROLLABLE_BITS, Job, hex_bytes, h
 from pychain.mining.stratum.messages import NO_ID, Answer, Call, decode_message, encode_call, encode_result
 
 MAX_LINE_BYTES: Final = 256 * 1024
-"""The longest jobs have coinbases with many outputs, and are far shorter."""
+"""The longest line that is accepted. Even jobs whose coinbase has many outputs are far shorter."""
 MAX_EXTRANONCE_BYTES: Final = 32
 MAX_TEXT_CHARACTERS: Final = 200
-"""Characters kept of a server's text."""
+"""The most characters that are kept of a text from the server."""
 _EASIEST: Final = 1.0
 """The difficulty until the server sets one."""
 
@@ -39,8 +39,12 @@ class ClientState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """A job with everything that a search needs. `target` is the highest hash of a share, `block_target` that of a
-    block; `version_mask` has the version bits that may be rolled."""
+    """A job together with the connection's settings that a search needs.
+
+    version_mask: the version bits that may be rolled.
+    target: the highest hash that is a share.
+    block_target: the highest hash that is a block.
+    """
 
     job: Job
     extranonce1: bytes
@@ -53,7 +57,7 @@ class Assignment:
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """A solution: the parameters of `mining.submit` besides user and job."""
+    """A solution for a job, with the values that `mining.submit` needs."""
 
     assignment: Assignment
     extranonce2: bytes
@@ -75,19 +79,19 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class LoggedIn:
-    """The server accepts shares of this user."""
+    """The server has authorized the user, and now accepts shares."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewWork:
-    """Work on this from now on."""
+    """A new assignment replaces the current one."""
 
     assignment: Assignment
 
 
 @dataclass(frozen=True, slots=True)
 class Judged:
-    """The answer to a share; `refusal` is None if it was accepted, else the server's text."""
+    """The server's verdict on a share. `refusal` is the server's reason, or None if it accepted the share."""
 
     share: Share
     refusal: str | None
@@ -95,14 +99,14 @@ class Judged:
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """A line from the server for the operator of the miner."""
+    """A message from the server for the miner's operator (`client.show_message`)."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """The connection is unusable. `final`: do not reconnect, since the server rejects this user."""
+    """The connection is unusable. If `final` is set, the server has rejected the user, so reconnecting is pointless."""
 
     reason: str
     final: bool = False
@@ -112,8 +116,7 @@ Event = Send | LoggedIn | NewWork | Judged | Told | Lost
 
 
 class PoolSession:
-    """One connection of a user to a server. `roll_versions`: ask for version rolling (if the server disconnects, the
-    next connection does not ask)."""
+    """The client's state machine for one Stratum connection. `roll_versions` requests version rolling (BIP 310)."""
 
     def __init__(self, user: str, password: str, agent: str, *, roll_versions: bool = True) -> None:
         self._user = user
@@ -133,7 +136,7 @@ class PoolSession:
         """The difficulty of the next job."""
 
     def open(self) -> list[Event]:
-        """The connection is open."""
+        """Start the login on a new connection, and return the first request as a `Send` event."""
         if self._roll_versions:
             wishes = {"version-rolling.mask": f"{ROLLABLE_BITS:08x}", "version-rolling.min-bit-count": 0}
             self._ask("mining.configure", [["version-rolling"], wishes], self._configured)
@@ -142,7 +145,7 @@ class PoolSession:
         return self._drain()
 
     def receive(self, line: bytes) -> list[Event]:
-        """Handle a line."""
+        """Handle a line from the server and return the resulting events. A protocol error results in `Lost`."""
         try:
             message = decode_message(line)
             if isinstance(message, Call):
@@ -150,11 +153,11 @@ class PoolSession:
             elif (ask := self._asked.pop(message.id, None)) is not None:
                 ask(message)
         except DecodeError as error:
-            self._events.append(Lost(f"the server does not speak Stratum as we know it: {error}"))
+            self._events.append(Lost(f"the server sent an invalid Stratum message: {error}"))
         return self._drain()
 
     def submit(self, share: Share) -> list[Event]:
-        """Submit a solution."""
+        """Returns the event that sends a share with `mining.submit`. The response later results in a `Judged` event."""
         rolled = [] if self._mask is None else [f"{share.version & share.assignment.version_mask:08x}"]
         params = [
             self._user,
@@ -172,6 +175,7 @@ class PoolSession:
         return events
 
     def _ask(self, method: str, params: list[Any], answered: Callable[[Answer], None]) -> None:
+        """Queue a request to the server, and register `answered` as the callback for its response."""
         call_id = next(self._ids)
         self._asked[b"%d" % call_id] = answered
         self._events.append(Send(encode_call(method, params, call_id)))
@@ -179,6 +183,7 @@ class PoolSession:
     # --- logging in
 
     def _configured(self, answer: Answer) -> None:
+        """Handle the response to `mining.configure`: store the version mask if rolling was granted, and subscribe."""
         granted = answer.result if isinstance(answer.result, dict) else {}
         if granted.get("version-rolling") is True:
             self._mask = hex_word("the version mask", granted.get("version-rolling.mask")) & ROLLABLE_BITS
@@ -189,6 +194,9 @@ class PoolSession:
         self._ask("mining.subscribe", [self._agent], self._subscribed)
 
     def _subscribed(self, answer: Answer) -> None:
+        """Handle the response to `mining.subscribe`: store the extranonce and authorize, or give up if it was
+        refused.
+        """
         result = answer.result
         if not isinstance(result, list) or len(result) < 3:
             self._events.append(Lost(f"the server refuses the subscription: {_refusal(answer)}"))
@@ -198,6 +206,7 @@ class PoolSession:
         self._ask("mining.authorize", [self._user, self._password], self._authorized)
 
     def _authorized(self, answer: Answer) -> None:
+        """Handle the response to `mining.authorize`, which completes the login or ends the session for good."""
         refusal = _refusal(answer)
         if refusal is not None:
             self._events.append(Lost(f"the server refuses the user: {refusal}", final=True))
@@ -208,18 +217,19 @@ class PoolSession:
     # --- calls from the server
 
     def _called(self, call: Call) -> None:
+        """Handle a request or notification from the server. Unknown methods are ignored."""
         match call.method:
             case "mining.notify":
                 self._notified(Job.from_params(call.params))
             case "mining.set_difficulty":
                 if not call.params or not is_difficulty(call.params[0]):
-                    raise DecodeError("it sets an invalid difficulty")
+                    raise DecodeError("mining.set_difficulty has an invalid difficulty")
                 self.difficulty = float(call.params[0])
             case "mining.set_extranonce":
                 self._set_extranonce(call.params)
             case "mining.set_version_mask":
                 self._mask = hex_word("the version mask", (call.params or [None])[0]) & ROLLABLE_BITS
-                if self._work is not None:  # the mask holds at once (BIP 310), all else from the next job on
+                if self._work is not None:  # a mask applies at once (BIP 310), other settings from the next job
                     self._begin(replace(self._work, version_mask=self._mask))
             case "client.show_message":
                 self._events.append(Told(_text((call.params or [""])[0])))
@@ -231,9 +241,11 @@ class PoolSession:
                 self._events.append(Send(encode_result(call.id, "pong")))
 
     def _notified(self, job: Job) -> None:
+        """Start work on a job from `mining.notify`, with the current extranonce, version mask and difficulty."""
         if not self._extranonce2_bytes:
             raise DecodeError(f"{NOTIFY} came before the subscription was answered")
         block_target = target_from_bits(job.bits)
+        # If blocks are easier than shares, search for blocks, so that none is missed.
         target = max(searched_target(self.difficulty), block_target)
         self._begin(
             Assignment(
@@ -252,6 +264,7 @@ class PoolSession:
         self._events.append(NewWork(work))
 
     def _set_extranonce(self, params: list[Any]) -> None:
+        """Store extranonce1 and the size of extranonce2 from `params`. Raises `DecodeError` if either is invalid."""
         size = params[1] if len(params) > 1 else None
         if not isinstance(size, int) or not 1 <= size <= MAX_EXTRANONCE_BYTES:
             raise DecodeError("the size of extranonce2 is missing or out of range")
@@ -260,7 +273,7 @@ class PoolSession:
 
 
 def _refusal(answer: Answer) -> str | None:
-    """The server's reason for refusing a call; None if it succeeded."""
+    """Returns the server's reason for rejecting a request, or None if the request succeeded."""
     error = answer.error
     if error is None and answer.result not in (False, None):
         return None
@@ -272,4 +285,5 @@ def _refusal(answer: Answer) -> str | None:
 
 
 def _text(words: object) -> str:
+    """Returns a value from the server as truncated, printable text."""
     return printable(str(words)[:MAX_TEXT_CHARACTERS])

@@ -1,8 +1,7 @@
-"""Jobs: the content of `mining.notify`, and the headers that a miner builds from it.
+"""Stratum jobs: the content of `mining.notify`, and the headers that a miner builds from it.
 
-The coinbase is coinb1 | extranonce1 | extranonce2 | coinb2, whatever these mean on the server's chain: the first extra
-nonce belongs to the connection, the second is chosen by the miner. Its double hash is the leftmost leaf of the merkle
-tree.
+The coinbase is `coinb1 | extranonce1 | extranonce2 | coinb2`. The server assigns extranonce1 to the connection, and the
+miner chooses extranonce2. The coinbase's double SHA-256 is the leftmost leaf of the Merkle tree.
 """
 
 from __future__ import annotations
@@ -26,12 +25,16 @@ _SWAPPED_WORDS = struct.Struct(">8I")
 ROLLABLE_BITS = 0x1FFF_E000
 """The version bits that BIP 320 leaves to miners."""
 MAX_BRANCH = 32
-"""A block of 2^32 transactions."""
+"""The longest Merkle branch, which is enough for a block of 2^32 transactions."""
 
 
 class Job(Struct, frozen=True):
-    """One job. `prev_hash` and `branch` are hashes as the header has them; version, bits and time are the header's
-    32-bit fields. `clean` makes all earlier jobs stale."""
+    """A Stratum job.
+
+    prev_hash, branch: hashes in the byte order of the header.
+    version, bits, time: the header's 32-bit fields.
+    clean: whether this job makes all earlier jobs stale.
+    """
 
     job_id: str
     prev_hash: bytes
@@ -44,7 +47,7 @@ class Job(Struct, frozen=True):
     clean: bool
 
     def params(self) -> list[Any]:
-        """The parameters of `mining.notify`: the previous hash's words are reversed, the numbers are 8 hex digits."""
+        """Returns the job as the parameters of `mining.notify`."""
         return [
             self.job_id,
             swap_words(self.prev_hash).hex(),
@@ -59,7 +62,7 @@ class Job(Struct, frozen=True):
 
     @classmethod
     def from_params(cls, params: list[Any]) -> Job:
-        """The job of a notification; DecodeError if it is malformed."""
+        """Parse the parameters of `mining.notify`. Raises `DecodeError` if they are malformed."""
         if len(params) < _NOTIFY_PARAMS:
             raise DecodeError(f"{NOTIFY} has {_NOTIFY_PARAMS} parameters, not {len(params)}")
         job_id, prev_hash, coinb1, coinb2, branch, version, bits, time, clean = params[:_NOTIFY_PARAMS]
@@ -80,21 +83,21 @@ class Job(Struct, frozen=True):
         )
 
     def merkle_root(self, extranonces: bytes) -> bytes:
-        """The root for a coinbase with these extra nonces, the first and the second joined."""
+        """Returns the Merkle root for the coinbase with `extranonces`, which is extranonce1 followed by extranonce2."""
         return fold_branch(native.sha256d(self.coinb1 + extranonces + self.coinb2), self.branch)
 
     def header(self, merkle_root: bytes, version: int, time: int, nonce: int = 0) -> bytes:
-        """80 bytes of header."""
+        """Returns the serialised 80-byte header of this job with the given fields."""
         return _HEADER.pack(version, self.prev_hash, merkle_root, time, self.bits, nonce)
 
 
 def swap_words(data: bytes) -> bytes:
-    """32 bytes with each 4-byte word reversed: the protocol's form of the previous hash. Its own inverse."""
+    """Reverse each 4-byte word of a 32-byte hash. This converts the previous hash to and from its Stratum form."""
     return _SWAPPED_WORDS.pack(*_WORDS.unpack(data))
 
 
 def hex_bytes(what: str, text: object, size: int | None = None) -> bytes:
-    """The bytes of hex digits, exactly `size` if given. DecodeError names `what`."""
+    """Parse hex digits into bytes, exactly `size` of them if given. Raises a `DecodeError` that names `what`."""
     try:
         data = bytes.fromhex(text) if isinstance(text, str) else None
     except ValueError:
@@ -106,17 +109,17 @@ def hex_bytes(what: str, text: object, size: int | None = None) -> bytes:
 
 
 def hex_word(what: str, text: object) -> int:
-    """The 32-bit number in 8 hex digits."""
+    """Parse a 32-bit number from exactly 8 hex digits. Raises a `DecodeError` that names `what`."""
     return int.from_bytes(hex_bytes(what, text, 4), "big")
 
 
 def hex_number(what: str, text: object) -> int:
-    """The 32-bit number in 1 to 8 hex digits: small miners leave out leading zeros."""
+    """Parse a 32-bit number from 1 to 8 hex digits, because some small miners omit leading zeros."""
     return hex_word(what, text.zfill(8) if isinstance(text, str) and text else text)
 
 
 def rolled_versions(version: int, mask: int, count: int) -> tuple[int, ...]:
-    """Up to `count` distinct versions that differ from `version` only in bits of the mask, the lowest ones."""
+    """Returns up to `count` distinct header versions, made by counting from 0 in the bits of `version` in `mask`."""
     places = [1 << bit for bit in range(32) if mask >> bit & 1]
     rolled = (
         version & ~mask | sum(place for at, place in enumerate(places) if number >> at & 1) for number in range(count)

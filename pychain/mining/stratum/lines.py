@@ -1,4 +1,4 @@
-"""Lines from a byte stream, bounded even while incomplete."""
+"""Splits a byte stream into lines of bounded length."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ class LineFramer:
         self._rest = b""
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The lines that `data` completes, without their ends (LF or CR LF) and without blank lines.
+        """Returns the non-blank lines that `data` completes, without surrounding whitespace or line endings.
 
-        DecodeError if a line, complete or not, is longer than `max_bytes`: the stream ends there."""
+        Raises `DecodeError` if a line, even an incomplete one, is longer than `max_bytes`. The stream is then unusable.
+        """
         *whole, self._rest = (self._rest + data).split(b"\n")
         if len(self._rest) > self._max_bytes or any(len(line) > self._max_bytes for line in whole):
             raise DecodeError(f"a line has more than {self._max_bytes} bytes")

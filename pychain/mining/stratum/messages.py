@@ -1,4 +1,4 @@
-"""Messages: JSON objects that are calls (or notifications, whose id is null) and answers, as in JSON-RPC 1.0.
+"""Stratum messages: requests, notifications (whose id is null) and responses, as in JSON-RPC 1.0.
 
 {"id": 4, "method": "mining.submit", "params": ["address.worker", "1f", "00000000", "6b0a1f00", "1d2ac2b1"]}
 {"id": 4, "result": false, "error": [23, "low difficulty share", null]}
@@ -17,7 +17,7 @@ NO_ID = b"null"
 
 
 class ErrorCode(IntEnum):
-    """The error codes in use since the protocol's first server."""
+    """The conventional error codes of Stratum."""
 
     OTHER = 20
     STALE = 21
@@ -28,8 +28,11 @@ class ErrorCode(IntEnum):
 
 
 class Call(msgspec.Struct, frozen=True):
-    """A call; `id` is its JSON text as received, `null` for a notification, which is not answered. `named`: its
-    parameters were an object, which no method here takes, and are left out."""
+    """A request or a notification.
+
+    id: the id's JSON text as received. It is `null` for a notification, which gets no response.
+    named: whether the parameters were a JSON object. No method supports that, so `params` is then empty.
+    """
 
     id: bytes
     method: str
@@ -38,7 +41,7 @@ class Call(msgspec.Struct, frozen=True):
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """An answer to the call with that id. `error` is None if the call succeeded."""
+    """The response to the request with this `id`. `error` is None if the request succeeded."""
 
     id: bytes
     result: Any
@@ -70,7 +73,7 @@ _encoder = msgspec.json.Encoder()
 
 
 def decode_message(line: bytes) -> Call | Answer:
-    """The message in a line; unknown members are ignored. DecodeError for anything else."""
+    """Parse a line into a request or a response, ignoring unknown members. Raises `DecodeError` if it is neither."""
     try:
         message = _decoder.decode(line)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -83,15 +86,15 @@ def decode_message(line: bytes) -> Call | Answer:
 
 
 def encode_call(method: str, params: list[Any], call_id: int | None = None) -> bytes:
-    """The line of a call, or of a notification."""
+    """Encode a request as a line, or a notification if `call_id` is None."""
     return _encoder.encode(_Call(call_id, method, params)) + b"\n"
 
 
 def encode_result(call_id: bytes, result: Any) -> bytes:
-    """The line of a successful answer."""
+    """Encode a successful response as a line."""
     return _encoder.encode(_Answer(msgspec.Raw(call_id), result, None)) + b"\n"
 
 
 def encode_refusal(call_id: bytes, code: ErrorCode, text: str) -> bytes:
-    """The line of an error answer: the result is false, which miners check first."""
+    """Encode an error response as a line. Its result is false, because miners check the result first."""
     return _encoder.encode(_Answer(msgspec.Raw(call_id), False, [int(code), text, None])) + b"\n"

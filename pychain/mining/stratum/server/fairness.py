@@ -1,6 +1,6 @@
-"""Fair shares between hosts: whose line is served next, and which connection leaves when all places are taken.
+"""Fairness between hosts: which connection is served next, and which is evicted when all slots are taken.
 
-Both are for the sum of all connections, so that nothing one host does keeps another's miner out. Pure data structures.
+Both decisions treat all connections of a host as one, so that a host cannot crowd out another host's miner.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ Member = TypeVar("Member")
 
 
 class Turns(Generic[Member]):
-    """Members that wait to be served. Hosts take turns, and so do the members of each host."""
+    """A round-robin queue with two levels. Hosts take turns, and so do the members of each host."""
 
     def __init__(self) -> None:
         self._hosts: OrderedDict[str, deque[Member]] = OrderedDict()
@@ -22,11 +22,11 @@ class Turns(Generic[Member]):
         return bool(self._hosts)
 
     def add(self, host: str, member: Member) -> None:
-        """Let a member wait; it must not be waiting already."""
+        """Queue a member under its host. It must not be in the queue already."""
         self._hosts.setdefault(host, deque()).append(member)
 
     def next(self) -> Member:
-        """The member whose turn it is. KeyError if nobody waits."""
+        """Remove and return the member whose turn it is. Raises `KeyError` if the queue is empty."""
         host, members = self._hosts.popitem(last=False)
         member = members.popleft()
         if members:
@@ -35,7 +35,7 @@ class Turns(Generic[Member]):
 
 
 class Standing(IntEnum):
-    """The rank of a connection by what it has shown so far; the lowest are evicted first."""
+    """How far a connection has progressed. The lowest rank is evicted first."""
 
     CONNECTED = 0
     LOGGED_IN = 1
@@ -44,35 +44,36 @@ class Standing(IntEnum):
 
 
 class Places(Generic[Member]):
-    """The open connections by host and standing, for eviction."""
+    """The open connections by host and eviction rank."""
 
     def __init__(self) -> None:
         self._hosts: dict[str, tuple[dict[Member, None], ...]] = {}
-        """For each host and standing, its connections, the oldest first."""
+        """For each host, its connections of each rank, oldest first."""
 
     def enter(self, host: str, member: Member) -> None:
-        """A new connection."""
+        """Add a new connection with the lowest rank."""
         self._hosts.setdefault(host, tuple({} for _ in Standing))[Standing.CONNECTED][member] = None
 
     def rise(self, host: str, member: Member, standing: Standing) -> None:
-        """It has shown this now."""
+        """Move a connection to the given rank, unless it already has that rank."""
         groups = self._hosts[host]
         if member not in groups[standing]:
             _remove(groups, member)
             groups[standing][member] = None
 
     def leave(self, host: str, member: Member) -> None:
-        """A connection ended."""
+        """Remove a closed connection."""
         groups = self._hosts[host]
         _remove(groups, member)
         if not any(groups):
             del self._hosts[host]
 
     def evicted_for(self, host: str) -> Member | None:
-        """The connection that gives its place to a new one from `host`; None if the new one is refused.
+        """Returns the connection to evict for a new one from `host`, or None if the new one must be refused.
 
-        It is of the host with the most connections: the oldest of those that have shown least. A miner that works loses
-        its place only to a host that has at least two connections fewer."""
+        The candidate is the oldest connection of the lowest rank at the host with the most connections. A miner with
+        accepted shares is evicted only for a host that has at least two connections fewer.
+        """
         largest = max(self._hosts, key=self._count, default=None)
         if largest is None:
             return None

@@ -20,9 +20,11 @@ _NOTIFY = NOTIFY.encode()
 
 
 class Work:
-    """A template whose coinbase pays one address, with room for extra nonces of `extranonce2_bytes`. The rest of the
-    coinbase's extra data is random, so that no two works of any nodes share a header. `shares` has the hashes of its
-    shares, to detect duplicates."""
+    """A block template with a coinbase that pays one address and has space for the extranonces.
+
+    The rest of the coinbase's extra data is random, so two `Work` objects never share a header, even on different
+    nodes. `shares` holds the hashes of the accepted shares, to detect duplicates.
+    """
 
     def __init__(self, template: BlockTemplate, recipient: bytes, extranonce2_bytes: int, entropy: Entropy) -> None:
         extranonce_bytes = EXTRANONCE1_BYTES + extranonce2_bytes
@@ -47,11 +49,11 @@ class Work:
 
     @cached_property
     def _params_json(self) -> bytes:
-        """The parameters between the job id and `clean`, the same for all connections."""
+        """The JSON of the `mining.notify` parameters between the job id and `clean`, which all connections share."""
         return msgspec.json.encode(self.job.params()[1:-1])[1:-1]
 
     def notification(self, job_id: str, clean: bool) -> bytes:
-        """The line of `mining.notify`."""
+        """Returns the `mining.notify` line that sends this work under `job_id`."""
         last = b"true" if clean else b"false"
         return b'{"id":null,"method":"%b","params":["%b",%b,%b]}\n' % (
             _NOTIFY,
@@ -61,13 +63,13 @@ class Work:
         )
 
     def block(self, extranonces: bytes, time: int, nonce: int, version: int) -> Block:
-        """The complete block of a solution."""
+        """Assemble the full block for a miner's solution."""
         coinbase = self.template.coinbase(self.recipient, extranonces + self._salt)
         return self.template.block(coinbase, time, nonce, version)
 
 
 class Workbook:
-    """The works of the latest template, one per address and size of extra nonce, and the counter of job ids."""
+    """Caches the `Work` of the latest template for each address and extranonce2 size, and issues job ids."""
 
     def __init__(self, entropy: Entropy) -> None:
         self._entropy = entropy
@@ -80,20 +82,21 @@ class Workbook:
         self.network_difficulty = 0.0
 
     def renew(self, template: BlockTemplate | None) -> None:
-        """Make work from this template from now on; None stops it."""
+        """Replace the template from which work is made, and clear the cache. None means that there is no work."""
         if template is not None and (self.template is None or self.template.bits != template.bits):
             self.target = target_from_bits(template.bits)
             self.network_difficulty = difficulty_of(self.target)
         if template is not None and not self.is_on(template.prev_hash):
-            self.release(template.prev_hash)  # the chain went back to it
+            self.release(template.prev_hash)  # a reorganisation may have made it the tip again
         self.template = template
         self._works.clear()
 
     def work_for(self, recipient: bytes, extranonce2_bytes: int, after: Work | None) -> Work | None:
-        """The current work paying to a 32-byte key; None while there is no template.
+        """Returns the current work that pays the 32-byte key `recipient`, or None while there is no template.
 
-        It differs from `after`, the miner's last one: miners search every job from the same start, and with equal
-        headers they would find the same shares."""
+        after: the miner's previous work, which is never returned again. Miners search each job from the same start, so
+            equal headers would give duplicate shares.
+        """
         if self.template is None:
             return None
         key = recipient, extranonce2_bytes
@@ -103,7 +106,10 @@ class Workbook:
         return work
 
     def claim(self, parent: bytes) -> bool:
-        """Whether a block on this parent should be submitted: only the first one can win anything."""
+        """Reserve the submission of a block on `parent`.
+
+        Returns False if one was submitted already, as only one can win.
+        """
         if parent in self._submitted:
             return False
         self._submitted[parent] = None
@@ -112,7 +118,7 @@ class Workbook:
         return True
 
     def release(self, parent: bytes) -> None:
-        """The block on this parent was refused, or undone: the next one should be submitted."""
+        """Allow another block on `parent` to be submitted, because the previous one was rejected or disconnected."""
         self._submitted.pop(parent, None)
 
     def is_on(self, prev_hash: bytes) -> bool:
@@ -120,5 +126,5 @@ class Workbook:
         return self.template is not None and self.template.prev_hash == prev_hash
 
     def next_job_id(self) -> str:
-        """A job id never used before."""
+        """Returns a new, unique job id."""
         return f"{next(self._numbers):x}"

@@ -1,4 +1,4 @@
-"""Share counts per connection and per worker, in bounded tables. Pure: times are arguments."""
+"""Share counts for each connection and worker, in bounded tables. The current time is always passed in."""
 
 from __future__ import annotations
 
@@ -25,20 +25,22 @@ class ShareMeter:
         self._faded += difficulty
 
     def rate(self, now_ns: int) -> float:
-        """Hashes per second. A new meter divides by its age, since it has seen no more."""
+        """Returns the estimated hashes per second."""
         self._fade(now_ns)
         age = (now_ns - self._begun_ns) / NS
+        # A young meter has observed less than a full span, so divide by the weighted time that it has observed.
         seen_s = RATE_SPAN_S * -math.expm1(-age / RATE_SPAN_S)
         return self._faded * HASHES_PER_DIFFICULTY / seen_s if seen_s > 0 else 0.0
 
     def _fade(self, now_ns: int) -> None:
+        """Apply the exponential decay since the last update to the sum of share difficulties."""
         self._faded *= math.exp((self._updated_ns - now_ns) / NS / RATE_SPAN_S)
         self._updated_ns = now_ns
 
 
 @dataclass
 class Tally:
-    """The shares of a connection or a worker. `blocks`: those that became the tip."""
+    """The share counts of a connection, a worker or the server. `blocks` counts the shares that became the tip."""
 
     meter: ShareMeter
     accepted: int = 0
@@ -58,7 +60,7 @@ class Tally:
 
 @dataclass
 class Worker:
-    """One user name of miners: `address` or `address.worker`."""
+    """A worker, identified by its user name, which is `address` or `address.worker`."""
 
     user: str
     recipient: bytes
@@ -80,11 +82,11 @@ class Registry:
 
     @property
     def is_full(self) -> bool:
-        """Whether all workers that can be kept are connected."""
+        """Whether `MAX_WORKERS` workers are connected, so that none can be dropped to make space."""
         return self._connected >= MAX_WORKERS
 
     def log_in(self, user: str, recipient: bytes, now_ns: int) -> Worker:
-        """A connection authorized this user."""
+        """Count a new connection of the worker `user`, creating the worker if necessary, and return it."""
         worker = self._workers.get(user)
         if worker is None:
             self._make_room()
@@ -95,12 +97,15 @@ class Registry:
         return worker
 
     def log_out(self, worker: Worker) -> None:
-        """A connection of this worker ended."""
+        """Record that one connection of a worker has closed. The worker's counts are kept."""
         worker.connections -= 1
         self._connected -= not worker.connections
         self._workers.move_to_end(worker.user)
 
     def _make_room(self) -> None:
+        """Drop the longest disconnected workers until there is space for another, or all remaining ones are
+        connected.
+        """
         while len(self._workers) >= MAX_WORKERS:
             gone = next((user for user, worker in self._workers.items() if not worker.connections), None)
             if gone is None:  # all are connected: the bound on connections applies

@@ -1,4 +1,4 @@
-"""One miner's connection without I/O: lines in, effects out. The time is an argument."""
+"""The server's side of one miner's connection, without I/O. It turns received lines into effects."""
 
 from __future__ import annotations
 
@@ -60,8 +60,11 @@ class Say:
 
 @dataclass(frozen=True, slots=True)
 class Solved:
-    """A share that is a block: submit it at once. `answer`, a line or nothing, is sent after the block was checked: a
-    miner that reads it already has the next job."""
+    """A share is a block, which must be submitted at once.
+
+    answer: the response line, or empty for none. It is sent after the block is validated, so that the miner already has
+        the next job when it reads the response.
+    """
 
     block: Block
     worker: Worker
@@ -88,7 +91,7 @@ class _SentJob:
 
 
 class Session:
-    """One connection. `peer` is its address as text, `extranonce1` is unique to it."""
+    """The state machine of one miner's connection. `peer` is its address as text, and `extranonce1` is unique to it."""
 
     def __init__(
         self, spec: ChainSpec, workbook: Workbook, registry: Registry, peer: str, extranonce1: bytes, now: Now
@@ -118,20 +121,23 @@ class Session:
 
     @property
     def is_ready(self) -> bool:
-        """It has subscribed and authorized."""
+        """Whether the miner has subscribed and authorized."""
         return self.state is SessionState.READY
 
     @property
     def difficulty(self) -> float:
-        """The difficulty of its next job: its own, or the network's if blocks are easier, but still hard enough that it
-        does not send every hash. What the miner has set itself is kept, even if it then misses blocks."""
+        """The share difficulty for the miner's next job.
+
+        This is the variable difficulty, lowered to the network's difficulty if blocks are easier, but by no more than
+        `BUSY_FACTOR`. A difficulty that the miner has fixed is kept, even if the miner then misses blocks.
+        """
         own, network = self.vardiff.difficulty, self._workbook.network_difficulty
         if self.vardiff.fixed or not network:
             return own
         return max(min(own, max(network, own / BUSY_FACTOR)), self.vardiff.least)
 
     def receive(self, line: bytes, now: Now) -> list[Effect]:
-        """Handle a line."""
+        """Handle a line from the miner, and return the resulting effects."""
         if not self._ended:
             try:
                 message = decode_message(line)
@@ -143,13 +149,13 @@ class Session:
         return self._drain()
 
     def offer(self, now: Now) -> list[Effect]:
-        """Send the current work, if there is any and the miner is ready for it."""
+        """Returns the effects that send the current work as a new job, if there is work and the miner is ready."""
         if self.is_ready and not self._ended:
             self._offer()
         return self._drain()
 
     def tick(self, now: Now) -> list[Effect]:
-        """Handle the passing of time."""
+        """Enforce the login timeout and retarget the difficulty when due. Returns the resulting effects."""
         if not self.is_ready:
             if now.mono_ns - self.since.mono_ns >= LOGIN_TIMEOUT_NS:
                 self._end("it did not subscribe and authorize in time")
@@ -158,7 +164,7 @@ class Session:
         return self._drain()
 
     def close(self) -> None:
-        """The connection is closed."""
+        """Log out the workers of a closed connection, and ignore further input."""
         for worker in self.workers.values():
             self._registry.log_out(worker)
         self._ended = True
@@ -170,6 +176,7 @@ class Session:
     # --- calls
 
     def _serve(self, call: Call, now: Now) -> None:
+        """Run a request's handler and queue the response, followed by a new job if the miner needs one."""
         handler = _HANDLERS.get(call.method)
         try:
             if handler is None:
@@ -181,6 +188,7 @@ class Session:
             answer = encode_refusal(call.id, refused.code, str(refused))
         if call.id == NO_ID:
             answer = b""
+        # The response to a block is held back until the block is validated.
         if self._solved is not None:
             self._effects.append(Solved(*self._solved, answer))
             self._solved = None
@@ -192,7 +200,7 @@ class Session:
             self._offer()
 
     def _configure(self, params: list[Any], now: Now) -> dict[str, Any]:
-        """BIP 310: the result of each requested extension."""
+        """Handle `mining.configure` (BIP 310), and return the result for each requested extension."""
         names = params[0] if params and isinstance(params[0], list) else []
         wishes = params[1] if len(params) > 1 and isinstance(params[1], dict) else {}
         granted: dict[str, Any] = {}
@@ -214,26 +222,36 @@ class Session:
         return granted
 
     def _subscribe(self, params: list[Any], now: Now) -> list[Any]:
+        """Handle `mining.subscribe`, and return the subscriptions, extranonce1 and the size of extranonce2."""
         self._happen(SessionEvent.SUBSCRIBED)
         if params and isinstance(params[0], str):
             self.agent = printable(params[0][:MAX_AGENT_CHARACTERS])
         is_proxy = any(name in self.agent.lower() for name in PROXY_AGENTS)
         self._extranonce2_bytes = PROXY_EXTRANONCE2_BYTES if is_proxy else EXTRANONCE2_BYTES
-        self._on = None  # whatever it searched before, it needs a job for this answer
+        self._on = None  # a miner expects a fresh job after each subscription
         session_id = self._extranonce1.hex()  # sessions are not resumed, but miners expect an id
         return [[[SET_DIFFICULTY, session_id], [NOTIFY, session_id]], self._extranonce1.hex(), self._extranonce2_bytes]
 
     def _subscribe_extranonce(self, params: list[Any], now: Now) -> bool:
-        """A connection's extra nonce never changes, so there is nothing to announce."""
+        """Accept `mining.extranonce.subscribe`.
+
+        A connection's extranonce never changes, so nothing is ever announced.
+        """
         return True
 
     def _suggest_difficulty(self, params: list[Any], now: Now) -> bool:
+        """Handle `mining.suggest_difficulty`. Raises `RefusedError` if the difficulty is invalid."""
         if not params or not is_difficulty(params[0]):
             raise RefusedError(ErrorCode.OTHER, "a difficulty is a number from 2^-32 to 2^64")
         self.vardiff.suggest(float(params[0]), now.mono_ns)
         return True
 
     def _authorize(self, params: list[Any], now: Now) -> bool:
+        """Handle `mining.authorize`: log in the worker `ADDRESS[.WORKER]`, and apply a `d=` difficulty in the password.
+
+        Raises `RefusedError` if the name is invalid, the connection pays another address, or there are too many
+        workers.
+        """
         user = params[0].strip() if params and isinstance(params[0], str) else ""
         if len(user) > MAX_NAME_CHARACTERS or not user.isprintable():
             limit = f"in at most {MAX_NAME_CHARACTERS} printable characters"
@@ -254,6 +272,10 @@ class Session:
         return True
 
     def _recipient(self, address: str) -> bytes:
+        """Returns the key to which an address pays.
+
+        Raises `RefusedError` if it is not a valid recipient on this network.
+        """
         try:
             recipient = decode_address(self._spec.hrp, address)
             check_recipient(recipient)
@@ -262,6 +284,10 @@ class Session:
         return recipient
 
     def _submit(self, params: list[Any], now: Now) -> bool:
+        """Handle `mining.submit`: validate and count a share, and submit it if it is a block.
+
+        Raises `RefusedError` with the Stratum error code if the share is rejected.
+        """
         worker: Worker | None = None
         try:
             if (early := WHY_NO_SHARE[self.state]) is not None:
@@ -275,12 +301,14 @@ class Session:
                 raise RefusedError(ErrorCode.STALE, "stale share: the job is unknown or expired")
             max_time = now.wall_s + self._spec.max_future_s
             share = share_of(sent.work, self._extranonce1, submission, self._mask, max_time)
+            # This comes before the share checks, because a block on a stale parent may still win a race.
             self._find_block(share, worker)
             target = max(sent.target, sent.work.template.target)  # a block always counts
             check(share, target, self._workbook.is_on(sent.work.template.prev_hash))
         except RefusedError as refused:
             self._rejected(refused.code, worker)
             raise
+        # A block that misses the share target is credited only with the network's lower difficulty.
         difficulty = sent.difficulty if share.value <= sent.target else self._workbook.network_difficulty
         self._accepted(share, difficulty, worker, now)
         return True
@@ -288,19 +316,22 @@ class Session:
     # --- shares
 
     def _find_block(self, share: Share, worker: Worker) -> None:
-        """Have a share submitted if it is a block. A stale one may still win the race; a second one on the same parent
-        cannot."""
+        """Queue a share for submission if it meets the block target and is the first such share on its parent."""
         template = share.work.template
         if share.value <= template.target and self._workbook.claim(template.prev_hash):
             self._solved = share.work.block(share.extranonces, share.time, share.nonce, share.version), worker
 
     def _accepted(self, share: Share, difficulty: float, worker: Worker, now: Now) -> None:
+        """Credit an accepted share to the connection, the worker and the server, and feed it to the variable
+        difficulty.
+        """
         self._bad_shares = 0
         for tally in (self.tally, worker.tally, self._registry.total):
             tally.accept(difficulty, now.mono_ns, now.wall_s)
         self.vardiff.share(difficulty, difficulty_reached(share.value), now.mono_ns)
 
     def _rejected(self, code: ErrorCode, worker: Worker | None) -> None:
+        """Count a rejected share. Rejections that an honest miner does not get also count towards `MAX_BAD_SHARES`."""
         tallies = [self.tally, self._registry.total]
         if worker is not None:
             tallies.append(worker.tally)
@@ -312,7 +343,7 @@ class Session:
     # --- sending
 
     def _offer(self) -> None:
-        """Send the current work as a new job, after the difficulty if that has changed."""
+        """Send the current work as a new job, preceded by `mining.set_difficulty` if the difficulty has changed."""
         worker = next(iter(self.workers.values()))
         work = self._workbook.work_for(worker.recipient, self._extranonce2_bytes, self._on)
         if work is None:
@@ -332,11 +363,13 @@ class Session:
         self._effects.append(Say(line))
 
     def _fault(self, text: str) -> None:
+        """Count a line that is not a Stratum message, and close the connection after `MAX_FAULTS` of them."""
         self._faults += 1
         if self._faults >= MAX_FAULTS:
             self._end(text)
 
     def _end(self, reason: str) -> None:
+        """Send the miner the reason and close the connection, unless it is closing already."""
         if not self._ended:
             self._ended = True
             self._say(encode_call("client.show_message", [f"closing: {reason}"]))
@@ -357,7 +390,7 @@ _HANDLERS: Final[dict[str, Callable[[Session, list[Any], Now], Any]]] = {
 
 
 def _wished_mask(text: object) -> int:
-    """The mask that a miner can roll; all bits if it gives none."""
+    """Parse the version mask that a miner requests. Returns all bits if it gave none, and 0 if it is malformed."""
     try:
         return 0xFFFF_FFFF if text is None else hex_word("the mask", text)
     except DecodeError:
@@ -365,7 +398,7 @@ def _wished_mask(text: object) -> int:
 
 
 def _difficulty_in(password: object) -> float | None:
-    """The number after `d=` in a password such as `x,d=0.5`, a convention of pools with many spellings."""
+    """Returns the difficulty in a password such as `x,d=0.5` or `diff=8`, or None if it has no valid one."""
     if not isinstance(password, str):
         return None
     for part in re.split(r"[\s,;]+", password.lower()):
@@ -380,5 +413,5 @@ def _difficulty_in(password: object) -> float | None:
 
 
 def _plain(difficulty: float) -> float | int:
-    """A whole number without a fraction: some firmware cannot read others."""
+    """Returns a whole difficulty as an int, because some firmware cannot parse a number such as `8.0`."""
     return int(difficulty) if difficulty.is_integer() else difficulty

@@ -13,11 +13,14 @@ from pychain.mining.stratum.server.jobs import Work
 
 _PARAMS = 5
 _PARAMS_ROLLED = 6
-"""With version bits."""
+"""The number of parameters of `mining.submit` with version bits."""
 
 
 class RefusedError(PychainError):
-    """A refused call: the protocol's code, and one line for the operator of the miner."""
+    """A miner's request is rejected.
+
+    It carries the Stratum error code and a one-line message for the miner's operator.
+    """
 
     def __init__(self, code: ErrorCode, text: str) -> None:
         super().__init__(text)
@@ -37,7 +40,7 @@ class Submission:
 
     @classmethod
     def from_params(cls, params: list[Any]) -> Submission:
-        """RefusedError with code 20 if they are malformed."""
+        """Parse the parameters of `mining.submit`. Raises `RefusedError` with code 20 if they are malformed."""
         if len(params) not in (_PARAMS, _PARAMS_ROLLED):
             raise RefusedError(
                 ErrorCode.OTHER, "a share is user, job, extranonce2, ntime, nonce and optional version bits"
@@ -76,7 +79,10 @@ class Share:
 
 
 def rolled_version(version: int, mask: int, bits: int | None) -> int:
-    """The header's version with the miner's bits where `mask` allows them (BIP 310)."""
+    """Returns `version` with the bits in `mask` replaced by the miner's `bits` (BIP 310), or unchanged for None.
+
+    Raises `RefusedError` if `bits` has a bit outside the mask.
+    """
     if bits is None:
         return version
     if bits and not mask:
@@ -87,7 +93,10 @@ def rolled_version(version: int, mask: int, bits: int | None) -> int:
 
 
 def share_of(work: Work, extranonce1: bytes, submission: Submission, mask: int, max_time: int) -> Share:
-    """Hash a submission. RefusedError if no block could have this extra nonce, time or version."""
+    """Rebuild and hash the header of a submission, and return it as a `Share`.
+
+    Raises `RefusedError` if its extranonce2, time or version bits are not allowed.
+    """
     if len(submission.extranonce2) != work.extranonce2_bytes:
         raise RefusedError(ErrorCode.OTHER, f"extranonce2 is not {2 * work.extranonce2_bytes} hex digits")
     least = work.template.min_time
@@ -101,8 +110,12 @@ def share_of(work: Work, extranonce1: bytes, submission: Submission, mask: int, 
 
 
 def check(share: Share, accepted_target: int, current: bool) -> None:
-    """RefusedError if the share is a duplicate, builds on a block that is no longer the tip, or is too easy. Otherwise
-    it is recorded."""
+    """Check a share, and record its hash so that a duplicate is detected.
+
+    current: whether the share builds on the current tip.
+
+    Raises `RefusedError` if the share is a duplicate, is stale, or is above `accepted_target`.
+    """
     if share.hash in share.work.shares:
         raise RefusedError(ErrorCode.DUPLICATE, "duplicate share")
     if not current:

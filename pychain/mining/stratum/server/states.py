@@ -56,4 +56,4 @@ WHY_NO_SHARE: Final[dict[SessionState, ErrorCode | None]] = {
     SessionState.AUTHORIZED: ErrorCode.NOT_SUBSCRIBED,
     SessionState.READY: None,
 }
-"""The error code for a share that comes too early."""
+"""For each state, the error code with which a share is rejected, or None if shares are accepted."""

@@ -1,12 +1,11 @@
-"""Variable difficulty: a controller that keeps one connection at the target share rate. Pure: times are arguments.
+"""Variable difficulty: a controller that keeps one connection at the target share rate.
 
-It counts work, not shares: a share is worth the difficulty at which its job was sent. At a retarget the difficulty
-becomes the power of two nearest to work per second times the target period, if that is at least twice or at most
-half the old one: shares are random, and twelve of them are no better estimate. Powers of two are exact in every miner's
-arithmetic.
+It measures work, where a share is worth the difficulty of its job. A retarget multiplies the work per second by the
+target share period, and rounds to a power of two, which is exact in every miner's arithmetic. The difficulty changes
+only if it is off by a factor of two or more, because a dozen random shares give no better estimate.
 
-ASICs report only hashes above a difficulty of their own, often far above what they were asked for. Then all shares are
-much better than they need to be, which luck does not explain, and the worst of them tells what the device searched.
+ASICs report only hashes above a built-in difficulty, often far above the one that they were given. All their shares are
+then much better than luck can explain, and the worst share reveals the difficulty at which the device searches.
 """
 
 from __future__ import annotations
@@ -26,11 +25,15 @@ from pychain.mining.stratum.server.limits import (
 )
 
 _HALF_A_SHARE = 0.5
-"""The assumed shares of a window without any: its expectation is between none and one."""
+"""The number of shares that is assumed for a window without any, whose expectation is between zero and one."""
 
 
 class VarDiff:
-    """The difficulty of one connection. `fixed`: set by the miner; `least`: the lowest that it accepts."""
+    """The variable difficulty of one connection.
+
+    fixed: whether the miner has set the difficulty itself, which disables retargeting.
+    least: the lowest difficulty that the miner accepts.
+    """
 
     def __init__(self, now_ns: int) -> None:
         self.difficulty = START_DIFFICULTY
@@ -40,30 +43,33 @@ class VarDiff:
         self._begin(now_ns)
 
     def suggest(self, difficulty: float, now_ns: int) -> None:
-        """Continue from a difficulty that the miner suggests."""
+        """Adopt the difficulty that the miner suggests, and start a new measurement window."""
         self.difficulty = max(difficulty, self.least)
         self._begin(now_ns)
 
     def fix(self, difficulty: float) -> None:
-        """Stay at the difficulty that the miner set."""
+        """Set the difficulty that the miner chose, and stop retargeting."""
         self.difficulty = max(difficulty, self.least)
         self.fixed = True
 
     def demand(self, least: float) -> None:
-        """Never go below the lowest difficulty that the miner accepts."""
+        """Set the lowest difficulty that the miner accepts, and raise the current difficulty to it if necessary."""
         self.least = least
         self.difficulty = max(self.difficulty, least)
 
     def share(self, difficulty: float, reached: float, now_ns: int) -> bool:
-        """Count a share of a job of this difficulty, whose hash reached a higher one. True if the connection's
-        difficulty changes."""
+        """Count an accepted share, and retarget after `RETARGET_SHARES`. Returns True if the difficulty changed.
+
+        difficulty: the difficulty of the share's job.
+        reached: the highest difficulty that the share's hash would have met.
+        """
         self._work += difficulty
         self._shares += 1
         self._worst = min(self._worst, reached)
         return self._shares >= RETARGET_SHARES and self._retarget(now_ns)
 
     def tick(self, now_ns: int) -> bool:
-        """Handle the passing of time; True as for `share`."""
+        """Retarget if the measurement window is over. Returns True if the difficulty changed."""
         return now_ns - self._since_ns >= RETARGET_WINDOW_S * NS and self._retarget(now_ns)
 
     def _begin(self, now_ns: int) -> None:
@@ -73,6 +79,10 @@ class VarDiff:
         self._worst = math.inf
 
     def _retarget(self, now_ns: int) -> bool:
+        """Set the difficulty from the work in the current window, and start a new window.
+
+        Returns True if it changed.
+        """
         seconds = max(now_ns - self._since_ns, 1) / NS
         searched = self._worst if self._shares >= SURE_SHARES else 0.0
         work = max(self._work or _HALF_A_SHARE * self.difficulty, self._shares * searched)
@@ -82,6 +92,7 @@ class VarDiff:
         factor = work / seconds * SHARE_PERIOD_S / self.difficulty
         if 0.5 < factor < 2:
             return False
+        # The worst share is strong evidence of what the device searches, so it allows a larger step upwards.
         most = MAX_RETARGET_FACTOR * max(1.0, searched / self.difficulty)
         factor = min(max(factor, 1 / MAX_RETARGET_FACTOR), most)
         wanted = 2.0 ** round(math.log2(self.difficulty * factor))
