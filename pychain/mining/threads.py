@@ -10,12 +10,12 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from pychain import native
 from pychain.base.time import NS
-from pychain.mining.meter import HashMeter
 from pychain.system.threads import lower_priority, show_name
 
 _log = logging.getLogger(__name__)
@@ -28,6 +28,8 @@ FIRST_SLICE = 1 << 8
 
 They take microseconds in C, milliseconds in Python.
 """
+WINDOW_NS = 10 * NS
+"""The window of the hash rate: long enough for a steady display, and short enough to follow a change of load."""
 
 
 class Work(Protocol):
@@ -65,6 +67,47 @@ class Job(Protocol):
     def work(self) -> Work:
         """Returns a new, distinct unit of work. Any thread may call this."""
         ...
+
+
+class HashMeter:
+    """A thread-safe moving average of the hash rate. Times are monotonic nanoseconds."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._samples: deque[tuple[int, int]] = deque()
+        self._in_window = 0
+        self._since_ns: int | None = None
+        self.total = 0
+        """The number of hashes since the meter was created."""
+
+    def begin(self, now_ns: int) -> None:
+        """Start a new measurement at `now_ns`, discarding earlier samples. `total` is kept."""
+        with self._lock:
+            self._samples.clear()
+            self._in_window = 0
+            self._since_ns = now_ns
+
+    def add(self, hashes: int, now_ns: int) -> None:
+        """Record that a thread has computed `hashes` more hashes by `now_ns`."""
+        with self._lock:
+            self._samples.append((now_ns, hashes))
+            self._in_window += hashes
+            self.total += hashes
+            self._forget(now_ns)
+
+    def rate(self, now_ns: int) -> float:
+        """Returns the hashes per second over the window, or since `begin` if that is shorter."""
+        with self._lock:
+            self._forget(now_ns)
+            if self._since_ns is None:
+                return 0.0
+            span_ns = min(now_ns - self._since_ns, WINDOW_NS)
+            return self._in_window * NS / span_ns if span_ns > 0 else 0.0
+
+    def _forget(self, now_ns: int) -> None:
+        """Drop the samples that have left the window. The caller holds the lock."""
+        while self._samples and self._samples[0][0] <= now_ns - WINDOW_NS:
+            self._in_window -= self._samples.popleft()[1]
 
 
 class SearchThreads:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pychain.base.time import NS
-from pychain.mining.meter import WINDOW_NS, HashMeter
+from pychain.mining.threads import WINDOW_NS, HashMeter
 
 
 def test_the_rate_is_an_average_over_the_window() -> None:
