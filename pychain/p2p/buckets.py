@@ -6,6 +6,8 @@ from collections.abc import Callable, Sized
 from operator import attrgetter
 from typing import Any, Final
 
+from msgspec import Struct
+
 from pychain.base.rate import Rate
 from pychain.libp2p.limits import OVERHEAD_RATE
 from pychain.p2p import limits
@@ -46,22 +48,39 @@ Hello and goodbye need none, because the state table allows each only once. Bloc
 requests, and their handlers charge unrequested ones to the overall bucket.
 """
 
-_Bucket = tuple[int, int, int, Callable[[Any], Sized] | None]
-"""Its number among those of a peer, the time in which a token comes, the time in which all come, and what costs a token
-each in a message; None where the message costs one."""
+
+class _Bucket(Struct, frozen=True):
+    """The parameters of one token bucket, which all peers share.
+
+    index: the bucket's position in each peer's `Buckets._full_at`.
+    token_ns: the time in which one token is refilled.
+    refill_ns: the time in which an empty bucket becomes full.
+    items_of: returns the items of a message, which cost one token each. None if the whole message costs one token.
+    """
+
+    index: int
+    token_ns: int
+    refill_ns: int
+    items_of: Callable[[Any], Sized] | None
 
 
-def _bucket(number: int, rate: Rate, objects: str | None = None) -> _Bucket:
-    assert rate.period_ns % rate.tokens == 0, "a token comes in whole nanoseconds"
+def _bucket(index: int, rate: Rate, items: str | None = None) -> _Bucket:
+    """Convert a rate to a bucket. `items` names the message field whose items each cost a token."""
+    assert rate.period_ns % rate.tokens == 0, "the time to refill a token must be whole nanoseconds"
     token_ns = rate.period_ns // rate.tokens
-    return int(number), token_ns, rate.burst * token_ns, None if objects is None else attrgetter(objects)
+    return _Bucket(
+        index=int(index),
+        token_ns=token_ns,
+        refill_ns=rate.burst * token_ns,
+        items_of=None if items is None else attrgetter(items),
+    )
 
 
 _OBJECTS: Final[dict[type, str]] = {Inv: "hashes", Want: "hashes", Missing: "hashes", Txs: "transactions"}
 """For these messages, each item of the named field costs a token, because each item causes work."""
 _ALL: Final = _bucket(0, limits.MESSAGE_RATE)
 """The overall bucket, for all message types together. Unknown and private types are charged only to this bucket."""
-_MESSAGE_NS: Final = _ALL[1]
+_MESSAGE_NS: Final = _ALL.token_ns
 _BUCKETS: Final[dict[type, _Bucket]] = {
     message: _bucket(number, MESSAGE_RATES[number], _OBJECTS.get(message))
     for message, number in STANDARD.types.items()
@@ -82,7 +101,7 @@ class Buckets:
     __slots__ = ("_full_at",)
 
     def __init__(self) -> None:
-        self._full_at = [0] * (_OVERHEAD[0] + 1)
+        self._full_at = [0] * (_OVERHEAD.index + 1)
 
     def allow(self, message: Fields | None, mono_ns: int) -> bool:
         """Charge a received message to its type's bucket and to the overall bucket. None stands for an unknown type.
@@ -92,13 +111,13 @@ class Buckets:
         bucket = _BUCKETS.get(type(message))
         if bucket is None:
             return type(message) in _CHARGED_BY_HANDLER or self._take(_ALL, 1, mono_ns)
-        number, token_ns, _, objects = bucket
-        full_at, count = self._full_at, 1 if objects is None else len(objects(message))
-        if full_at[0] > mono_ns or full_at[number] > mono_ns:
+        full_at, index, items_of = self._full_at, bucket.index, bucket.items_of
+        count = 1 if items_of is None else len(items_of(message))
+        if full_at[0] > mono_ns or full_at[index] > mono_ns:
             return self._take(_ALL, 1, mono_ns) and self._take(bucket, count, mono_ns)
         # Fast path: both buckets are full, and no single message can cost more than a full bucket.
         full_at[0] = mono_ns + _MESSAGE_NS
-        full_at[number] = mono_ns + count * token_ns
+        full_at[index] = mono_ns + count * bucket.token_ns
         return True
 
     def allow_overhead(self, count: int, mono_ns: int) -> bool:
@@ -110,9 +129,8 @@ class Buckets:
 
     def _take(self, bucket: _Bucket, count: int, mono_ns: int) -> bool:
         """Spend `count` tokens from a bucket. Returns False, and spends nothing, if it has too few."""
-        number, token_ns, full_ns, _ = bucket
-        full_at_ns = max(self._full_at[number], mono_ns) + count * token_ns
-        if full_at_ns - mono_ns > full_ns:
+        full_at_ns = max(self._full_at[bucket.index], mono_ns) + count * bucket.token_ns
+        if full_at_ns - mono_ns > bucket.refill_ns:
             return False
-        self._full_at[number] = full_at_ns
+        self._full_at[bucket.index] = full_at_ns
         return True
