@@ -132,7 +132,7 @@ class PoolMiner:
     def __init__(self, server: Server, threads: int, tell: Tell, proxy: ProxyClient | None = None) -> None:
         self.server = server
         self.tally = Tally()
-        self._tell = tell
+        self._report = tell
         self._proxy = proxy
         self._loop = asyncio.get_running_loop()
         self._failed: asyncio.Future[None] = self._loop.create_future()
@@ -168,7 +168,7 @@ class PoolMiner:
         Raises `UnreachableServerError` if the first connection fails, unless `patient` is set. Raises
         `RefusedUserError` if the server rejects the login. If a search thread fails, its exception is raised here.
         """
-        serving = self._loop.create_task(self._keep_up(patient))
+        serving = self._loop.create_task(self._mine_with_reconnects(patient))
         try:
             await asyncio.wait((serving, self._failed), return_when=asyncio.FIRST_COMPLETED)
             for each in (self._failed, serving):
@@ -179,26 +179,26 @@ class PoolMiner:
             await asyncio.gather(serving, return_exceptions=True)
             self._search.close()
 
-    async def _keep_up(self, patient: bool) -> None:
+    async def _mine_with_reconnects(self, patient: bool) -> None:
         """Connect and mine forever, reconnecting with exponential backoff.
 
         Raises `UnreachableServerError` if the first attempt fails and `patient` is not set.
         """
         while True:
             try:
-                reason = await self._attempt()
+                reason = await self._connect_and_mine()
                 patient = True
             except OSError as error:
-                reason = _reason(error)
+                reason = _describe_error(error)
                 if not patient:
                     raise UnreachableServerError(f"cannot reach {self.server.host_port}: {reason}") from None
             pause_s = self._pause_s * random.uniform(0.5, 1.0)  # the miners of a farm should not all reconnect at once
             self._pause_s = min(2 * self._pause_s, LONGEST_PAUSE_S)
             text = f"not connected to {self.server.host_port} ({reason}), again in {pause_s:.1f} s"
-            self._tell("disconnected", text, {"reason": reason, "retry_s": round(pause_s, 1)})
+            self._report("disconnected", text, {"reason": reason, "retry_s": round(pause_s, 1)})
             await asyncio.sleep(pause_s)
 
-    async def _attempt(self) -> str:
+    async def _connect_and_mine(self) -> str:
         """Connect and mine until the connection ends, and return the reason. Raises `OSError` if the dial fails."""
         async with asyncio.timeout(DIAL_TIMEOUT_S if self._proxy is None else PROXY_TIMEOUT_S):
             reader, self._writer = await self._dial(self.server.host, self.server.port)
@@ -228,7 +228,7 @@ class PoolMiner:
         Raises `RefusedUserError` if the login is rejected.
         """
         framer = LineFramer(MAX_LINE_BYTES)
-        lost = self._carry(session.open())
+        lost = self._execute_events(session.open())
         while lost is None:
             working = session.state is ClientState.WORKING
             try:
@@ -238,18 +238,18 @@ class PoolMiner:
             except TimeoutError:
                 return "the server is silent"
             except OSError as error:
-                return _reason(error)
+                return _describe_error(error)
             except DecodeError as error:
                 return str(error)
             if not data:
                 return "the server closed the connection"
             for line in lines:
-                lost = lost or self._carry(session.receive(line))
+                lost = lost or self._execute_events(session.receive(line))
         if lost.final:
             raise RefusedUserError(f"{self.server.host_port}: {lost.reason}")
         return lost.reason
 
-    def _carry(self, events: list[Event]) -> Lost | None:
+    def _execute_events(self, events: list[Event]) -> Lost | None:
         """Execute the session's events in order.
 
         Returns the `Lost` event if the session has ended, and None otherwise.
@@ -265,14 +265,14 @@ class PoolMiner:
                     self.tally.block_hashes = 2**256 / (assignment.block_target + 1)
                     self._start(assignment)
                 case Judged():
-                    self._judged(event)
+                    self._on_share_result(event)
                 case LoggedIn():
                     self._pause_s = FIRST_PAUSE_S
                     self.tally.connected = True
                     text = f"mining for {self.server.host_port} as {self.server.user}"
-                    self._tell("connected", text, {"server": self.server.host_port, "user": self.server.user})
+                    self._report("connected", text, {"server": self.server.host_port, "user": self.server.user})
                 case Told(text):
-                    self._tell("message", f"{self.server.host_port} says: {text}", {"text": text})
+                    self._report("message", f"{self.server.host_port} says: {text}", {"text": text})
                 case Lost():
                     return event
         return None
@@ -295,7 +295,7 @@ class PoolMiner:
             self.tally.stale += 1
             self._room.release()
             return
-        self._carry(self._session.submit(share))
+        self._execute_events(self._session.submit(share))
         if share.is_block:
             self._loop.call_later(SOLVED_WAIT_S, self._resume, job)
 
@@ -304,7 +304,7 @@ class PoolMiner:
         if self._job is job:
             self._start(job.assignment)
 
-    def _judged(self, judged: Judged) -> None:
+    def _on_share_result(self, judged: Judged) -> None:
         """Count and report the server's verdict on a share, and allow another share to be submitted."""
         self._room.release()
         tally, share = self.tally, judged.share
@@ -316,10 +316,10 @@ class PoolMiner:
         if judged.refusal is None:
             tally.accepted += 1
             tally.blocks += share.is_block
-            self._tell("share", "block accepted" if share.is_block else "share accepted", fields)
+            self._report("share", "block accepted" if share.is_block else "share accepted", fields)
         else:
             tally.reject(judged.refusal)
-            self._tell("share", f"share rejected: {judged.refusal}", {**fields, "refusal": judged.refusal})
+            self._report("share", f"share rejected: {judged.refusal}", {**fields, "refusal": judged.refusal})
 
     def _fail(self, error: BaseException) -> None:
         """Hand an exception from a mining thread over to the event loop, where it ends `run`."""
@@ -330,7 +330,7 @@ class PoolMiner:
             self._failed.set_exception(error)
 
 
-def _reason(error: OSError) -> str:
+def _describe_error(error: OSError) -> str:
     """Returns the operating system's description of a network error, in lower case."""
     # asyncio replaces the system's text with its own, so look it up by number. Resolver errors have no valid errno.
     words = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror

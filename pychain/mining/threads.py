@@ -93,18 +93,18 @@ class HashMeter:
             self._samples.append((now_ns, hashes))
             self._in_window += hashes
             self.total += hashes
-            self._forget(now_ns)
+            self._drop_old_samples(now_ns)
 
     def rate(self, now_ns: int) -> float:
         """Returns the hashes per second over the window, or since `begin` if that is shorter."""
         with self._lock:
-            self._forget(now_ns)
+            self._drop_old_samples(now_ns)
             if self._since_ns is None:
                 return 0.0
             span_ns = min(now_ns - self._since_ns, WINDOW_NS)
             return self._in_window * NS / span_ns if span_ns > 0 else 0.0
 
-    def _forget(self, now_ns: int) -> None:
+    def _drop_old_samples(self, now_ns: int) -> None:
         """Drop the samples that have left the window. The caller holds the lock."""
         while self._samples and self._samples[0][0] <= now_ns - WINDOW_NS:
             self._in_window -= self._samples.popleft()[1]

@@ -100,17 +100,17 @@ class AddressTable:
         """
         known = self._known.get(address)
         if known is None:
-            return self._put_new(Known(address, services, last_seen), self._new_bucket(address, source), wall_s)
+            return self._insert_new(Known(address, services, last_seen), self._new_bucket(address, source), wall_s)
         if last_seen > known.last_seen + limits.ADDRESS_REFRESH_S:
             known.last_seen = last_seen
             known.services = services
         count = len(known.buckets)
         # An address that several sources report may get more buckets. Each further one is half as likely, as in Core.
         if 0 < count < limits.ADDRESS_BUCKETS and self._random.below(1 << count) == 0:
-            self._put_new(known, self._new_bucket(address, source), wall_s)
+            self._insert_new(known, self._new_bucket(address, source), wall_s)
         return False
 
-    def _put_new(self, known: Known, number: int, wall_s: int) -> bool:
+    def _insert_new(self, known: Known, number: int, wall_s: int) -> bool:
         """Insert an address into the new bucket `number`. Returns False if it is already there or loses its slot.
 
         A full bucket evicts a stale address, or else its worst-ranked address if the new one ranks better.
@@ -126,13 +126,13 @@ class AddressTable:
                 victim = max(bucket, key=lambda address: bucket[address])
                 if bucket[victim] < rank:
                     return False
-            self._take_out(self._known[victim], number)
+            self._remove_from_new(self._known[victim], number)
         bucket[address] = rank
         known.buckets += (number,)
         self._known[address] = known
         return True
 
-    def _take_out(self, known: Known, number: int) -> None:
+    def _remove_from_new(self, known: Known, number: int) -> None:
         """Remove an address from the new bucket `number`, and from the table if that was its last bucket."""
         _remove(self._new, number, known.address)
         known.buckets = tuple([each for each in known.buckets if each != number])
@@ -160,7 +160,7 @@ class AddressTable:
         known.buckets = ()
         self._tried.setdefault(number, {})[known.address] = 0
         if replaced is not None:  # done last, or it could evict the promoted address from a full new bucket
-            self._put_new(replaced, self._new_bucket(replaced.address, replaced.address.netgroup), wall_s)
+            self._insert_new(replaced, self._new_bucket(replaced.address, replaced.address.netgroup), wall_s)
 
     def forget(self, address: NetAddress) -> None:
         """Remove an address, if it is known."""
@@ -247,14 +247,14 @@ class AddressTable:
         for row, address in zip(table.rows, addresses, strict=True):
             if address in self._known:
                 continue
-            known = _known_in(row, address)
+            known = _entry_from_row(row, address)
             if row.buckets:
                 numbers = dict.fromkeys(row.buckets)
                 known.buckets = tuple([each for each in numbers if self._restore(self._new, each, address)])
-                has_place = bool(known.buckets)
+                is_restored = bool(known.buckets)
             else:
-                has_place = self._restore(self._tried, self._tried_bucket(address), address)
-            if has_place:
+                is_restored = self._restore(self._tried, self._tried_bucket(address), address)
+            if is_restored:
                 self._known[address] = known
 
     def _merge(self, rows: Sequence[SavedAddress | SavedAddress1]) -> None:
@@ -265,12 +265,12 @@ class AddressTable:
                 address = NetAddress.parse(row.address)
             except AddressError:  # a kind of name that is no longer supported
                 continue
-            source, known = "", _known_in(row, address)
+            source, known = "", _entry_from_row(row, address)
             if isinstance(row, SavedAddress1):
                 source = row.source
                 known.failures = known.last_try = 0  # the dials may have failed only because the peer upgraded first
             bucket = self._new_bucket(address, source or address.source_group)
-            if address not in self._known and self._put_new(known, bucket, wall_s) and known.last_success:
+            if address not in self._known and self._insert_new(known, bucket, wall_s) and known.last_success:
                 self.answered(known, wall_s)
 
     def _restore(self, buckets: _Buckets, number: int, address: NetAddress) -> bool:
@@ -285,7 +285,7 @@ class AddressTable:
         return True
 
 
-def _known_in(row: SavedAddress | SavedAddress1, address: NetAddress) -> Known:
+def _entry_from_row(row: SavedAddress | SavedAddress1, address: NetAddress) -> Known:
     known = Known(address, row.services, row.last_seen)
     known.failures, known.last_try, known.last_success = row.failures, row.last_try, row.last_success
     return known

@@ -24,7 +24,7 @@ from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
 
-class _Talker:
+class _PeerState:
     """The state of the address exchange with one peer."""
 
     __slots__ = ("answered", "asked", "bucket")
@@ -55,7 +55,7 @@ class AddressManager(Manager):
         self._defences = defences
         self._random = random
         self._table = AddressTable(key, random, defences)
-        self._talkers: dict[int, _Talker] = {}
+        self._peer_states: dict[int, _PeerState] = {}
         self._relay = AddressRelay(wire, random, self.wake)
         self.additions = 0
         """Counts the additions to the table.
@@ -87,31 +87,31 @@ class AddressManager(Manager):
         """
         assert peer.hello is not None
         if not peer.role.relays:
-            self._answered(peer.address, now)
+            self._mark_good(peer.address, now)
             return
-        talker = self._talkers[peer.peer_id] = _Talker(now.mono_ns)
+        state = self._peer_states[peer.peer_id] = _PeerState(now.mono_ns)
         address = peer.listen_address
         if address is not None and self.add(address, now, services=peer.hello.services):
             self._relay.pass_on(address, now.wall_s, peer.hello.services, peer, now)
         if address is not None and not self._defences.own_dials:
-            self._answered(address, now)
+            self._mark_good(address, now)
         if self._relays:
             self._relay.peer_ready(peer, now)
         if not peer.inbound:
-            self._answered(peer.address, now)
-            talker.asked = True
+            self._mark_good(peer.address, now)
+            state.asked = True
             # We asked for the response, so it must not count against the limit for unrequested addresses.
-            talker.bucket.add(limits.MAX_ADDRS, now.mono_ns)
+            state.bucket.add(limits.MAX_ADDRS, now.mono_ns)
             self._wire.send(peer.peer_id, GetAddrs())
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """Forget a peer, and record that its address was last seen now."""
-        talker = self._talkers.pop(peer.peer_id, None)
+        state = self._peer_states.pop(peer.peer_id, None)
         self._relay.peer_closed(peer.peer_id)
         known = self._table.get(peer.address)
         if known is None:
             return
-        if talker is not None:
+        if state is not None:
             known.last_seen = now.wall_s
         elif peer.goodbye_sent is not None and peer.goodbye_sent.code == GoodbyeCode.OLD_PROTOCOL:
             known.failures = min(known.failures, limits.ADDRESS_STALE_FAILURES)  # keep it for when it upgrades
@@ -129,7 +129,7 @@ class AddressManager(Manager):
         if known.failures > limits.ADDRESS_MAX_FAILURES:
             self.forget(address)
 
-    def _answered(self, address: NetAddress, now: Now) -> None:
+    def _mark_good(self, address: NetAddress, now: Now) -> None:
         """Record a successful connection to a known address, and move it to the tried buckets if possible."""
         known = self._table.get(address)
         if known is not None:
@@ -145,10 +145,10 @@ class AddressManager(Manager):
         As in Core, these limits keep a peer from scraping the table, or from using it to recognise us at another
         address.
         """
-        talker = self._talkers.get(peer.peer_id)
-        if talker is None or talker.answered or not peer.inbound:
+        state = self._peer_states.get(peer.peer_id)
+        if state is None or state.answered or not peer.inbound:
             return
-        talker.answered = True
+        state.answered = True
         share = len(self._table) * limits.ADDRS_ANSWER_SHARE_PERCENT // 100
         count = min(max(share, limits.ADDRS_ANSWER_FLOOR), limits.MAX_ADDRS)
         entries = [
@@ -165,14 +165,14 @@ class AddressManager(Manager):
 
         Unusable entries are skipped without a penalty, because they may be of a kind that a newer version supports.
         """
-        talker = self._talkers.get(peer.peer_id)
-        if talker is None:
+        state = self._peer_states.get(peer.peer_id)
+        if state is None:
             return
-        is_news = not talker.asked and len(addrs.entries) <= limits.MAX_RELAYED_ADDRS
-        talker.asked = False
+        is_news = not state.asked and len(addrs.entries) <= limits.MAX_RELAYED_ADDRS
+        state.asked = False
         source = peer.address.source_group
         for entry in addrs.entries:
-            if not talker.bucket.take(1, now.mono_ns):
+            if not state.bucket.take(1, now.mono_ns):
                 return
             try:
                 address = NetAddress.parse(entry.multiaddr)
@@ -287,7 +287,7 @@ class AddressRelay:
 
         A peer whose queue is full is skipped.
         """
-        for peer in self._drawn(address, source):
+        for peer in self._choose_recipients(address, source):
             waiting = self._waiting.setdefault(peer.peer_id, [])
             if not waiting:
                 due_ns = now.mono_ns + spread(self._random, limits.ADDRESS_RELAY_DELAY_NS)
@@ -296,7 +296,7 @@ class AddressRelay:
             if len(waiting) < limits.MAX_RELAYED_ADDRS:
                 waiting.append(AddressEntry(str(address), last_seen, services))
 
-    def _drawn(self, address: NetAddress, source: Peer) -> Iterator[Peer]:
+    def _choose_recipients(self, address: NetAddress, source: Peer) -> Iterator[Peer]:
         """Yield up to two random peers that could reach `address`, other than `source` and the address's owner."""
         left, count = list(self._peers.values()), 0
         while left and count < limits.ADDRESS_RELAY_PEERS:

@@ -61,9 +61,9 @@ class AnnouncementLog:
         if last - first > count:
             last = first + count
             stop = self._numbers[last]
-        return self._current(first, last), stop
+        return self._live_txids(first, last), stop
 
-    def _current(self, first: int, last: int) -> list[bytes]:
+    def _live_txids(self, first: int, last: int) -> list[bytes]:
         """Returns the txids at the indexes from `first` to before `last` that are in the mempool and have no later
         entry.
         """
@@ -77,7 +77,7 @@ class AnnouncementLog:
         """Remove the obsolete entries among the next `count` entries. Each sweep continues where the last one ended."""
         first, last = self._swept, self._swept + count
         reaches_end = last >= len(self._txids)
-        current = self._current(first, last)
+        current = self._live_txids(first, last)
         for txid in self._txids[first:last]:
             if txid not in self._pending:
                 self._latest_number.pop(txid, None)

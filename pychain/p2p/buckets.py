@@ -76,13 +76,13 @@ def _bucket(index: int, rate: Rate, items: str | None = None) -> _Bucket:
     )
 
 
-_OBJECTS: Final[dict[type, str]] = {Inv: "hashes", Want: "hashes", Missing: "hashes", Txs: "transactions"}
+_ITEM_FIELDS: Final[dict[type, str]] = {Inv: "hashes", Want: "hashes", Missing: "hashes", Txs: "transactions"}
 """For these messages, each item of the named field costs a token, because each item causes work."""
 _ALL: Final = _bucket(0, limits.MESSAGE_RATE)
 """The overall bucket, for all message types together. Unknown and private types are charged only to this bucket."""
 _MESSAGE_NS: Final = _ALL.token_ns
 _BUCKETS: Final[dict[type, _Bucket]] = {
-    message: _bucket(number, MESSAGE_RATES[number], _OBJECTS.get(message))
+    message: _bucket(number, MESSAGE_RATES[number], _ITEM_FIELDS.get(message))
     for message, number in STANDARD.types.items()
     if number in MESSAGE_RATES
 }
@@ -110,24 +110,24 @@ class Buckets:
         """
         bucket = _BUCKETS.get(type(message))
         if bucket is None:
-            return type(message) in _CHARGED_BY_HANDLER or self._take(_ALL, 1, mono_ns)
+            return type(message) in _CHARGED_BY_HANDLER or self._spend(_ALL, 1, mono_ns)
         full_at, index, items_of = self._full_at, bucket.index, bucket.items_of
         count = 1 if items_of is None else len(items_of(message))
         if full_at[0] > mono_ns or full_at[index] > mono_ns:
-            return self._take(_ALL, 1, mono_ns) and self._take(bucket, count, mono_ns)
+            return self._spend(_ALL, 1, mono_ns) and self._spend(bucket, count, mono_ns)
         # Fast path: both buckets are full, and no single message can cost more than a full bucket.
         full_at[0] = mono_ns + _MESSAGE_NS
         full_at[index] = mono_ns + count * bucket.token_ns
         return True
 
     def allow_overhead(self, count: int, mono_ns: int) -> bool:
-        """Charge `count` units of channel overhead (`Channel.take_overhead`).
+        """Charge `count` units of channel overhead (`Channel.pop_overhead`).
 
         Returns False if they exceed the limit.
         """
-        return self._take(_OVERHEAD, count, mono_ns)
+        return self._spend(_OVERHEAD, count, mono_ns)
 
-    def _take(self, bucket: _Bucket, count: int, mono_ns: int) -> bool:
+    def _spend(self, bucket: _Bucket, count: int, mono_ns: int) -> bool:
         """Spend `count` tokens from a bucket. Returns False, and spends nothing, if it has too few."""
         full_at_ns = max(self._full_at[bucket.index], mono_ns) + count * bucket.token_ns
         if full_at_ns - mono_ns > bucket.refill_ns:

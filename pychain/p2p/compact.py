@@ -55,7 +55,7 @@ from pychain.p2p.tip_announcer import TipAnnouncer
 
 SHORT_ID_BYTES = 6
 _SIP_KEY_BYTES = 16
-_LATEST = 500
+_FIRST_PASS_EXTRA = 500
 """The first pass of the mempool search covers this many more transactions than are missing. Each later pass doubles."""
 _NOT_FOUND = -1
 """The result of `match_short_ids` for a short id that matches no transaction."""
@@ -124,7 +124,7 @@ class PartialBlock:
         # Search from the newest transaction backwards, and stop once all are found. A block mostly holds recent
         # transactions, so a backlog of old, cheap ones adds no time. The search can miss a collision with an older
         # transaction, as in Bitcoin Core. A wrong match is caught by the body check in `block`.
-        end, length = len(txids), HASH_BYTES * (len(wanted) + _LATEST)
+        end, length = len(txids), HASH_BYTES * (len(wanted) + _FIRST_PASS_EXTRA)
         while True:
             start = max(0, end - length)
             with memoryview(txids)[start:end] as latest:
@@ -221,7 +221,7 @@ class CompactBlocks(Manager):
         self._timers: Timers[bytes] = Timers()
         self._pushing: dict[int, bool] = {}
         """The peers that we asked to push blocks, mapped to True if outbound. The most recent to deliver is last."""
-        self._listeners: dict[int, Peer] = {}
+        self._subscribers: dict[int, Peer] = {}
         """The peers that asked us to push blocks to them."""
         self._pushed: dict[bytes, Block] = {}
         self._pushed_height = 0
@@ -237,11 +237,11 @@ class CompactBlocks(Manager):
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """Forget a peer. A block whose transactions were requested only from that peer is downloaded in full."""
         self._pushing.pop(peer.peer_id, None)
-        self._listeners.pop(peer.peer_id, None)
+        self._subscribers.pop(peer.peer_id, None)
         for block_hash in [block_hash for block_hash, sources in self._incomplete.items() if peer.peer_id in sources]:
             del self._incomplete[block_hash][peer.peer_id]
             if not self._incomplete[block_hash]:
-                self._give_up(block_hash)
+                self._fall_back_to_full(block_hash)
 
     # --- from peers
 
@@ -258,7 +258,7 @@ class CompactBlocks(Manager):
         if entry is None:
             self._ledger.headers.submit(HeaderList(peer.peer_id, (header,), attachment=partial))
         else:
-            self._take(entry, peer, partial, now)
+            self._start_rebuild(entry, peer, partial, now)
 
     def headers_checked(self, checked: Iterable[HeaderList], now: Now) -> None:
         """Start to rebuild the compact blocks that were waiting for their headers, if those headers were accepted."""
@@ -266,16 +266,16 @@ class CompactBlocks(Manager):
             if isinstance(headers.attachment, PartialBlock) and headers.peer is not None:
                 peer, entry = self._peers.get(headers.peer), self._tree.get(headers.headers[-1].hash)
                 if peer is not None and entry is not None:
-                    self._take(entry, peer, headers.attachment, now)
+                    self._start_rebuild(entry, peer, headers.attachment, now)
 
     def gossiped(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
         """Start to rebuild a compact block that arrived over gossipsub. Its header must be valid.
 
         peer: the peer to ask for missing transactions. It must support the peer protocol.
         """
-        self._take(entry, peer, partial, now)
+        self._start_rebuild(entry, peer, partial, now)
 
-    def _take(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
+    def _start_rebuild(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
         """Rebuild a compact block from the mempool, and request its missing transactions from `peer`.
 
         Falls back to downloading the full block. Does nothing if the block is not needed.
@@ -284,15 +284,15 @@ class CompactBlocks(Manager):
             return
         # Searching the mempool is expensive. An unrequested block is worth it only if it could become our tip right
         # away, which needs more work than the tip and the bodies of all its ancestors.
-        leads_on = self._tree.outweighs_tip(entry) and (parent := entry.parent) is not None and parent.linked
-        if not (leads_on or self._sync.was_asked(entry.hash, peer.peer_id)):
+        could_be_tip = self._tree.outweighs_tip(entry) and (parent := entry.parent) is not None and parent.linked
+        if not (could_be_tip or self._sync.was_asked(entry.hash, peer.peer_id)):
             return
-        missing = partial.missing if partial.fill(self._mempool.packed_txids, self._raw) else None
+        missing = partial.missing if partial.fill(self._mempool.packed_txids, self._mempool_bytes) else None
         if missing is None or len(missing) > limits.MAX_BLOCK_TXS:
             self._sync.fetch_whole(entry.hash)
         elif not missing:
-            self._complete(entry, peer, partial, now)
-        elif not self._has_place(entry.hash, peer):
+            self._finish_rebuild(entry, peer, partial, now)
+        elif not self._has_request_slot(entry.hash, peer):
             return
         elif not self._requests.take(1, now.mono_ns):
             # Another `get_block_txs` could exceed the peer's rate limit. Download the full block instead, unless some
@@ -309,12 +309,12 @@ class CompactBlocks(Manager):
                 self.wake(now.mono_ns + limits.COMPACT_TIMEOUT_NS)
             self._peers.send(peer.peer_id, GetBlockTxs(entry.hash, tuple(missing)))
 
-    def _raw(self, txid: bytes) -> bytes | None:
+    def _mempool_bytes(self, txid: bytes) -> bytes | None:
         """Returns the bytes of a mempool transaction, or None if it is not in the mempool."""
         pending = self._mempool.get(txid)
         return None if pending is None else pending.transfer.raw
 
-    def _has_place(self, block_hash: bytes, peer: Peer) -> bool:
+    def _has_request_slot(self, block_hash: bytes, peer: Peer) -> bool:
         """Whether `peer` may be asked for the missing transactions of a block.
 
         Up to `COMPACT_SOURCES` peers are asked for each block, each of them once.
@@ -337,12 +337,12 @@ class CompactBlocks(Manager):
             self._misbehaviour.floods(peer, "transactions of a block that were not asked for", now)
             return
         partial.complete(message.transactions)
-        self._complete(entry, peer, partial, now)
+        self._finish_rebuild(entry, peer, partial, now)
 
-    def _complete(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
+    def _finish_rebuild(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
         """Assemble a block that has all its transactions, push it to peers, and queue it for verification."""
         block = partial.block()
-        self._settle(entry.hash)
+        self._stop_waiting(entry.hash)
         if block is None:
             # This may be a short id collision, so the peer is not penalised.
             self._sync.fetch_whole(entry.hash)
@@ -354,22 +354,22 @@ class CompactBlocks(Manager):
         self._ledger.bodies.verify(entry, block.raw, peer.peer_id, asked=True)
         self._sync.block_arrived(entry.hash, len(block.raw), peer.peer_id)
 
-    def _settle(self, block_hash: bytes) -> None:
+    def _stop_waiting(self, block_hash: bytes) -> None:
         """Stop waiting for the missing transactions of a block."""
         self._incomplete.pop(block_hash, None)
         self._timers.cancel(block_hash)
         self._ledger.bodies.no_longer_expect(block_hash)
 
-    def _give_up(self, block_hash: bytes) -> None:
+    def _fall_back_to_full(self, block_hash: bytes) -> None:
         """Stop rebuilding a block and download it in full. The peers that did not respond count as stalled."""
         stalled = list(self._incomplete.get(block_hash, ()))
-        self._settle(block_hash)
+        self._stop_waiting(block_hash)
         self._sync.fetch_whole(block_hash, stalled)
 
     def poll(self, now: Now) -> None:
         """Download in full the blocks whose missing transactions have not arrived in time."""
         for block_hash in self._timers.due(now.mono_ns):
-            self._give_up(block_hash)
+            self._fall_back_to_full(block_hash)
 
     def deadline(self) -> int | None:
         return self._timers.deadline()
@@ -378,16 +378,16 @@ class CompactBlocks(Manager):
 
     def _on_push_blocks(self, peer: Peer, message: PushBlocks, now: Now) -> None:
         if message.on:
-            self._listeners[peer.peer_id] = peer
+            self._subscribers[peer.peer_id] = peer
         else:
-            self._listeners.pop(peer.peer_id, None)
+            self._subscribers.pop(peer.peer_id, None)
 
     def offer(self, entry: Entry, raw: bytes, now: Now) -> None:
         """Handle a full block with a valid header, received or mined here.
 
         Stops rebuilding its compact form. Pushes the block if it could become our tip and its body matches its header.
         """
-        self._settle(entry.hash)
+        self._stop_waiting(entry.hash)
         if self._may_push(entry) and entry.parent is not None and entry.parent.linked:
             block = matching_block(raw, entry.header)
             if block is not None:
@@ -397,7 +397,7 @@ class CompactBlocks(Manager):
         """Whether a block is worth pushing: it outweighs the tip, is higher than the last pushed block, and we are
         synced.
         """
-        if not self._listeners or entry.height <= self._pushed_height or self._ledger.is_behind():
+        if not self._subscribers or entry.height <= self._pushed_height or self._ledger.is_behind():
             return False
         return self._tree.outweighs_tip(entry)
 
@@ -419,7 +419,7 @@ class CompactBlocks(Manager):
         unknown = [position for position in range(1, block.count) if txids[position] not in self._mempool]
         message = self.compact(block, unknown)
         extends_announced = entry.parent is self._announcer.announced
-        for peer_id, peer in self._listeners.items():
+        for peer_id, peer in self._subscribers.items():
             # A peer that lacks the parent's header counts the block as an offence, and we would not announce it again
             # when it becomes our tip.
             has_parent = not peer.header_gap and (extends_announced or self._relay.knows(peer_id, entry.prev_hash))

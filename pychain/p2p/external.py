@@ -24,7 +24,7 @@ from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
 
-class _Sight(Struct, frozen=True):
+class _Observation(Struct, frozen=True):
     """The address at which one peer sees this node."""
 
     peer: Peer
@@ -49,7 +49,7 @@ class ExternalAddress(Manager):
         self._mapped: NetAddress | None = None
         self._is_reachable = True
         self._peers: dict[int, Peer] = {}
-        self._sights: dict[int, _Sight] = {}
+        self._observations: dict[int, _Observation] = {}
         self._learnt: dict[int, str] = {}
         """For each IP version, the host on which peers agree."""
         self.addresses = self._named
@@ -60,9 +60,9 @@ class ExternalAddress(Manager):
         """Called when our public address or port mapping has changed, which invalidates earlier reachability tests."""
         if learns:
             for address in reversed(self._named):
-                self._forward(address)
+                self._advertise_port(address)
 
-    def _forward(self, address: NetAddress) -> None:
+    def _advertise_port(self, address: NetAddress) -> None:
         """Make our hello advertise the port of `address` to peers of the same IP version."""
         self._ours.forwarded[4 if address.ip is None else address.ip.version] = address.port
 
@@ -81,7 +81,7 @@ class ExternalAddress(Manager):
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         self._peers.pop(peer.peer_id, None)
-        self._sights.pop(peer.peer_id, None)
+        self._observations.pop(peer.peer_id, None)
 
     def _on_observed(self, peer: Peer, message: Observed, now: Now) -> None:
         """Record the address at which a peer sees us, and send it our public addresses.
@@ -89,10 +89,10 @@ class ExternalAddress(Manager):
         An invalid address is ignored.
         """
         try:
-            self._on_seen(peer, NetAddress.parse(message.address), now)
+            self._record_observation(peer, NetAddress.parse(message.address), now)
         except AddressError:
             return
-        self._tell(peer, now)
+        self._advertise_to(peer, now)
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
         """Record the address at which a libp2p peer sees us, when its identify message arrives."""
@@ -100,7 +100,7 @@ class ExternalAddress(Manager):
             if isinstance(event, Identified):
                 seen = self.seen_by(peer, channel)
                 if seen is not None:
-                    self._on_seen(peer, seen, now)
+                    self._record_observation(peer, seen, now)
 
     def seen_by(self, peer: Peer, channel: Libp2pChannel) -> NetAddress | None:
         """Returns our address as a libp2p peer has reported it through identify, or None if it is unusable.
@@ -112,22 +112,22 @@ class ExternalAddress(Manager):
             seen = None if observed is None else NetAddress.parse(str(observed))
         except AddressError:
             return None
-        is_fit = self._learns and (peer.inbound or self._is_reachable)
-        return self._reached(peer, seen) if seen is not None and is_fit else None
+        may_use = self._learns and (peer.inbound or self._is_reachable)
+        return self._dialable_address(peer, seen) if seen is not None and may_use else None
 
-    def _reached(self, peer: Peer, seen: NetAddress) -> NetAddress | None:
+    def _dialable_address(self, peer: Peer, seen: NetAddress) -> NetAddress | None:
         """Returns the dialable address that follows from a peer's observation `seen`, or None if it is not public."""
         # An inbound peer saw the port that it dialled. An outbound peer saw only our ephemeral source port.
         port = seen.port if peer.inbound else self._ours.port_towards(seen)
         is_public = seen.ip is not None and seen.is_usable and not seen.is_local
         return NetAddress(seen.host, port) if is_public and port else None
 
-    def _on_seen(self, peer: Peer, seen: NetAddress, now: Now) -> None:
+    def _record_observation(self, peer: Peer, seen: NetAddress, now: Now) -> None:
         """Store a peer's observation of our address, if it is usable, and recompute our public addresses."""
-        address = self._reached(peer, seen)
+        address = self._dialable_address(peer, seen)
         if address is not None:
-            self._sights[peer.peer_id] = _Sight(peer, address)
-            self._settle(now)
+            self._observations[peer.peer_id] = _Observation(peer, address)
+            self._update_addresses(now)
 
     def mapped(self, address: NetAddress | None, port: int, now: Now) -> None:
         """Record that a router forwards `port` to us. `address` is the router's external address, if known.
@@ -143,21 +143,21 @@ class ExternalAddress(Manager):
     def found_reachable(self, reached: bool, now: Now) -> None:
         """Record whether other nodes could dial us. Learnt addresses are not advertised while we are unreachable."""
         self._is_reachable = reached
-        self._settle(now)
+        self._update_addresses(now)
 
     def new_line(self, now: Now) -> None:
         """Assume again that this node is reachable, because its network connection has changed."""
         self._is_reachable = True
         self.on_new_line(now)
-        self._settle(now)
+        self._update_addresses(now)
 
     # --- our public addresses
 
-    def _settle(self, now: Now) -> None:
+    def _update_addresses(self, now: Now) -> None:
         """Recompute our public addresses, and advertise them to all peers if they have changed."""
         before = dict(self._learnt)
         for version in (4, 6):
-            self._agree(version)
+            self._tally_observations(version)
         if any(self._learnt.get(version) != host for version, host in before.items()):
             # The reset calls this method again, and that call finishes the update.
             self.new_line(now)
@@ -169,30 +169,30 @@ class ExternalAddress(Manager):
         if found != self.addresses:
             self.addresses = found
             for peer in self._peers.values():
-                self._tell(peer, now)
+                self._advertise_to(peer, now)
             self.on_change(now)
 
-    def _agree(self, version: int) -> None:
+    def _tally_observations(self, version: int) -> None:
         """Update our learnt host for one IP version from the observations of outbound peers.
 
         A host is adopted once `EXTERNAL_WITNESSES` network groups report it. It is dropped when peers report only other
         hosts.
         """
         groups: dict[str, dict[str, None]] = {}
-        for sight in reversed(self._sights.values()):
-            ip = sight.address.ip
-            if not sight.peer.inbound and ip is not None and ip.version == version:
-                groups.setdefault(sight.address.host, {})[sight.peer.address.netgroup] = None
+        for observation in reversed(self._observations.values()):
+            ip = observation.address.ip
+            if not observation.peer.inbound and ip is not None and ip.version == version:
+                groups.setdefault(observation.address.host, {})[observation.peer.address.netgroup] = None
         best = max(groups, key=lambda host: len(groups[host]), default=None)
         if best is not None and len(groups[best]) >= limits.EXTERNAL_WITNESSES:
             self._learnt[version] = best
         elif groups and self._learnt.get(version) not in groups:
             self._learnt.pop(version, None)
 
-    def _tell(self, peer: Peer, now: Now) -> None:
+    def _advertise_to(self, peer: Peer, now: Now) -> None:
         """Send a peer our public addresses, except one that it can derive from the connection and our hello."""
-        sight = self._sights.get(peer.peer_id)
-        known = None if sight is None else sight.address
+        observation = self._observations.get(peer.peer_id)
+        known = None if observation is None else observation.address
         entries = [
             AddressEntry(str(address), now.wall_s, self._ours.services)
             for address in self.addresses

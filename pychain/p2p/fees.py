@@ -19,7 +19,7 @@ class FeeFilterManager(Manager):
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
         self._floor = 0
-        self._told: dict[int, int] = {}
+        self._last_sent: dict[int, int] = {}
         """The last value sent to each peer; 0 at first."""
         self._timers: Timers[int] = Timers()
         """A peer's timer runs while it must not be sent another filter."""
@@ -29,32 +29,32 @@ class FeeFilterManager(Manager):
         if not peer.role.relays:
             self._wire.send(peer.peer_id, FeeFilter(NO_TRANSACTIONS))
             return
-        self._told[peer.peer_id] = 0
-        self._tell(peer.peer_id, now)
+        self._last_sent[peer.peer_id] = 0
+        self._send_filter(peer.peer_id, now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        self._told.pop(peer.peer_id, None)
+        self._last_sent.pop(peer.peer_id, None)
         self._timers.cancel(peer.peer_id)
 
     def set_floor(self, fee_per_kb: int, now: Now) -> None:
         """Set the fee below which our mempool accepts nothing, in base units per 1,000 bytes."""
         self._floor = fee_per_kb
-        for peer_id in self._told:
+        for peer_id in self._last_sent:
             if peer_id not in self._timers:
-                self._tell(peer_id, now)
+                self._send_filter(peer_id, now)
 
     def poll(self, now: Now) -> None:
         for peer_id in self._timers.due(now.mono_ns):
-            self._tell(peer_id, now)
+            self._send_filter(peer_id, now)
 
     def deadline(self) -> int | None:
         return self._timers.deadline()
 
-    def _tell(self, peer_id: int, now: Now) -> None:
+    def _send_filter(self, peer_id: int, now: Now) -> None:
         """Send a peer the current minimum fee if it differs from the last one sent, and start the peer's timer."""
-        if self._told[peer_id] == self._floor:
+        if self._last_sent[peer_id] == self._floor:
             return
-        self._told[peer_id] = self._floor
+        self._last_sent[peer_id] = self._floor
         self._timers.set(peer_id, now.mono_ns + FEE_FILTER_INTERVAL_NS)
         self.wake(now.mono_ns + FEE_FILTER_INTERVAL_NS)
         self._wire.send(peer_id, FeeFilter(self._floor))

@@ -133,7 +133,7 @@ class Gossip(Manager):
             # The body waits with the header, and `verify_attached_bodies` picks it up if the header is valid.
             self._ledger.headers.submit(HeaderList(peer.peer_id, (header,), raws=(block.raw,)))
         elif asked or self._tree.outweighs_tip(entry):
-            self._take_body(entry, block.raw, peer.peer_id, asked, now)
+            self._submit_body(entry, block.raw, peer.peer_id, asked, now)
         # A block that we already have is not an offence, because peers race to deliver a new block.
         elif not self._ledger.bodies.is_settled(entry):
             self._misbehaviour.offend(peer, Offence.UNASKED, f"block {hash_hex(header.hash)}", now)
@@ -149,7 +149,7 @@ class Gossip(Manager):
         headers = decode_headers(list(message.headers))
         if any(child.prev_hash != parent.hash for parent, child in pairwise(headers)):
             self._misbehaviour.offend(peer, Offence.WRONG_ANSWER, "headers that are no chain", now)
-            self._end_answer(peer, self._sync.headers_answered(peer.peer_id), now)
+            self._finish_empty_response(peer, self._sync.headers_answered(peer.peer_id), now)
             return
         # Responses and announcements have the same message type. A response starts at a block of our locator, so
         # headers that connect to nothing are an announcement, and our request stays pending.
@@ -162,14 +162,14 @@ class Gossip(Manager):
             if self._ledger.headers.submit(HeaderList(peer.peer_id, headers, answered, claimed, is_full=is_full)):
                 return
             self._misbehaviour.offend(peer, Offence.FLOODING, "headers", now)
-        self._end_answer(peer, answered, now)
+        self._finish_empty_response(peer, answered, now)
 
-    def _end_answer(self, peer: Peer, answered: bool, now: Now) -> None:
+    def _finish_empty_response(self, peer: Peer, answered: bool, now: Now) -> None:
         """Finish the pending header request, if `answered`, after a response that left no headers to validate."""
         if answered:
             self._sync.headers_checked(peer.peer_id, HeaderCheck(answered=True, ended=True), now)
 
-    def _take_body(self, entry: Entry, raw: bytes, peer: int | None, asked: bool, now: Now) -> None:
+    def _submit_body(self, entry: Entry, raw: bytes, peer: int | None, asked: bool, now: Now) -> None:
         """Queue a block's body for verification, and offer the block for compact relay.
 
         An unrequested body is dropped unless it has more work than the tip and the ledger is not congested.
@@ -186,25 +186,25 @@ class Gossip(Manager):
         self._compact.headers_checked(checked, now)
         for entry, raw, peer in self._ledger.came_along(checked):
             # A block without a peer was submitted locally, and counts as requested.
-            self._take_body(entry, raw, peer, peer is None, now)
+            self._submit_body(entry, raw, peer, peer is None, now)
 
     def react(self, outcomes: Outcomes, now: Now) -> None:
         """Act on the outcomes of a turn that concern peers."""
         if outcomes.concern_blocks:
-            self._react_to_blocks(outcomes, now)
+            self._on_block_outcomes(outcomes, now)
 
-    def _react_to_blocks(self, outcomes: Outcomes, now: Now) -> None:
+    def _on_block_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Continue the sync, penalise senders and announce the new tip, according to this turn's outcomes."""
         if outcomes.forgotten:
             self._announcer.restart()
             self._compact.restart()
         for headers in outcomes.headers:
             if headers.peer is not None:
-                self._headers_checked(headers, headers.peer, now)
+                self._on_headers_checked(headers, headers.peer, now)
         for verified in outcomes.bodies:
-            self._body_verified(verified, now)
+            self._on_body_verified(verified, now)
         for invalid in outcomes.invalid:
-            self._block_invalid(invalid, now)
+            self._on_invalid_block(invalid, now)
         if outcomes.lost_bodies:
             self._sync.replan()
         if outcomes.tips and not self._ledger.is_behind():
@@ -213,7 +213,7 @@ class Gossip(Manager):
             for block in change.connected:
                 self._unasked.pop(block.hash, None)
 
-    def _headers_checked(self, headers: HeaderList, peer: int, now: Now) -> None:
+    def _on_headers_checked(self, headers: HeaderList, peer: int, now: Now) -> None:
         """Report a validated list of headers to sync, and penalise its sender if the list was invalid."""
         last = headers.last
         resume = None if headers.resume is None else (headers.resume[0].hash, headers.resume[1])
@@ -238,23 +238,23 @@ class Gossip(Manager):
             if headers.is_retry:
                 self._sync.ask_headers(peer, now)
         if headers.error is not None:
-            self._header_refused(headers, headers.error, peer, now)
+            self._on_header_rejected(headers, headers.error, peer, now)
         elif headers.lie is not None:
-            self._offend(peer, Offence.WRONG_ANSWER, headers.lie, now)
+            self._penalise(peer, Offence.WRONG_ANSWER, headers.lie, now)
 
-    def _header_refused(self, headers: HeaderList, error: RuleError, peer: int, now: Now) -> None:
+    def _on_header_rejected(self, headers: HeaderList, error: RuleError, peer: int, now: Now) -> None:
         """React to a rejected header: request its ancestors if they are unknown, and penalise the peer if it is to
         blame.
         """
         if error.rule is Rule.PREVIOUS_UNKNOWN:
             # A short announcement may fail to connect simply because we missed a block, so it is not penalised.
             if len(headers.headers) > MAX_ANNOUNCED_HEADERS or headers.raws or headers.attachment is not None:
-                self._offend(peer, Offence.UNCONNECTED_HEADERS, str(error), now)
+                self._penalise(peer, Offence.UNCONNECTED_HEADERS, str(error), now)
             self._sync.ask_headers(peer, now)
         elif error.rule is Rule.PREVIOUS_INVALID:
-            self._offend(peer, Offence.UNCONNECTED_HEADERS, str(error), now)
+            self._penalise(peer, Offence.UNCONNECTED_HEADERS, str(error), now)
         elif error.rule.blame is Blame.HEADER:
-            self._offend(peer, Offence.INVALID_HEADER, str(error), now)
+            self._penalise(peer, Offence.INVALID_HEADER, str(error), now)
 
     def _fetch_competing(self, last: Entry) -> None:
         """Download the branch that ends at `last` if it is at least as heavy as our tip but does not lead to the best
@@ -274,7 +274,7 @@ class Gossip(Manager):
         if len(lacking) <= COMPETING_DEPTH:
             self._sync.fetch(reversed(lacking))
 
-    def _body_verified(self, verified: BodyVerified, now: Now) -> None:
+    def _on_body_verified(self, verified: BodyVerified, now: Now) -> None:
         """Credit the sender of a valid body. If the body does not match its header, penalise it and ask others."""
         verification, result = verified.verification, verified.result
         entry, peer = verification.entry, verification.peer
@@ -293,18 +293,18 @@ class Gossip(Manager):
                 if not self._ledger.is_behind():
                     self._compact.brought_block(sender, now)
         elif result.rule.blame is Blame.BODY:
-            self._offend(peer, Offence.WRONG_BODY, str(result), now)
+            self._penalise(peer, Offence.WRONG_BODY, str(result), now)
             self._sync.blocks_missing(peer, (entry.hash,))
 
-    def _block_invalid(self, invalid: InvalidBlock, now: Now) -> None:
+    def _on_invalid_block(self, invalid: InvalidBlock, now: Now) -> None:
         """Replan the sync around an invalid block, and penalise the peer that sent it unrequested."""
         self._sync.replan()
         sender = self._unasked.pop(invalid.entry.hash, None)
         # A block that uses features we do not know may be valid for a newer version, so its sender is not at fault.
         if invalid.error.rule.blame is not Blame.VERSION:
-            self._offend(sender, Offence.INVALID_BLOCK, str(invalid.error), now)
+            self._penalise(sender, Offence.INVALID_BLOCK, str(invalid.error), now)
 
-    def _offend(self, peer_id: int | None, offence: Offence, text: str, now: Now) -> None:
+    def _penalise(self, peer_id: int | None, offence: Offence, text: str, now: Now) -> None:
         """Penalise a peer for an offence, if it is still connected."""
         peer = None if peer_id is None else self._peers.get(peer_id)
         if peer is not None:

@@ -88,14 +88,14 @@ class HeaderSync:
         self._view = view
         self._sources = sources
         self._busy = busy
-        self._weighed: int | None = None
+        self._checked_weight: int | None = None
         """Our best weight when peers were last considered, or None if their claims have changed since."""
-        self._known = 0
+        self._round_weight = 0
         """Our best weight when the current round began."""
         self._round_ns = 0
-        self._more = 1
+        self._fanout = 1
         """How many more peers to ask if this round does not lead to a heavier chain."""
-        self._more_ns: int | None = None
+        self._fanout_ns: int | None = None
         """When to ask those peers, or None if there is nobody left to ask."""
         self._delayed: dict[int, GetHeaders] = {}
         """The requests that are held back because they would exceed the peer's rate limit, by peer."""
@@ -159,11 +159,11 @@ class HeaderSync:
         if result.answered:
             source.headers = next_state(source.headers, HeaderEvent.CHECKED)
             # The peer is responding, so extend the round before other peers are asked.
-            if self._more_ns is not None:
-                self._wait(now)
+            if self._fanout_ns is not None:
+                self._extend_round(now)
         self.reconsider()
         if result.last is not None:
-            self.shown(source, result.last)
+            self._record_tip(source, result.last)
         if result.resume is not None:
             start, after = result.resume
             self.ask(source, now, start, (after,))
@@ -172,12 +172,12 @@ class HeaderSync:
             self.ask(source, now, result.last)
         elif result.ended:
             if source.best is None and result.last is None and source.claimed_weight:
-                self._shown_nothing(source)
+                self._infer_best(source)
             self._lower_claim(source)
         if ask_again and source.headers is HeaderState.IDLE:
             self.ask(source, now)
 
-    def shown(self, source: Source, last: bytes) -> None:
+    def _record_tip(self, source: Source, last: bytes) -> None:
         """Record that a peer's chain includes the known header `last`.
 
         The header becomes the peer's `best` if it is at least as heavy as the previous one. It also does if the peer
@@ -191,7 +191,7 @@ class HeaderSync:
             source.other = last
         source.claimed_weight = max(source.claimed_weight, weight)
 
-    def _shown_nothing(self, source: Source) -> None:
+    def _infer_best(self, source: Source) -> None:
         """Infer the best header of a peer that responded with no headers.
 
         An empty response means that its chain ends at a block of our locator. Its claimed weight identifies the block.
@@ -209,7 +209,7 @@ class HeaderSync:
 
     def reconsider(self) -> None:
         """Make the next `ask_best` consider all peers again, because their claims or the validity of blocks changed."""
-        self._weighed = None
+        self._checked_weight = None
 
     def ask_best(self, now: Now) -> None:
         """Request headers from the peer that claims the heaviest chain, if that chain is heavier than ours.
@@ -218,24 +218,26 @@ class HeaderSync:
         request them from the peers whose chains are still unknown.
         """
         known = self._view.best_header_weight()
-        is_late = self._more_ns is not None and now.mono_ns >= self._more_ns
+        is_late = self._fanout_ns is not None and now.mono_ns >= self._fanout_ns
         # This runs at every poll, so return early unless our weight or a claim has changed.
-        if known == self._weighed and not is_late:
+        if known == self._checked_weight and not is_late:
             return
-        self._weighed = known
+        self._checked_weight = known
         # The chain has grown, so the peers that were asked are delivering. Start again with one extra peer.
-        if known > self._known:
+        if known > self._round_weight:
             self._begin_round(known, 1, now)
             is_late = False
         for source in self._sources.values():
             if source.claimed_weight > known or source.best is None:
                 break
         else:
-            self._more_ns = None  # the usual case: every peer's chain is known, and none claims more than ours
+            self._fanout_ns = None  # the usual case: every peer's chain is known, and none claims more than ours
             return
         peers = [source for source in self._sources.values() if source.peer.is_open]
         pending = [source for source in peers if source.headers is not HeaderState.IDLE]
-        claimants = [source for source in peers if source.headers is HeaderState.IDLE and self._claim(source) > known]
+        claimants = [
+            source for source in peers if source.headers is HeaderState.IDLE and self._usable_claim(source) > known
+        ]
         # Outbound peers come first, because an attacker can open inbound connections and claim any weight.
         claimants.sort(key=lambda source: (source.peer.inbound, -source.claimed_weight))
         if not pending:
@@ -243,8 +245,8 @@ class HeaderSync:
             chosen = claimants[:1] or [each for each in peers if each.best is None and each.claimed_weight > 0]
         elif is_late:
             # Doubling reaches an honest peer in a logarithmic number of rounds, however many liars rank before it.
-            chosen = claimants[: self._more]
-            self._begin_round(known, 2 * self._more, now)
+            chosen = claimants[: self._fanout]
+            self._begin_round(known, 2 * self._fanout, now)
         elif all(source.peer.inbound for source in pending):
             # Do not depend on inbound peers only. Ask an outbound peer too, without waiting for the round to end.
             chosen = [source for source in claimants[:1] if not source.peer.inbound]
@@ -253,28 +255,28 @@ class HeaderSync:
         for source in chosen:
             self.ask(source, now)
         if len(claimants) <= len(chosen):
-            self._more_ns = None
-        elif self._more_ns is None:  # a new candidate appeared while requests are pending
-            self._begin_round(known, self._more, now)
+            self._fanout_ns = None
+        elif self._fanout_ns is None:  # a new candidate appeared while requests are pending
+            self._begin_round(known, self._fanout, now)
 
     def _begin_round(self, known: int, more: int, now: Now) -> None:
         """Start a round at our best weight `known`. If the round times out, `more` further peers are asked."""
-        self._known, self._more, self._round_ns = known, more, now.mono_ns
-        self._wait(now)
+        self._round_weight, self._fanout, self._round_ns = known, more, now.mono_ns
+        self._extend_round(now)
 
-    def _wait(self, now: Now) -> None:
+    def _extend_round(self, now: Now) -> None:
         """Restart the timer after which more peers are asked, but not beyond the round's maximum duration."""
-        self._more_ns = min(now.mono_ns + limits.HEADERS_PATIENCE_NS, self._round_ns + limits.PRESYNC_PATIENCE_NS)
+        self._fanout_ns = min(now.mono_ns + limits.HEADERS_PATIENCE_NS, self._round_ns + limits.PRESYNC_PATIENCE_NS)
 
     def deadline(self) -> int | None:
         """Returns when more peers are to be asked or a held-back request is due, or None if neither is planned."""
-        return earliest(self._more_ns, self._delays.deadline()) if self._delayed else self._more_ns
+        return earliest(self._fanout_ns, self._delays.deadline()) if self._delayed else self._fanout_ns
 
     def _lower_claim(self, source: Source) -> None:
         """Replace the weight that a peer claimed with the weight of the best header that it has actually sent."""
         source.claimed_weight = self._view.weight(source.best) if source.best is not None else 0
 
-    def _claim(self, source: Source) -> int:
+    def _usable_claim(self, source: Source) -> int:
         """Returns the weight that a peer claims, or 0 if its best header is on a chain that we can never follow."""
-        is_void = source.best is not None and self._view.weight(source.best) == 0
-        return 0 if is_void else source.claimed_weight
+        is_unusable = source.best is not None and self._view.weight(source.best) == 0
+        return 0 if is_unusable else source.claimed_weight

@@ -44,10 +44,10 @@ class Libp2pChannel(ChannelBase):
         self.connection = Connection(identity, dialled, entropy, ours, window=WINDOW)
         self.told = ours.addresses
         """Our addresses as last advertised to the remote side."""
-        self._whereabouts = whereabouts
+        self._advertised = whereabouts
         self._stream: int | None = None
         self._ready = False
-        self._others: list[Event] = []
+        self._other_events: list[Event] = []
 
     @property
     def established(self) -> bool:
@@ -73,9 +73,9 @@ class Libp2pChannel(ChannelBase):
         """Set up identify with the address at which we see `remote`, and with the addresses to advertise to it."""
         if remote.address.ip is not None:
             self.connection.observed = Multiaddr.parse(str(remote.address))
-        if self._whereabouts is not None:
-            addresses = self._whereabouts.towards(remote.address)
-            self.tell(addresses, self._whereabouts.record(addresses))
+        if self._advertised is not None:
+            addresses = self._advertised.towards(remote.address)
+            self.tell(addresses, self._advertised.record(addresses))
 
     def tell(self, addresses: tuple[Multiaddr, ...], record: bytes) -> None:
         """Set the addresses and signed record that identify advertises, and push them if it was asked before."""
@@ -84,7 +84,7 @@ class Libp2pChannel(ChannelBase):
 
     def take_events(self) -> list[Event]:
         """Remove and return the libp2p events of the last `receive` that do not belong to the peer protocol."""
-        events, self._others = self._others, []
+        events, self._other_events = self._other_events, []
         return events
 
     def take_overhead(self) -> int:
@@ -107,17 +107,17 @@ class Libp2pChannel(ChannelBase):
     def receive(self, data: bytes) -> bytes:
         """Feed bytes to the libp2p connection, and return the data that arrived on the peer protocol's stream.
 
-        Other events are kept for `take_events`. Raises `ChannelError` on a protocol error or if that stream ends.
+        Other events are kept for `pop_events`. Raises `ChannelError` on a protocol error or if that stream ends.
         """
-        self._others.clear()  # events that nobody has collected must not pile up
+        self._other_events.clear()  # events that nobody has collected must not pile up
         try:
             events = self.connection.receive(data)
         except DecodeError as error:
             raise ChannelError(str(error)) from None
-        frames = [event.data for event in events if self._carries(event) and isinstance(event, Received)]
+        frames = [event.data for event in events if self._handle_event(event) and isinstance(event, Received)]
         return frames[0] if len(frames) == 1 else b"".join(frames)
 
-    def _carries(self, event: Event) -> bool:
+    def _handle_event(self, event: Event) -> bool:
         """Handle one libp2p event. Returns True if it carries data of the peer protocol."""
         if isinstance(event, Identified) and self.calls_back and self._stream is None and PROTOCOL in self.protocols:
             self._stream = self.connection.open(PROTOCOL)
@@ -132,7 +132,7 @@ class Libp2pChannel(ChannelBase):
             case Ended(stream) | Reset(stream) if stream == self._stream:
                 raise ChannelError("the stream was closed" if self._ready else f"no {PROTOCOL} is spoken there")
             case _:
-                self._others.append(event)
+                self._other_events.append(event)
         return False
 
     def _on_stream(self, stream: int, inbound: bool) -> None:

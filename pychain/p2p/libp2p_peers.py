@@ -46,15 +46,15 @@ class Guests(Manager):
 
     def __init__(self, peers: Peers, named: tuple[Endpoint, ...]) -> None:
         self._peers = peers
-        self._named = {endpoint.address: endpoint for endpoint in named}
+        self._configured = {endpoint.address: endpoint for endpoint in named}
         self._guests: dict[int, Peer] = {}
         self._dialling: dict[NetAddress, None] = {}
         self._timers: Timers[NetAddress] = Timers()
         """When to dial each configured guest."""
-        self._look_ns: int | None = None
+        self._check_ns: int | None = None
         self.on_failure: Callable[[NetAddress, Now], None] = lambda address, now: None
         """Called when a dial of a guest has failed."""
-        for address in self._named:
+        for address in self._configured:
             self._timers.set(address, 0)
 
     # --- inbound guests
@@ -73,15 +73,15 @@ class Guests(Manager):
         elif peer.inbound and len(inbound) >= MAX_GUESTS:
             self._peers.hang_up(peer.peer_id, GoodbyeCode.TOO_MANY_PEERS, f"all {MAX_GUESTS} places are taken")
             return
-        self._enter(peer, now)
+        self._register(peer, now)
 
-    def _enter(self, peer: Peer, now: Now) -> None:
+    def _register(self, peer: Peer, now: Now) -> None:
         """Register a peer as a guest, and start the liveness checks if they are not running."""
         peer.is_guest = True
         self._guests[peer.peer_id] = peer
-        if self._look_ns is None:
-            self._look_ns = now.mono_ns + LOOK_NS
-            self.wake(self._look_ns)
+        if self._check_ns is None:
+            self._check_ns = now.mono_ns + LOOK_NS
+            self.wake(self._check_ns)
 
     # --- outbound guests
 
@@ -104,7 +104,7 @@ class Guests(Manager):
             del self._dialling[peer.address]
             channel.carries_peers = False
             peer.role = Role.GUEST
-            self._enter(peer, now)
+            self._register(peer, now)
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
         """Disconnect an outbound guest that has proved a different peer id from the one that we dialled."""
@@ -127,29 +127,29 @@ class Guests(Manager):
 
     def _dial_later(self, address: NetAddress, now: Now) -> None:
         """Schedule the next dial of a configured guest, unless another connection to it is open."""
-        stands = any(guest.address == address for guest in self._guests.values())
-        if address in self._named and not stands:
+        is_connected = any(guest.address == address for guest in self._guests.values())
+        if address in self._configured and not is_connected:
             self._timers.set(address, now.mono_ns + REDIAL_NS)
             self.wake(now.mono_ns + REDIAL_NS)
 
     # --- time
 
     def deadline(self) -> int | None:
-        return earliest(self._timers.deadline(), self._look_ns)
+        return earliest(self._timers.deadline(), self._check_ns)
 
     def poll(self, now: Now) -> None:
         """Dial the configured guests that are due, and disconnect guests that are dead or no longer needed."""
         for address in list(self._timers.due(now.mono_ns)):
-            if not self.dial(self._named[address], from_listener=True):  # relays advertise that port
+            if not self.dial(self._configured[address], from_listener=True):  # relays advertise that port
                 self._dial_later(address, now)
-        if self._look_ns is None or now.mono_ns < self._look_ns:
+        if self._check_ns is None or now.mono_ns < self._check_ns:
             return
-        self._look_ns = now.mono_ns + LOOK_NS if self._guests else None
+        self._check_ns = now.mono_ns + LOOK_NS if self._guests else None
         for peer in list(self._guests.values()):
             channel = peer.channel
             if peer.state is not PeerState.SECURING or not isinstance(channel, Libp2pChannel):
                 continue  # it has become a full peer, which the ping manager checks
-            is_visit = peer.role is Role.GUEST and peer.address not in self._named
+            is_visit = peer.role is Role.GUEST and peer.address not in self._configured
             if not channel.connection.poll(now.mono_ns):
                 self._peers.hang_up(peer.peer_id, GoodbyeCode.TIMEOUT, "no sign of life")
             elif is_visit and now.mono_ns - peer.opened_at.mono_ns > VISIT_NS:

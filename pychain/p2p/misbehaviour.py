@@ -93,13 +93,13 @@ class _Score:
         self.since_ns = mono_ns
         """The time up to which the decay has been applied to `points`."""
 
-    def left(self, mono_ns: int) -> int:
+    def points_at(self, mono_ns: int) -> int:
         """Returns the score at `mono_ns`, after decay."""
         return max(self.points - self._steps(mono_ns), 0)
 
     def add(self, points: int, mono_ns: int) -> int:
         """Apply the decay up to `mono_ns`, add `points`, and return the new score."""
-        self.points = self.left(mono_ns) + points
+        self.points = self.points_at(mono_ns) + points
         self.since_ns += self._steps(mono_ns) * limits.MISBEHAVIOUR_DECAY_NS
         return self.points
 
@@ -151,7 +151,7 @@ class Misbehaviour(Manager):
     def points(self, peer_id: int, now: Now) -> int:
         """Returns a peer's current misbehaviour score."""
         score = self._scores.get(peer_id)
-        return 0 if score is None else score.left(now.mono_ns)
+        return 0 if score is None else score.points_at(now.mono_ns)
 
     def offences(self, peer_id: int) -> tuple[Offence, ...]:
         """Returns the kinds of offence that a peer has committed on this connection, even forgiven ones."""

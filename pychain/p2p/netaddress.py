@@ -28,7 +28,7 @@ _ONION_KEY: Final = re.compile(r"[a-z2-7]{56}", re.ASCII)
 _UNREACHABLE: Final = ("i2p",)
 """The top-level domains of unsupported overlay networks, which must not be looked up in the DNS either."""
 NO_PROXY: Final = "names in .onion are reached only through a proxy (--proxy)"
-_PLACES: Final = 8192
+_CACHE_SIZE: Final = 8192
 """The size of the caches of parsed addresses and hosts. An entry takes a few hundred bytes."""
 _PEER: Final = re.compile("(/.*?)/(?:p2p|ipfs)/(.*)", re.DOTALL)
 """A multiaddr and the peer at its end. `ipfs` is the old name of `p2p`."""
@@ -95,7 +95,7 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
         Text without a port gets `default_port`. The peer id is not part of the address and is dropped.
         Raises `AddressError`.
         """
-        return _parsed(split_peer(text)[0], default_port)
+        return _parse_cached(split_peer(text)[0], default_port)
 
     @classmethod
     def observed(cls, host: str, port: int) -> NetAddress:
@@ -105,7 +105,7 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
     @property
     def ip(self) -> IPAddress | None:
         """The host as an IP address, or None if it is a DNS name."""
-        return _place(self.host).ip
+        return _classify_host(self.host).ip
 
     @property
     def host_port(self) -> str:
@@ -114,17 +114,17 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
 
     @property
     def is_loopback(self) -> bool:
-        return _place(self.host).is_loopback
+        return _classify_host(self.host).is_loopback
 
     @property
     def is_private(self) -> bool:
         """Whether it is in a network that the Internet does not route, other than loopback."""
-        return _place(self.host).is_private
+        return _classify_host(self.host).is_private
 
     @property
     def is_local(self) -> bool:
         """Whether the host is loopback or private. Such hosts are exempt from the limits on network groups."""
-        return not _place(self.host).group
+        return not _classify_host(self.host).group
 
     @property
     def is_onion(self) -> bool:
@@ -134,15 +134,15 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
     @property
     def is_usable(self) -> bool:
         """Whether the address can be dialled: it has a unicast IP or a name, and a port other than 0."""
-        return self.port != 0 and _place(self.host).is_unicast
+        return self.port != 0 and _classify_host(self.host).is_unicast
 
     def concerns(self, reader: NetAddress) -> bool:
         """Whether this address is meaningful to a node at `reader`.
 
         A loopback address is meaningful only to a loopback reader, and a private address only to a local reader.
         """
-        place = _place(self.host)
-        return reader.is_loopback if place.is_loopback else not place.is_private or reader.is_local
+        info = _classify_host(self.host)
+        return reader.is_loopback if info.is_loopback else not info.is_private or reader.is_local
 
     @property
     def netgroup(self) -> str:
@@ -151,7 +151,7 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
 
         A private or loopback host and port is a group by itself, because local addresses reveal nothing about owners.
         """
-        return _place(self.host).group or self.host_port
+        return _classify_host(self.host).group or self.host_port
 
     @property
     def source_group(self) -> str:
@@ -159,10 +159,10 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
 
         Unlike `netgroup` it ignores the port, which each connection changes.
         """
-        return _place(self.host).group or self.host
+        return _classify_host(self.host).group or self.host
 
     def __str__(self) -> str:
-        return f"{_before_port(self.host, self.family)}{self.port}"
+        return f"{_multiaddr_prefix(self.host, self.family)}{self.port}"
 
 
 def split_peer(text: str) -> tuple[str, PeerId | None]:
@@ -181,8 +181,8 @@ def split_peer(text: str) -> tuple[str, PeerId | None]:
         raise AddressError(f"{found[2][:80]!r} is not a peer id") from None
 
 
-@lru_cache(maxsize=_PLACES)
-def _parsed(text: str, default_port: int | None) -> NetAddress:
+@lru_cache(maxsize=_CACHE_SIZE)
+def _parse_cached(text: str, default_port: int | None) -> NetAddress:
     """Implements `NetAddress.parse`. It is cached, because many peers send the same addresses."""
     try:
         host, port, family = _split_multiaddr(text) if text.startswith("/") else _split_host_port(text)
@@ -195,8 +195,8 @@ def _parsed(text: str, default_port: int | None) -> NetAddress:
         raise AddressError(f"{text!r} is not an address: {error}") from None
 
 
-@lru_cache(maxsize=_PLACES)
-def _before_port(host: str, family: Literal[4, 6] | None) -> str:
+@lru_cache(maxsize=_CACHE_SIZE)
+def _multiaddr_prefix(host: str, family: Literal[4, 6] | None) -> str:
     """Returns the multiaddr of a host up to the port, such as `/ip4/192.0.2.1/tcp/`."""
     if host.endswith(_ONION) and _ONION_KEY.fullmatch(host.removesuffix(_ONION)):
         return f"/onion3/{host.removesuffix(_ONION)}:"
@@ -205,7 +205,7 @@ def _before_port(host: str, family: Literal[4, 6] | None) -> str:
     return f"/{protocol}/{host}/tcp/"
 
 
-class _Place(NamedTuple):
+class _HostInfo(NamedTuple):
     """The classification of a host.
 
     ip: None for a DNS name, which counts as unicast.
@@ -219,19 +219,19 @@ class _Place(NamedTuple):
     group: str
 
 
-@lru_cache(maxsize=_PLACES)
-def _place(host: str) -> _Place:
+@lru_cache(maxsize=_CACHE_SIZE)
+def _classify_host(host: str) -> _HostInfo:
     """Classify a host as loopback, private or public, and compute its network group."""
     ip = _ip(host)
     if ip is None:
         is_loopback = host == "localhost"
-        return _Place(None, is_loopback, False, True, "" if is_loopback else host)
+        return _HostInfo(None, is_loopback, False, True, "" if is_loopback else host)
     is_loopback, is_private, is_unicast = _within(ip, _LOOPBACK), _within(ip, _PRIVATE), not _within(ip, _UNUSABLE)
     if is_loopback or is_private:
-        return _Place(ip, is_loopback, is_private, is_unicast, "")
+        return _HostInfo(ip, is_loopback, is_private, is_unicast, "")
     prefix = 16 if ip.version == 4 else 32
     host_bits = ip.max_prefixlen - prefix
-    return _Place(ip, False, False, is_unicast, f"{type(ip)(int(ip) >> host_bits << host_bits)}/{prefix}")
+    return _HostInfo(ip, False, False, is_unicast, f"{type(ip)(int(ip) >> host_bits << host_bits)}/{prefix}")
 
 
 def _within(ip: IPAddress, spans: tuple[tuple[int, int, int], ...]) -> bool:

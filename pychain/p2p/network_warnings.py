@@ -44,7 +44,7 @@ MINES_ALONE: Final = (
 )
 
 
-def _needs_newer(first: Entry) -> str:
+def _needs_update_warning(first: Entry) -> str:
     """Returns the warning that the best chain needs a newer version, starting at block `first`."""
     return (
         f"the chain with most work needs a newer pychain, from block {first.height} ({hash_hex(first.hash)}) on: "
@@ -52,7 +52,7 @@ def _needs_newer(first: Entry) -> str:
     )
 
 
-class _Older(Struct, frozen=True):
+class _OldPeer(Struct, frozen=True):
     """The address and user agent of a peer with an old version."""
 
     where: str
@@ -83,11 +83,11 @@ class Isolation(Manager):
         self._mines = mines
         self._has_known = has_seeds
         """Whether this node has seeds or has had a peer, which shows that other nodes exist."""
-        self._told: Entry | None = None
+        self._warned_block: Entry | None = None
         """The first block that needs a newer version, as of the last such warning."""
-        self._older: dict[str, _Older] = {}
+        self._older: dict[str, _OldPeer] = {}
         """The peers with old versions, by host."""
-        self._forgotten: Timers[str] = Timers()
+        self._expiry: Timers[str] = Timers()
         self._farewells: dict[NetAddress, None] = {}
         """The addresses that are being dialled only to deliver a goodbye."""
         self._alone_ns: int | None = None
@@ -96,9 +96,9 @@ class Isolation(Manager):
 
     def warnings(self) -> list[str]:
         """Returns one line for each current warning, including those about upgrades."""
-        lines = [] if self._tree.beyond is None else [_needs_newer(self._tree.beyond)]
+        lines = [] if self._tree.beyond is None else [_needs_update_warning(self._tree.beyond)]
         if self._older:
-            lines.append(self._name_older())
+            lines.append(self._old_peers_warning())
         lines += self._adoption.warnings()
         return [*lines, MINES_ALONE] if self._is_alone else lines
 
@@ -107,9 +107,9 @@ class Isolation(Manager):
     def watch(self) -> None:
         """Log a warning if the chain with the most work now needs a newer version. Each such block is reported once."""
         beyond = self._tree.beyond
-        if beyond is not None and beyond is not self._told:
-            self._told = beyond
-            self._outbox.publish(Notice("warning", _needs_newer(beyond)))
+        if beyond is not None and beyond is not self._warned_block:
+            self._warned_block = beyond
+            self._outbox.publish(Notice("warning", _needs_update_warning(beyond)))
 
     # --- older peers
 
@@ -122,12 +122,12 @@ class Isolation(Manager):
             if len(self._older) >= MAX_OLDER:
                 self._forget(next(iter(self._older)))
             where = host if peer.inbound else peer.address.host_port
-            self._older[host] = _Older(where, printable(hello.agent, SHOWN_AGENT))
-            self._outbox.publish(Notice("warning", self._name_older()))
-        self._forgotten.set(host, now.mono_ns + OLDER_NS)
+            self._older[host] = _OldPeer(where, printable(hello.agent, SHOWN_AGENT))
+            self._outbox.publish(Notice("warning", self._old_peers_warning()))
+        self._expiry.set(host, now.mono_ns + OLDER_NS)
         self.wake(now.mono_ns + OLDER_NS)
 
-    def _name_older(self) -> str:
+    def _old_peers_warning(self) -> str:
         """Returns the warning that lists the peers with old versions."""
         named = ", ".join([f"{older.where} ({older.agent})" for older in self._older.values()])
         return f"peers run an older version, which cannot connect to this one: {named}. Update them"
@@ -138,13 +138,13 @@ class Isolation(Manager):
 
     def _forget(self, host: str) -> None:
         self._older.pop(host, None)
-        self._forgotten.cancel(host)
+        self._expiry.cancel(host)
 
     # --- peers
 
     def start(self, now: Now) -> None:
         """Schedule the first check for mining without peers."""
-        self._look_later(now)
+        self._schedule_check(now)
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         self._forget(peer.address.host)  # the host has upgraded
@@ -161,25 +161,25 @@ class Isolation(Manager):
             self._farewells[peer.address] = None
             self._peers.dial(peer.endpoint)
         if self._alone_ns is None and not any(other.hello is not None for other in self._peers.all()):
-            self._look_later(now)
+            self._schedule_check(now)
 
-    def _look_later(self, now: Now) -> None:
+    def _schedule_check(self, now: Now) -> None:
         self._alone_ns = now.mono_ns + ALONE_NS
         self.wake(self._alone_ns)
 
     def poll(self, now: Now) -> None:
         """Forget old-version peers that have not returned, and warn if this node is mining without peers."""
-        for host in self._forgotten.due(now.mono_ns):
+        for host in self._expiry.due(now.mono_ns):
             del self._older[host]
         if self._alone_ns is not None and now.mono_ns >= self._alone_ns:
-            self._look_later(now)
+            self._schedule_check(now)
             has_known = self._has_known or len(self._addresses) > 0 or bool(self._slots.manual)
             was_alone, self._is_alone = self._is_alone, has_known and self._mines(now)
             if self._is_alone and not was_alone:
                 self._outbox.publish(Notice("warning", MINES_ALONE))
 
     def deadline(self) -> int | None:
-        return earliest(self._forgotten.deadline(), self._alone_ns)
+        return earliest(self._expiry.deadline(), self._alone_ns)
 
 
 def _is_older(peer: Peer) -> bool:

@@ -97,11 +97,11 @@ class Peer:
     """
 
     __slots__ = (
+        "_allowed_types",
         "_codec",
         "_frame_limit",
         "_handshake_bytes",
         "_large_answers",
-        "_may_come",
         "_reader",
         "address",
         "buckets",
@@ -161,7 +161,7 @@ class Peer:
         """Whether the channel is established and passes bytes through unchanged, so that it can be bypassed."""
         self.role = Role.INBOUND if inbound else Role.OUTBOUND
         self.state = PeerState.SECURING
-        self._may_come = MAY_COME[self.state]
+        self._allowed_types = MAY_COME[self.state]
         self.is_open = True
         """True until either side ends the connection."""
         self.can_be_sent_to = False
@@ -248,9 +248,9 @@ class Peer:
 
     def channel_output(self) -> bytes:
         """Remove and return the bytes that the channel itself has to send, and count them as sent."""
-        return self._counted(self.channel.output())
+        return self._count_sent(self.channel.output())
 
-    def _counted(self, data: bytes) -> bytes:
+    def _count_sent(self, data: bytes) -> bytes:
         self.sent.bytes += len(data)
         return data
 
@@ -283,21 +283,21 @@ class Peer:
                 kind, counts = plaintext[LENGTH_BYTES], self.received.messages
                 # A type that was counted before is not a goodbye, because nothing is read after one. So unless a large
                 # response is pending, `_record_received` would only count it.
-                if kind in counts and kind in self._may_come and not self._large_answers.due:
+                if kind in counts and kind in self._allowed_types and not self._large_answers.due:
                     counts[kind] += 1
                 else:
-                    self._came(message, kind)
+                    self._record_received(message, kind)
                 return (message,)
-        return self._messages(plaintext)
+        return self._read_messages(plaintext)
 
-    def _messages(self, plaintext: bytes) -> Iterator[Fields | None]:
+    def _read_messages(self, plaintext: bytes) -> Iterator[Fields | None]:
         """Yield the messages that `plaintext` completes, using the frame reader. Stops when the connection is ended."""
         for payload in self._reader.feed(plaintext):
             if not self.is_open:
                 return
             message = self._codec.decode(payload)
             if message is not None:
-                self._came(message, payload[0])
+                self._record_received(message, payload[0])
             # Unknown types are tolerated after hello, so that newer versions can add messages.
             elif self.state is PeerState.READY:
                 self.unknown_messages += 1
@@ -305,17 +305,17 @@ class Peer:
                 raise MessageError(f"message type {payload[0]} came before hello")
             yield message
 
-    def _came(self, message: Fields, kind: int) -> None:
+    def _record_received(self, message: Fields, kind: int) -> None:
         """Count a received message, update the frame limit, and store the message if it is a goodbye.
 
         Raises `MessageError` if the connection's state does not allow the type byte `kind`.
         """
-        if kind not in self._may_come and not (kind >= FIRST_PRIVATE_TYPE and self.state is PeerState.READY):
+        if kind not in self._allowed_types and not (kind >= FIRST_PRIVATE_TYPE and self.state is PeerState.READY):
             raise MessageError(f"{type_name(kind)} may not come while {self.state.value}")
         self.received.count(kind)
         if self._large_answers.due:
             self._large_answers.came(message)
-            self._limit_frames()
+            self._update_frame_limit()
         if type(message) is Goodbye:
             self.goodbye_received = message
 
@@ -325,9 +325,9 @@ class Peer:
         self.hello = hello
         if self.inbound and hello.listen_port != 0:
             self.listen_address = NetAddress(self.address.host, hello.listen_port)
-        self._limit_frames()
+        self._update_frame_limit()
 
-    def _limit_frames(self) -> None:
+    def _update_frame_limit(self) -> None:
         """Set the frame limit. Frames as large as a block are allowed only while one is expected from this peer."""
         self._reader.limit = self._frame_limit if self._large_answers.due else min(UNASKED_FRAME, self._frame_limit)
 
@@ -335,7 +335,7 @@ class Peer:
         """Encode, frame and encrypt a message, count it as sent, and return the bytes to write to the stream."""
         # A request for a block raises the frame limit, so that the response fits.
         if type(message) in REQUESTS and self._large_answers.asked(message):
-            self._limit_frames()
+            self._update_frame_limit()
         data = self._codec.framers[type(message)](message)
         try:
             self.sent.messages[data[LENGTH_BYTES]] += 1
@@ -357,11 +357,11 @@ class Peer:
         These are the goodbye message, if the channel is established, and the channel's own closing bytes.
         """
         # Read this before the state changes, because CLOSING clears it.
-        can_be_told = self.can_be_sent_to
+        can_send_goodbye = self.can_be_sent_to
         self._advance(PeerEvent.HANG_UP)
         self.goodbye_sent = Goodbye(code.value, printable(text, MAX_GOODBYE_TEXT - len("...")))
-        goodbye = self.pack(self.goodbye_sent) if can_be_told else b""
-        return goodbye + self._counted(self.channel.leave(is_fault=code in FAULTS))
+        goodbye = self.pack(self.goodbye_sent) if can_send_goodbye else b""
+        return goodbye + self._count_sent(self.channel.leave(is_fault=code in FAULTS))
 
     def goodbye_came(self) -> None:
         """Move to CLOSING without sending a goodbye, for example because the peer has sent one."""
@@ -374,7 +374,7 @@ class Peer:
     def _advance(self, event: PeerEvent) -> None:
         """Apply an event to the connection's state, and refresh the flags that are cached from the state."""
         self.state = next_state(self.state, event)
-        self._may_come = MAY_COME[self.state]
+        self._allowed_types = MAY_COME[self.state]
         self.is_open = self.state not in (PeerState.CLOSING, PeerState.CLOSED)
         self.can_be_sent_to = self.is_open and self.state is not PeerState.SECURING
 

@@ -13,7 +13,7 @@ from pychain.p2p.messages import STANDARD, Fields, GoodbyeCode
 from pychain.p2p.peer import Peer, Traffic
 from pychain.p2p.streams import Dial, HangUp, Send
 
-GOODBYE_BEHIND = 64 * 1024
+MAX_UNSENT_FOR_GOODBYE = 64 * 1024
 """With more unsent bytes than this, a connection is closed without flushing.
 
 The peer would not read as far as the goodbye, and the queued bytes would stay in memory.
@@ -123,11 +123,11 @@ class Peers:
         peer = self.by_id.get(peer_id)
         if peer is None or not peer.is_open:
             return
-        is_behind = peer.unsent() > GOODBYE_BEHIND
+        is_backlogged = peer.unsent() > MAX_UNSENT_FOR_GOODBYE
         goodbye = peer.hang_up(code, text)
         if goodbye:
             self.outbox.emit(Send(peer_id, goodbye))
-        self.outbox.emit(HangUp(peer_id, f"{code.value}: {text}", at_once=is_behind or not goodbye))
+        self.outbox.emit(HangUp(peer_id, f"{code.value}: {text}", at_once=is_backlogged or not goodbye))
 
     def drop(self, peer_id: int, reason: str) -> None:
         """Close a connection immediately, without sending a goodbye."""

@@ -16,7 +16,7 @@ from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
 
-class _Pinged(Struct):
+class _PingState(Struct):
     """The ping state of one peer."""
 
     peer: Peer
@@ -24,9 +24,9 @@ class _Pinged(Struct):
     nonce: int | None = None
     """The nonce of the pending ping."""
     sent_ns: int = 0
-    heard: int = 0
+    received_bytes: int = 0
     """The bytes received from the peer as of the last check or pong."""
-    left_out: int = 0
+    skipped: int = 0
     """The number of pings skipped in a row because the peer sent other data."""
 
 
@@ -45,8 +45,8 @@ class PingManager(Manager):
         self._interval_ns = interval_ns
         self._entropy = entropy
         self._random = random
-        self._peers: dict[int, _Pinged] = {}
-        self._look_ns: int | None = None
+        self._peers: dict[int, _PingState] = {}
+        self._check_ns: int | None = None
         """When to check for silent peers next, or None if there are no peers."""
         self._pending: dict[int, int] = {}
         """For each peer with a pending ping, when its pong is overdue, earliest first."""
@@ -56,16 +56,16 @@ class PingManager(Manager):
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Ping a new peer at once."""
-        pinged = self._peers[peer.peer_id] = _Pinged(peer, TokenBucket(PING_PACE, now.mono_ns))
-        self._ping(pinged, now)
-        if self._look_ns is None:
-            self._look_later(now)
+        state = self._peers[peer.peer_id] = _PingState(peer, TokenBucket(PING_PACE, now.mono_ns))
+        self._ping(state, now)
+        if self._check_ns is None:
+            self._schedule_check(now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         self._peers.pop(peer.peer_id, None)
         self._pending.pop(peer.peer_id, None)
         if not self._peers:
-            self._look_ns = None
+            self._check_ns = None
 
     def ping_all(self, now: Now) -> None:
         """Ping all peers now, except those whose pong is pending or that got too many pings lately."""
@@ -74,9 +74,9 @@ class PingManager(Manager):
 
     def ping(self, peer_id: int, now: Now) -> None:
         """Ping a peer now, unless its pong is pending."""
-        pinged = self._peers.get(peer_id)
-        if pinged is not None and pinged.nonce is None:
-            self._ping(pinged, now)
+        state = self._peers.get(peer_id)
+        if state is not None and state.nonce is None:
+            self._ping(state, now)
 
     def on_ping(self, peer: Peer, ping: Ping, now: Now) -> None:
         self._wire.send(peer.peer_id, Pong(ping.nonce))
@@ -86,51 +86,51 @@ class PingManager(Manager):
 
         Any other pong is ignored, as it may be late.
         """
-        pinged = self._peers.get(peer.peer_id)
-        if pinged is None or pinged.nonce != pong.nonce:
+        state = self._peers.get(peer.peer_id)
+        if state is None or state.nonce != pong.nonce:
             return
-        pinged.nonce = None
-        pinged.heard = peer.received.bytes
+        state.nonce = None
+        state.received_bytes = peer.received.bytes
         self._pending.pop(peer.peer_id, None)
-        peer.round_trip.measured(now.mono_ns - pinged.sent_ns)
+        peer.round_trip.measured(now.mono_ns - state.sent_ns)
 
     def poll(self, now: Now) -> None:
         """Disconnect peers whose pong is overdue, and ping peers that have been silent since the last check."""
         for peer_id in [each for each, due_ns in self._pending.items() if due_ns <= now.mono_ns]:
             del self._pending[peer_id]
             self._wire.hang_up(peer_id, GoodbyeCode.TIMEOUT, f"no pong within {PING_TIMEOUT_NS // NS} s")
-        if self._look_ns is None or now.mono_ns < self._look_ns:
+        if self._check_ns is None or now.mono_ns < self._check_ns:
             return
-        for pinged in self._peers.values():
-            if pinged.nonce is not None:
+        for state in self._peers.values():
+            if state.nonce is not None:
                 continue
-            heard = pinged.peer.received.bytes
+            received_bytes = state.peer.received.bytes
             # Any data proves that the peer is alive. It is still pinged now and then, to measure the round trip.
-            if heard > pinged.heard and pinged.left_out < PINGS_LEFT_OUT:
-                pinged.left_out += 1
-                pinged.heard = heard
+            if received_bytes > state.received_bytes and state.skipped < PINGS_LEFT_OUT:
+                state.skipped += 1
+                state.received_bytes = received_bytes
             else:
-                self._ping(pinged, now)
-        self._look_later(now)
+                self._ping(state, now)
+        self._schedule_check(now)
 
     def deadline(self) -> int | None:
-        return earliest(self._look_ns, next(iter(self._pending.values()), None))
+        return earliest(self._check_ns, next(iter(self._pending.values()), None))
 
-    def _ping(self, pinged: _Pinged, now: Now) -> None:
+    def _ping(self, state: _PingState, now: Now) -> None:
         """Send a ping with a random nonce and start its timeout, unless that would exceed our rate of pings to the
         peer.
         """
-        if not pinged.allowance.take(1, now.mono_ns):
+        if not state.allowance.take(1, now.mono_ns):
             return
-        peer_id = pinged.peer.peer_id
-        pinged.nonce = int.from_bytes(self._entropy.bytes(8), "big")
-        pinged.sent_ns = now.mono_ns
-        pinged.left_out = 0
+        peer_id = state.peer.peer_id
+        state.nonce = int.from_bytes(self._entropy.bytes(8), "big")
+        state.sent_ns = now.mono_ns
+        state.skipped = 0
         self._pending[peer_id] = due_ns = now.mono_ns + PING_TIMEOUT_NS
         self.wake(due_ns)
-        self._wire.send(peer_id, Ping(pinged.nonce))
+        self._wire.send(peer_id, Ping(state.nonce))
 
-    def _look_later(self, now: Now) -> None:
+    def _schedule_check(self, now: Now) -> None:
         """Schedule the next check for silent peers, after a randomised interval."""
-        self._look_ns = now.mono_ns + spread(self._random, self._interval_ns)
-        self.wake(self._look_ns)
+        self._check_ns = now.mono_ns + spread(self._random, self._interval_ns)
+        self.wake(self._check_ns)

@@ -68,15 +68,15 @@ class PeerProtocol:
         self._slots = slots
         self._isolation = isolation
         self._managers = managers
-        self._listening = [each for each in managers if type(each).channel_spoke is not Manager.channel_spoke]
+        self._libp2p_managers = [each for each in managers if type(each).channel_spoke is not Manager.channel_spoke]
         """The managers that override `channel_spoke`. They are called after every read on a libp2p connection."""
         self._handlers: dict[type, Handler] = {
             **dict.fromkeys((NoneType, *peers.codec.types), _ignore),
             Hello: self._on_hello,
             Goodbye: lambda peer, message, now: self._peers.goodbye_came(peer),
-            **_joined(manager.handlers() for manager in managers),
+            **_merge_handlers(manager.handlers() for manager in managers),
         }
-        self._talk = frozenset[type]((NoneType,)).union(*[manager.talks for manager in managers])
+        self._turnless_types = frozenset[type]((NoneType,)).union(*[manager.talks for manager in managers])
 
     # --- connections
 
@@ -128,15 +128,15 @@ class PeerProtocol:
             for message in peer.receive(data):
                 if peer.buckets.allow(message, mono_ns):
                     self._handlers[type(message)](peer, message, now)
-                    if type(message) not in self._talk:
+                    if type(message) not in self._turnless_types:
                         needs_turn = True
                 else:
                     name = "messages of unknown types" if message is None else type(message).__name__.lower()
                     self._misbehaviour.offend(peer, Offence.FLOODING, name, now)
             if peer.is_bare:
                 return needs_turn
-            self._settle_channel(peer, now)
-            return needs_turn or bool(self._listening)
+            self._handle_channel_traffic(peer, now)
+            return needs_turn or bool(self._libp2p_managers)
         except ChannelError as error:
             # No penalty, because the bytes may come from someone other than the peer that we meant to reach.
             self._peers.hang_up(peer_id, GoodbyeCode.PROTOCOL_ERROR, str(error))
@@ -173,7 +173,7 @@ class PeerProtocol:
         elif (peer.is_outdated and not peer.inbound) or self._slots.peer_opened(peer, now):
             self._handshake.peer_secured(peer, now)
 
-    def _settle_channel(self, peer: Peer, now: Now) -> None:
+    def _handle_channel_traffic(self, peer: Peer, now: Now) -> None:
         """Handle the channel's own traffic: rate-limit it, pass libp2p events to managers, send replies."""
         overhead = peer.channel.take_overhead()
         if overhead and not peer.buckets.allow_overhead(overhead, now.mono_ns):
@@ -181,7 +181,7 @@ class PeerProtocol:
         channel = peer.channel
         if peer.is_open and isinstance(channel, Libp2pChannel):
             events = channel.take_events()
-            for manager in self._listening:
+            for manager in self._libp2p_managers:
                 # Any manager may disconnect the peer, so check before each call.
                 if peer.is_open:
                     manager.channel_spoke(peer, channel, events, now)
@@ -207,7 +207,7 @@ def _ignore(peer: Peer, message: Fields | None, now: Now) -> None:
     """Discard a message of an unknown type, or of a type that no manager handles."""
 
 
-def _joined(tables: Iterable[Mapping[type[Fields], Handler]]) -> dict[type[Fields], Handler]:
+def _merge_handlers(tables: Iterable[Mapping[type[Fields], Handler]]) -> dict[type[Fields], Handler]:
     """Merge the managers' handler tables. Raises `ConfigError` if a message type is in two of them."""
     joined: dict[type[Fields], Handler] = {}
     for table in tables:

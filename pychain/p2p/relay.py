@@ -29,7 +29,7 @@ class NewBlock(NamedTuple):
     """The serialised header, 80 bytes."""
 
 
-def _announcement(blocks: Sequence[NewBlock]) -> tuple[Fields, list[bytes]]:
+def _build_announcement(blocks: Sequence[NewBlock]) -> tuple[Fields, list[bytes]]:
     """Returns the message that announces `blocks` (their headers, or an `inv` of the last one), and their hashes."""
     hashes = [block.block_hash for block in blocks]
     if len(blocks) > limits.MAX_ANNOUNCED_HEADERS:
@@ -75,7 +75,7 @@ class RelayManager(Manager):
                 first -= 1
             if first < len(blocks):
                 if first not in announcements:
-                    announcements[first] = _announcement(blocks[first:])
+                    announcements[first] = _build_announcement(blocks[first:])
                 message, hashes = announcements[first]
                 self._wire.send(peer_id, message)
                 known.update(hashes)

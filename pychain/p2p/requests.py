@@ -149,7 +149,7 @@ class RequestTracker(Manager):
             if wanted.request is None:
                 orphaned.append(txid)
         self._assign(orphaned, now)
-        self._drop_answered()
+        self._drop_finished()
 
     def announced(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
         """Record that a peer has announced transactions that we lack, and request those that are not in flight yet.
@@ -165,11 +165,11 @@ class RequestTracker(Manager):
         # New announcements queue behind the peer's backlog, so that the transfers of an account arrive in order.
         room = 0 if announcer.idle else announcer.room
         for txid in txids:
-            most = limits.MAX_ANNOUNCED_BY_PEER
+            limit = limits.MAX_ANNOUNCED_BY_PEER
             # When the table is full, each peer still gets an equal share, so attackers cannot crowd out honest peers.
             if len(self._wanted) >= limits.MAX_OBJECTS_TRACKED:
-                most = min(most, limits.MAX_OBJECTS_TRACKED // len(self._announcers))
-            if len(announcer.announced) >= most:
+                limit = min(limit, limits.MAX_OBJECTS_TRACKED // len(self._announcers))
+            if len(announcer.announced) >= limit:
                 is_full = True
                 break
             wanted = self._wanted.get(txid)
@@ -220,7 +220,7 @@ class RequestTracker(Manager):
                 self._forget_waiting(txid, wanted)
         if freed:
             self._refill(freed, now)
-        self._drop_answered()
+        self._drop_finished()
 
     def missing(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
         """Request transactions from their next announcers, because this peer lacks them or sent something unusable."""
@@ -238,7 +238,7 @@ class RequestTracker(Manager):
                 unasked.append(txid)
         self._assign(unasked, now)
         self._refill({peer_id: None}, now)
-        self._drop_answered()
+        self._drop_finished()
 
     def poll(self, now: Now) -> None:
         """Request timed-out transactions from their next announcers, and resume throttled peers.
@@ -264,14 +264,14 @@ class RequestTracker(Manager):
             self._announcers[peer_id].is_throttled = False
         self._assign(unasked, now)
         self._refill([*freed, *resumed], now)
-        self._drop_answered()
+        self._drop_finished()
         for peer_id in freed:
             self.on_missed(peer_id, now)
 
     def deadline(self) -> int | None:
         return earliest(self._requests[0].until_ns if self._requests else None, self._throttled.deadline())
 
-    def _drop_answered(self) -> None:
+    def _drop_finished(self) -> None:
         """Remove finished requests from the front of the queue, which frees their txids."""
         while self._requests and self._requests[0].left == 0:
             self._requests.popleft()
@@ -361,12 +361,12 @@ class RequestTracker(Manager):
     def _best_announcer(self, txid: bytes, waiting: Iterable[int]) -> int | None:
         """Returns the best-ranked peer in `waiting` that can take another request, or None if all are busy."""
         best: tuple[bool, bool, int] | None = None
-        place = int.from_bytes(txid[:8], "big")
+        txid_bits = int.from_bytes(txid[:8], "big")
         chosen: int | None = None
         for peer_id in waiting:
             announcer = self._announcers[peer_id]
             # XOR with the txid gives a different order for each transaction, and the salt keeps that order secret.
-            rank = (announcer.slow, not announcer.outbound, announcer.salt ^ place)
+            rank = (announcer.slow, not announcer.outbound, announcer.salt ^ txid_bits)
             if announcer.room > 0 and (best is None or rank < best):
                 best, chosen = rank, peer_id
         return chosen

@@ -63,7 +63,7 @@ class GreetedChannel(ChannelBase):
         self._begun = begun
         self._greeting = b""
         self._chosen: Channel | None = None
-        self._end: Endpoint | None = None
+        self._remote_endpoint: Endpoint | None = None
 
     @property
     def established(self) -> bool:
@@ -74,14 +74,14 @@ class GreetedChannel(ChannelBase):
         return None if self._chosen is None else self._chosen.remote
 
     def opened(self, remote: Endpoint) -> None:
-        self._end = remote
+        self._remote_endpoint = remote
 
     def settled(self) -> Channel:
         return self._chosen or self
 
     def output(self) -> bytes:
-        speaking = self._chosen or self._begun
-        return b"" if speaking is None else speaking.output()
+        active = self._chosen or self._begun
+        return b"" if active is None else active.output()
 
     def seal(self, plaintext: bytes) -> bytes:
         assert self._chosen is not None
@@ -101,8 +101,8 @@ class GreetedChannel(ChannelBase):
             self._chosen = self._begun if make is None else make()
             if self._chosen is None:
                 raise ChannelError("the other side did not begin a secure channel")
-            if self._end is not None:
-                self._chosen.opened(self._end)
+            if self._remote_endpoint is not None:
+                self._chosen.opened(self._remote_endpoint)
         return self._chosen.receive(data)
 
 

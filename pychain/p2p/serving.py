@@ -89,11 +89,11 @@ class Serving(Manager):
         self._reads: dict[int, int] = {}
         """Maps the job number of each pending disk read to its peer. A peer has at most one read at a time."""
         self._reading: dict[int, None] = {}
-        self._held: dict[int, None] = {}
+        self._waiting: dict[int, None] = {}
         """The peers whose blocks are waiting for space in the shared budget."""
         self._served: dict[int, int] = {}
         """The bytes of blocks sent to each peer since the budget ran out. The peer with the fewest is served next."""
-        self._taken: dict[int, int] = {}
+        self._bytes_read: dict[int, int] = {}
         """The bytes that each peer had read at the last check for stalled peers."""
         self._check_ns: int | None = None
         """When to check again for stalled peers, or None while no peer waits for the budget."""
@@ -106,9 +106,9 @@ class Serving(Manager):
         self._queues.pop(peer_id, None)
         self._headers.pop(peer_id, None)
         self._reading.pop(peer_id, None)
-        self._held.pop(peer_id, None)
+        self._waiting.pop(peer_id, None)
         self._served.pop(peer_id, None)
-        self._resume_held()
+        self._resume_waiting()
 
     def _on_want(self, peer: Peer, want: Want, now: Now) -> None:
         """Serve a request for transactions, full blocks or compact blocks."""
@@ -167,7 +167,7 @@ class Serving(Manager):
     def waits_for(self, peer_id: int) -> bool:
         """Whether more could be served, to this peer or to waiting ones, once this peer has drained some bytes."""
         has_blocks = bool(self._queues.get(peer_id)) and peer_id not in self._reading
-        return has_blocks or peer_id in self._headers or bool(self._held)
+        return has_blocks or peer_id in self._headers or bool(self._waiting)
 
     def resume(self, peer_id: int) -> None:
         """Continue to serve a peer after it has drained bytes or a disk read has ended, and then the waiting peers."""
@@ -175,13 +175,13 @@ class Serving(Manager):
         if peer is not None:
             self._send_headers(peer)
             self._send_blocks(peer)
-        self._resume_held()
+        self._resume_waiting()
 
-    def _resume_held(self) -> None:
+    def _resume_waiting(self) -> None:
         """Serve the peers that wait for the shared budget while it has space, the least served peer first."""
-        while self._held and self._has_room:
-            peer_id = min(self._held, key=lambda held: self._served.get(held, 0))
-            del self._held[peer_id]
+        while self._waiting and self._has_room:
+            peer_id = min(self._waiting, key=lambda held: self._served.get(held, 0))
+            del self._waiting[peer_id]
             peer = self._peers.get(peer_id)
             if peer is not None:
                 self._send_blocks(peer)
@@ -203,11 +203,11 @@ class Serving(Manager):
             if not queue or not peer.is_open or self._peers.is_paused(peer):
                 return
             if not self._has_room:
-                self._hold(peer_id)
+                self._wait_for_budget(peer_id)
                 return
             entry = self._tree.get(queue[0])
             assert entry is not None
-            raw = self._raw(entry)
+            raw = self._cached_bytes(entry)
             if raw is None:
                 hashes = tuple(takewhile(self._is_on_disk, islice(queue, READ_BLOCKS)))
                 job = self._outbox.new_job()
@@ -225,9 +225,9 @@ class Serving(Manager):
     def _is_on_disk(self, block_hash: bytes) -> bool:
         """Whether we can serve a block, but only by reading it from disk."""
         entry = self._tree.get(block_hash)
-        return entry is not None and self._has(block_hash) and self._raw(entry) is None
+        return entry is not None and self._can_serve(block_hash) and self._cached_bytes(entry) is None
 
-    def _raw(self, entry: Entry) -> bytes | None:
+    def _cached_bytes(self, entry: Entry) -> bytes | None:
         """Returns a block's bytes if they are in memory, and None if they would have to be read from disk."""
         pushed = self._pushed(entry.hash)
         return self._bodies.raw(entry) if pushed is None else pushed.raw
@@ -235,12 +235,12 @@ class Serving(Manager):
     def _send_missing(self, peer_id: int, queue: deque[bytes]) -> None:
         """Pop the blocks that we cannot serve from the front of a peer's queue, and report them as `missing`."""
         missing = []
-        while queue and not self._has(queue[0]):
+        while queue and not self._can_serve(queue[0]):
             missing.append(queue.popleft())
         for start in range(0, len(missing), limits.MAX_INV):
             self._peers.send(peer_id, Missing(Kind.BLOCK, tuple(missing[start : start + limits.MAX_INV])))
 
-    def _has(self, block_hash: bytes) -> bool:
+    def _can_serve(self, block_hash: bytes) -> bool:
         """Whether we can serve a block: it is not invalid, and we have its body or have recently pushed it."""
         entry = self._tree.get(block_hash)
         if entry is None or entry.invalid:
@@ -272,26 +272,26 @@ class Serving(Manager):
 
     # --- stalled peers
 
-    def _hold(self, peer_id: int) -> None:
+    def _wait_for_budget(self, peer_id: int) -> None:
         """Make a peer wait for the shared budget, and start the checks for stalled peers if they are not running."""
-        self._held[peer_id] = None
+        self._waiting[peer_id] = None
         if self._check_ns is None:
             self._served.clear()
             self.wake(0)
 
     def poll(self, now: Now) -> None:
         """While peers wait for the shared budget, disconnect those with a long send queue that have read nothing."""
-        if not self._held:
+        if not self._waiting:
             self._check_ns = None
             return
         if self._check_ns is not None:
             if now.mono_ns < self._check_ns:
                 return
             for peer in list(self._peers.all()):
-                if peer.unsent() >= STALLED_BYTES and _taken(peer) == self._taken.get(peer.peer_id):
+                if peer.unsent() >= STALLED_BYTES and _bytes_read(peer) == self._bytes_read.get(peer.peer_id):
                     text = f"{peer.unsent()} bytes wait to be read, and others wait for the memory"
                     self._peers.hang_up(peer.peer_id, GoodbyeCode.TOO_SLOW, text)
-        self._taken = {peer.peer_id: _taken(peer) for peer in self._peers.all()}
+        self._bytes_read = {peer.peer_id: _bytes_read(peer) for peer in self._peers.all()}
         self._check_ns = now.mono_ns + limits.SERVING_STALL_NS
         self.wake(self._check_ns)
 
@@ -320,6 +320,6 @@ class Serving(Manager):
             self._peers.send(peer_id, Missing(_TRANSACTION, tuple(missing)))
 
 
-def _taken(peer: Peer) -> int:
+def _bytes_read(peer: Peer) -> int:
     """Returns how many of the bytes sent to a peer have left our send queue."""
     return peer.sent.bytes - peer.unsent()

@@ -96,7 +96,7 @@ class SlotManager(Manager):
         """When the next feeler is due, or None if feelers are off."""
         self.anchors = Anchors()
         self.half_open = HalfOpen(wire)
-        self._order = random.u64()
+        self._eviction_secret = random.u64()
         """The secret that decides which network groups are protected from eviction."""
         self._peers: dict[int, Peer] = {}
         self._outbound: dict[int, Peer] = {}
@@ -113,13 +113,13 @@ class SlotManager(Manager):
         """Addresses that turned out to be our own."""
         self._duplicates: dict[NetAddress, int] = {}
         """Maps a further address of an already connected node to that node's connection, so that it is not dialled."""
-        self._looked_at_ns: int | None = None
+        self._searched_ns: int | None = None
         """When the address table was last searched for an address to dial."""
         self._found_none_at: int | None = None
         """The table's count of additions when the last search failed, or None if that search succeeded."""
-        addresses.on_addition = self._address_added
+        addresses.on_addition = self._on_address_added
         for endpoint in manual:
-            self._keep(endpoint, 0)
+            self._register_manual(endpoint, 0)
 
     # --- the operator's requests
 
@@ -134,17 +134,17 @@ class SlotManager(Manager):
 
     def add_manual(self, endpoint: Endpoint, now: Now) -> None:
         """Add a manual peer, to which a connection is kept from now on. Raises `AddressError` if there are too many."""
-        self._keep(endpoint, now.mono_ns)
+        self._register_manual(endpoint, now.mono_ns)
         for peer in self._peers.values():
-            peer.manual = peer.manual or self._is_wanted(peer)
+            peer.manual = peer.manual or self._is_manual_peer(peer)
 
     def remove_manual(self, address: NetAddress) -> bool:
         """Stop redialling a manual peer, but leave an open connection. Returns False if the address was not manual."""
         self._redials.cancel(address)
         was_manual = self._manual.pop(address, None) is not None
         for peer in self._peers.values():
-            peer.manual = self._is_wanted(peer)
-        self._look_soon()
+            peer.manual = self._is_manual_peer(peer)
+        self._schedule_dial()
         return was_manual
 
     @property
@@ -159,14 +159,14 @@ class SlotManager(Manager):
             for manual in self._manual.values():  # failures while networking was off were not their fault
                 manual.failures = 0
                 self._redial_at(manual.endpoint.address, 0)
-            self._look_soon()
+            self._schedule_dial()
         else:
             for peer in list(self._peers.values()):
                 self._wire.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "networking is off here")
 
     def dial_once(self, endpoint: Endpoint) -> None:
         """Dial an endpoint once without using a slot, unless networking is off or it is connected or being dialled."""
-        if self._active and not self._is_met(endpoint.address):
+        if self._active and not self._is_in_use(endpoint.address):
             self._dial(endpoint, None)
 
     # --- connections
@@ -183,8 +183,8 @@ class SlotManager(Manager):
         if not self._active:
             self._wire.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "networking is off here")
             return False
-        peer.manual = peer.manual or self._is_wanted(peer)
-        self._look_soon()
+        peer.manual = peer.manual or self._is_manual_peer(peer)
+        self._schedule_dial()
         if peer.manual:
             return True
         if self._misbehaviour.is_banned(peer.address, now):
@@ -198,9 +198,9 @@ class SlotManager(Manager):
         Returns False if the new peer itself was disconnected, as a duplicate or because there is no slot.
         """
         assert peer.hello is not None
-        peer.manual = peer.manual or self._is_wanted(peer)
+        peer.manual = peer.manual or self._is_manual_peer(peer)
         is_duplicate = any(
-            self._end_one(other, peer) is peer
+            self._close_duplicate(other, peer) is peer
             for other in self._peers.values()
             if other is not peer and self._is_same_node(other, peer)
         )
@@ -228,7 +228,7 @@ class SlotManager(Manager):
         if manual is not None:
             manual.failures += 1
             self._redial_later(manual, now)
-        self._look_soon()
+        self._schedule_dial()
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """Free the slot of a closed connection, and schedule the next dial if it led to a manual peer."""
@@ -239,7 +239,7 @@ class SlotManager(Manager):
             return
         self._outbound.pop(peer.peer_id, None)
         self.anchors.disconnected(peer.peer_id)
-        if not peer.inbound and _ended_as(peer, GoodbyeCode.SELF_CONNECTION):
+        if not peer.inbound and _has_goodbye_code(peer, GoodbyeCode.SELF_CONNECTION):
             self._remember_own(peer.address)
         released = [address for address, peer_id in self._duplicates.items() if peer_id == peer.peer_id]
         for address in released:
@@ -247,13 +247,13 @@ class SlotManager(Manager):
         if peer.listen_address is not None:
             released.append(peer.listen_address)
         # A short connection counts as a failure, so that a peer that drops us at once is redialled with backoff.
-        stood = peer.hello is not None and now.mono_ns - peer.opened_at.mono_ns >= limits.REDIAL_RESET_NS
+        was_stable = peer.hello is not None and now.mono_ns - peer.opened_at.mono_ns >= limits.REDIAL_RESET_NS
         for address in released:
             manual = self._manual.get(address)
             if manual is not None:
-                manual.failures = 0 if stood else manual.failures + 1
+                manual.failures = 0 if was_stable else manual.failures + 1
                 self._redial_later(manual, now)
-        self._look_soon()
+        self._schedule_dial()
 
     # --- time
 
@@ -264,17 +264,17 @@ class SlotManager(Manager):
         for address in self._redials.due(now.mono_ns):
             if not self._is_connected(self._manual[address]):
                 self._dial(self._manual[address].endpoint, None)
-        while (due := self._look_deadline()) is not None and due <= now.mono_ns:
-            self._look(now)
+        while (due := self._next_dial_ns()) is not None and due <= now.mono_ns:
+            self._dial_next(now)
 
     def deadline(self) -> int | None:
         if not self._active:
             return None
-        return earliest(self._redials.deadline(), self._look_deadline())
+        return earliest(self._redials.deadline(), self._next_dial_ns())
 
     # --- outbound
 
-    def _keep(self, endpoint: Endpoint, mono_ns: int) -> None:
+    def _register_manual(self, endpoint: Endpoint, mono_ns: int) -> None:
         """Add a manual peer, unless it is one already, and schedule its dial.
 
         Raises `AddressError` if there are too many.
@@ -300,17 +300,17 @@ class SlotManager(Manager):
         self._dialling[endpoint.address] = role
         self._wire.dial(endpoint)
 
-    def _look_soon(self) -> None:
+    def _schedule_dial(self) -> None:
         """Schedule the next automatic dial for the earliest time that is allowed, if one is needed."""
-        due = self._look_deadline()
+        due = self._next_dial_ns()
         if due is not None:
             self.wake(due)
 
-    def _address_added(self) -> None:
+    def _on_address_added(self) -> None:
         """Schedule an automatic dial if the new address may be what the slots were waiting for."""
         # In all other cases the next dial is scheduled already.
-        if self._looked_at_ns is None or self._found_none_at is not None or len(self._addresses) == 1:
-            self._look_soon()
+        if self._searched_ns is None or self._found_none_at is not None or len(self._addresses) == 1:
+            self._schedule_dial()
 
     def _free_slot(self) -> Role | None:
         """Returns the role of the next outbound slot to fill, or None if all are full.
@@ -321,7 +321,7 @@ class SlotManager(Manager):
         free = [role for role, most in self._most.items() if roles.count(role) < most]
         return Role.BLOCKS_ONLY if self.anchors.left and Role.BLOCKS_ONLY in free else next(iter(free), None)
 
-    def _look_deadline(self) -> int | None:
+    def _next_dial_ns(self) -> int | None:
         """Returns when the next automatic dial is due, or None if there is nothing to dial.
 
         With a free slot that is soon, unless the last search failed and the table has not grown since. With all slots
@@ -332,28 +332,28 @@ class SlotManager(Manager):
             return None
         if self._free_slot() is None:
             return self._feeler_ns if has_addresses else None
-        if self._looked_at_ns is None:
+        if self._searched_ns is None:
             return 0
         is_useless = self._found_none_at == self._addresses.additions and not self.anchors.left
-        return self._looked_at_ns + (limits.DIAL_IDLE_NS if is_useless else limits.DIAL_SPACING_NS)
+        return self._searched_ns + (limits.DIAL_IDLE_NS if is_useless else limits.DIAL_SPACING_NS)
 
-    def _look(self, now: Now) -> None:
+    def _dial_next(self, now: Now) -> None:
         """Make one automatic dial: an anchor or a table address for a free slot, or a feeler if all slots are full."""
         role = self._free_slot()
         if role is None:
             self._feeler_ns = now.mono_ns + spread(self._random, limits.FEELER_INTERVAL_NS)
-            self._dial_one(Role.FEELER, now)
+            self._dial_from_table(Role.FEELER, now)
             return
-        self._looked_at_ns = now.mono_ns
+        self._searched_ns = now.mono_ns
         if self.anchors.left and role is Role.BLOCKS_ONLY:
             anchor = self.anchors.left.pop()
-            if not self._is_met(anchor):
+            if not self._is_in_use(anchor):
                 self._dial(Endpoint(anchor), role)
         else:
-            has_found = self._dial_one(role, now)
+            has_found = self._dial_from_table(role, now)
             self._found_none_at = None if has_found else self._addresses.additions
 
-    def _dial_one(self, role: Role, now: Now) -> bool:
+    def _dial_from_table(self, role: Role, now: Now) -> bool:
         """Dial a table address in a network group that no outbound peer uses. Returns False if there is none."""
         groups = {address.netgroup: None for address, fills in self._dialling.items() if fills is not None}
         groups.update({peer.address.netgroup: None for peer in self._outbound.values() if peer.is_open})
@@ -364,7 +364,7 @@ class SlotManager(Manager):
 
         def refuse(address: NetAddress) -> bool:
             return (
-                self._is_met(address)
+                self._is_in_use(address)
                 or address in claimed
                 or address in self._manual
                 or address.netgroup in groups
@@ -378,7 +378,7 @@ class SlotManager(Manager):
             self._dial(Endpoint(chosen), role)
         return chosen is not None
 
-    def _is_wanted(self, peer: Peer) -> bool:
+    def _is_manual_peer(self, peer: Peer) -> bool:
         """Whether a peer is one of the operator's manual peers.
 
         An inbound peer has to prove this by its peer id, because its listening address is only a claim. On a channel
@@ -400,7 +400,7 @@ class SlotManager(Manager):
             for peer in self._peers.values()
         )
 
-    def _is_met(self, address: NetAddress) -> bool:
+    def _is_in_use(self, address: NetAddress) -> bool:
         """Whether an address is being dialled, belongs to a connected peer, or is our own."""
         return (
             address in self._dialling
@@ -433,7 +433,7 @@ class SlotManager(Manager):
         victim = None
         if not self._misbehaviour.is_discouraged(newcomer.address, now):
             victim = choose_victim(
-                inbound, lambda peer: self._misbehaviour.is_discouraged(peer.address, now), self._order
+                inbound, lambda peer: self._misbehaviour.is_discouraged(peer.address, now), self._eviction_secret
             )
         if victim is None:
             text = f"all {self._max_inbound} inbound slots are taken"
@@ -456,7 +456,7 @@ class SlotManager(Manager):
             return one.identity == other.identity
         return one.hello.nonce == other.hello.nonce and one.address.host == other.address.host
 
-    def _end_one(self, older: Peer, newer: Peer) -> Peer | None:
+    def _close_duplicate(self, older: Peer, newer: Peer) -> Peer | None:
         """Close one of two connections to the same node, and return it. Returns None if the remote side has to close
         one.
 
@@ -492,7 +492,7 @@ def _proved_address(peer: Peer) -> NetAddress | None:
     return peer.address if peer.identity is not None and peer.inbound else peer.listen_address
 
 
-def _ended_as(peer: Peer, code: GoodbyeCode) -> bool:
+def _has_goodbye_code(peer: Peer, code: GoodbyeCode) -> bool:
     """Whether either side sent a goodbye with this code."""
     return any(goodbye is not None and goodbye.code == code for goodbye in (peer.goodbye_sent, peer.goodbye_received))
 
@@ -622,7 +622,7 @@ _DECODER: Final = msgpack.Decoder(Annotated[tuple[_Text, ...], Meta(max_length=M
 
 
 class Anchors:
-    """The anchors of the previous run that are still to be dialled (`left`), and the anchors that are connected now."""
+    """The anchors of the previous run that are still to be dialled (`to_dial`), and the anchors that are connected now."""
 
     def __init__(self) -> None:
         self.left: list[NetAddress] = []

@@ -39,9 +39,9 @@ from pychain.p2p.wire import Wire
 
 _WINDOW = 2 * limits.SYNC_BLOCKS_MAX
 """How many blocks are planned ahead. Some are left to request even while the maximum is in flight."""
-_REMEMBERED_WHOLE = 64
+_MAX_FULL_ONLY = 64
 """How many blocks are remembered as needing a full download."""
-_MAX_PASSED_OVER = 8
+_MAX_SKIPPED = 8
 """A round of requests ends after this many planned blocks that no available peer has."""
 
 
@@ -65,7 +65,7 @@ class SyncManager(Manager):
         self._wire = wire
         self._view = view
         self._timeout_ns = limits.block_timeout_ns(spacing_s)
-        self._patience_ns = limits.tip_patience_ns(spacing_s)
+        self._retry_ns = limits.tip_patience_ns(spacing_s)
         self._peers: dict[int, Source] = {}
         self._busy: dict[int, Source] = {}
         """The peers that have pending requests. A peer is removed at the first poll after its last request ends."""
@@ -79,7 +79,7 @@ class SyncManager(Manager):
         """When the rate limit allows the next round of requests, or None if it allows one now."""
         self._asked: dict[bytes, int] = {}
         """Maps each block in flight to the peer that was asked for it last."""
-        self._patience: Timers[bytes] = Timers()
+        self._retry_timers: Timers[bytes] = Timers()
         """For each new block in flight, when to request it from another peer as well."""
         self._earlier: dict[bytes, list[Source]] = {}
         """For each block that was requested from several peers, the earlier peers, which may still deliver it."""
@@ -88,9 +88,9 @@ class SyncManager(Manager):
         self._plan_is_stale = True
         self._competing: dict[bytes, None] = {}
         """Blocks of competing branches that should be downloaded, because such a branch may become the best one."""
-        self._only_whole: RollingSet[bytes] = RollingSet(_REMEMBERED_WHOLE)
+        self._full_only: RollingSet[bytes] = RollingSet(_MAX_FULL_ONLY)
         """Blocks that must be requested in full, because their compact form failed or a request timed out."""
-        self._usual_size = max_block_bytes
+        self._average_size = max_block_bytes
         """A moving average of block sizes. It starts at the maximum, so that the first window cannot be too large."""
 
     # --- peers
@@ -140,13 +140,13 @@ class SyncManager(Manager):
         if source is None or source.headers is not HeaderState.IDLE or self._competing:
             return False
         # While blocks are missing, this peer may be a new source for them, and only the normal path replans.
-        if not self._view.is_complete() and (source.lacks or not self._is_last_coming()):
+        if not self._view.is_complete() and (source.lacks or not self._is_last_block_requested()):
             return False
         source.best, source.other = self._view.best_header(), None
         source.claimed_weight = max(source.claimed_weight, self._view.best_header_weight())
         return True
 
-    def _is_last_coming(self) -> bool:
+    def _is_last_block_requested(self) -> bool:
         """Whether at most one block is missing, that block is already requested, and no stored block is damaged."""
         missing = self._view.missing_blocks(2)
         return len(missing) < 2 and (not missing or missing[0] in self._asked) and not self._view.damaged_blocks()
@@ -191,7 +191,7 @@ class SyncManager(Manager):
         source = self._peers.get(peer_id)
         # Only requested blocks count, so a peer cannot raise its quota or skew the average size with unrequested ones.
         if source is not None and block_hash in source.in_flight:
-            self._usual_size += (size - self._usual_size) // 8
+            self._average_size += (size - self._average_size) // 8
             source.delivered()
         elif source is not None:
             source.late.pop(block_hash, None)
@@ -207,7 +207,7 @@ class SyncManager(Manager):
             source = self._peers.get(peer_id)
             if source is not None:
                 source.stalls += 1
-        self._only_whole.update((block_hash,))
+        self._full_only.update((block_hash,))
         self._release(block_hash)
         self.replan()
 
@@ -257,12 +257,12 @@ class SyncManager(Manager):
                 self._busy.pop(peer_id, None)
         for peer_id, source in list(self._lacking.items()) if self._lacking else ():
             self._check_lacks(peer_id, source, now)
-        if self._patience.live:
-            self._ask_others(now)
+        if self._retry_timers.live:
+            self._retry_late_blocks(now)
         self._headers.send_delayed(now)
         self._headers.ask_best(now)
         self._update_target(now)
-        self._ask_for_blocks(now)
+        self._request_blocks(now)
 
     def _update_target(self, now: Now) -> None:
         """Choose the branch to download, drop the plan if the branch changed, and call `on_synced` if the sync has
@@ -282,21 +282,21 @@ class SyncManager(Manager):
     def deadline(self) -> int | None:
         """Returns the earliest time at which a request times out, or at which a postponed request can be sent."""
         due_ns = earliest(self._headers.deadline(), self._targets.deadline(), self._allowed_ns)
-        if self._patience.live:
-            due_ns = earliest(due_ns, self._patience.deadline())
+        if self._retry_timers.live:
+            due_ns = earliest(due_ns, self._retry_timers.deadline())
         for source in self._busy.values():
             due_ns = earliest(due_ns, source.headers_due_ns, source.due_ns(self._timeout_ns))
         for source in self._lacking.values():
             due_ns = earliest(due_ns, source.asked_again_ns)
         return due_ns
 
-    def _ask_others(self, now: Now) -> None:
+    def _retry_late_blocks(self, now: Now) -> None:
         """Request late new blocks from additional peers, without cancelling the earlier requests.
 
         The first retry asks one more peer. Later retries ask up to `_MAX_ASKED_TOO` peers at once, so that many
         attackers who announce a block first and never send it cannot delay it for long.
         """
-        for block_hash in self._patience.due(now.mono_ns):
+        for block_hash in self._retry_timers.due(now.mono_ns):
             if block_hash not in self._asked:
                 continue
             earlier = self._earlier.setdefault(block_hash, [])
@@ -305,17 +305,17 @@ class SyncManager(Manager):
             # Two or more peers were asked and data is arriving. The block is probably just large, and further copies
             # would compete for our bandwidth.
             if sending and earlier:
-                self._patience.set(block_hash, now.mono_ns + self._patience_ns)
+                self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
                 continue
-            able = [source for source in self._peers.values() if self._can_give(source, block_hash)]
-            able.sort(key=lambda source: source.rank)
+            candidates = [source for source in self._peers.values() if self._can_deliver(source, block_hash)]
+            candidates.sort(key=lambda source: source.rank)
             batches: dict[int, list[bytes]] = {}
-            for source in able[: _MAX_ASKED_TOO if earlier else 1]:
+            for source in candidates[: _MAX_ASKED_TOO if earlier else 1]:
                 earlier.append(self._peers[self._asked[block_hash]])
                 self._assign(source, block_hash, batches, now)
             self._send_wants(batches)
             if not batches:
-                self._patience.set(block_hash, now.mono_ns + self._patience_ns)
+                self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
 
     def _check_lacks(self, peer_id: int, source: Source, now: Now) -> None:
         """Start or check the timer after which a peer may be asked again for the blocks that it reported as missing."""
@@ -333,7 +333,7 @@ class SyncManager(Manager):
         overdue = source.take_overdue(now.mono_ns, self._timeout_ns)
         if overdue:
             # The retry asks for full blocks, which need no second round trip.
-            self._only_whole.update(overdue)
+            self._full_only.update(overdue)
             for block_hash in overdue:
                 self._release(block_hash)
             self.replan()
@@ -342,15 +342,15 @@ class SyncManager(Manager):
                 text = f"no block came within {seconds} s of being asked for"
                 self._wire.hang_up(source.peer.peer_id, GoodbyeCode.TIMEOUT, text)
 
-    def _ask_for_blocks(self, now: Now) -> None:
+    def _request_blocks(self, now: Now) -> None:
         """Send one round of block requests, within the rate limits and the limit on blocks in flight."""
         self._allowed_ns = None
         if self._view.is_complete() and not self._competing:
             return
         # These blocks are outside the plan: competing branches, damaged stored blocks, and the first missing block of
         # each stalled branch.
-        apart = (*self._competing, *self._view.damaged_blocks(), *self._targets.probes)
-        if not (apart or self._plan or self._plan_is_stale):  # everything is requested already
+        unplanned = (*self._competing, *self._view.damaged_blocks(), *self._targets.probes)
+        if not (unplanned or self._plan or self._plan_is_stale):  # everything is requested already
             return
         # Backpressure: while verification lags behind, more downloads would only pile up in memory.
         if self._view.is_congested() or not any(source.has_room for source in self._peers.values()):
@@ -363,13 +363,13 @@ class SyncManager(Manager):
         if self._rounds_allowed.available(now.mono_ns) < 1:
             self._allowed_ns = self._rounds_allowed.next_token_ns(now.mono_ns)
         batches: dict[int, list[bytes]] = {}
-        if apart:
-            self._ask_apart(apart, batches, now)
+        if unplanned:
+            self._request_unplanned(unplanned, batches, now)
         # The limit is meant in bytes, but sizes are unknown before the download, so use the average size.
-        room = max(limits.SYNC_BLOCKS_MIN, limits.SYNC_BYTES_IN_FLIGHT // max(1, self._usual_size))
+        room = max(limits.SYNC_BLOCKS_MIN, limits.SYNC_BYTES_IN_FLIGHT // max(1, self._average_size))
         room = min(room, limits.SYNC_BLOCKS_MAX) - len(self._asked)
         if room > 0:
-            self._ask_for_planned(room, batches, now)
+            self._request_planned(room, batches, now)
         if batches:
             self._rounds_allowed.take(1, now.mono_ns)
             self._hashes_allowed.spend(sum(map(len, batches.values())), now.mono_ns)
@@ -379,46 +379,46 @@ class SyncManager(Manager):
         """Send each peer one `want` for its batch of blocks."""
         for peer_id, hashes in batches.items():
             # Only a single block that extends our tip is likely to have its transactions in our mempool.
-            is_compact = len(hashes) == 1 and hashes[0] not in self._only_whole and self._view.is_next(hashes[0])
+            is_compact = len(hashes) == 1 and hashes[0] not in self._full_only and self._view.is_next(hashes[0])
             self._wire.send(peer_id, Want(Kind.COMPACT_BLOCK if is_compact else Kind.BLOCK, tuple(hashes)))
 
-    def _ask_apart(self, hashes: Iterable[bytes], batches: dict[int, list[bytes]], now: Now) -> None:
+    def _request_unplanned(self, hashes: Iterable[bytes], batches: dict[int, list[bytes]], now: Now) -> None:
         """Add blocks that are outside the plan to `batches`, each for the best peer that has it."""
         for block_hash in hashes:
             if self._is_wanted(block_hash):
-                able = [source for source in self._peers.values() if self._can_give(source, block_hash)]
-                if not able:
+                candidates = [source for source in self._peers.values() if self._can_deliver(source, block_hash)]
+                if not candidates:
                     # A competing block stays scheduled until some peer can deliver it.
                     continue
-                self._assign(min(able, key=lambda source: source.rank), block_hash, batches, now)
+                self._assign(min(candidates, key=lambda source: source.rank), block_hash, batches, now)
             self._competing.pop(block_hash, None)
 
-    def _ask_for_planned(self, room: int, batches: dict[int, list[bytes]], now: Now) -> None:
+    def _request_planned(self, room: int, batches: dict[int, list[bytes]], now: Now) -> None:
         """Add up to `room` planned blocks to `batches`, lowest first, each for the best peer that has it."""
         ranked: Ranking | None = None
-        passed_over: list[bytes] = []
-        for block_hash in self._planned():
+        skipped: list[bytes] = []
+        for block_hash in self._pop_planned():
             if ranked is None:
-                ranked = Ranking(self._reaching(self._view.height(block_hash)))
+                ranked = Ranking(self._available_sources(self._view.height(block_hash)))
             source = ranked.take(block_hash, self._view.height(block_hash))
             if source is None:
-                passed_over.append(block_hash)
+                skipped.append(block_hash)
             else:
                 self._assign(source, block_hash, batches, now)
                 ranked.put(source)
                 room -= 1
-            if room == 0 or not ranked or len(passed_over) == _MAX_PASSED_OVER:
+            if room == 0 or not ranked or len(skipped) == _MAX_SKIPPED:
                 break
         # Put the skipped blocks back, so that the next round tries them first.
-        self._plan.extend(reversed(passed_over))
+        self._plan.extend(reversed(skipped))
 
-    def _reaching(self, height: int) -> list[tuple[Source, int]]:
+    def _available_sources(self, height: int) -> list[tuple[Source, int]]:
         """Returns the peers that can take a request and have the target branch up to at least `height`.
 
         Each peer is paired with the height up to which it has that branch.
         """
         reaches: dict[bytes, int] = {}  # a cache, because most peers have the same tip
-        able = []
+        candidates = []
         for source in self._peers.values():
             reach = 0
             for tip in source.tips:
@@ -426,27 +426,27 @@ class SyncManager(Manager):
                     reaches[tip] = self._view.reach(tip, self._targets.target)
                 reach = max(reach, reaches[tip])
             if reach >= height and source.has_room and not (source.in_flight and self._allowed_ns is not None):
-                able.append((source, reach))
-        return able
+                candidates.append((source, reach))
+        return candidates
 
-    def _planned(self) -> Iterator[bytes]:
+    def _pop_planned(self) -> Iterator[bytes]:
         """Pop and yield the planned blocks that still need a request, lowest first.
 
         When the plan runs out, the next window is planned. That happens at most once for each call, because planning
         again in the same turn would find the same blocks.
         """
-        has_looked = False
+        has_planned = False
         while True:
             while self._plan:
                 block_hash = self._plan.pop()
                 if self._is_wanted(block_hash):
                     yield block_hash
-            if has_looked or not self._plan_is_stale:
+            if has_planned or not self._plan_is_stale:
                 return
-            self._look_ahead()
-            has_looked = True
+            self._plan_window()
+            has_planned = True
 
-    def _look_ahead(self) -> None:
+    def _plan_window(self) -> None:
         """Fill the plan with the next window of missing blocks on the target branch."""
         target = self._targets.target
         window = self._view.missing_blocks(_WINDOW, target)
@@ -458,7 +458,7 @@ class SyncManager(Manager):
         """Whether a block is missing and not yet requested."""
         return block_hash not in self._asked and self._view.is_missing(block_hash)
 
-    def _can_give(self, source: Source, block_hash: bytes) -> bool:
+    def _can_deliver(self, source: Source, block_hash: bytes) -> bool:
         """Whether a peer can be asked for a block now: it is on the peer's chain, and the peer has quota left."""
         has_it = any(self._view.is_on_chain(block_hash, tip) for tip in source.tips)
         return has_it and source.has_room and source.may_have(block_hash)
@@ -471,7 +471,7 @@ class SyncManager(Manager):
         batches.setdefault(source.peer.peer_id, []).append(block_hash)
         # Duplicate requests are worth their bandwidth only near the tip, where latency matters more than throughput.
         if not self._view.is_behind():
-            self._patience.set(block_hash, now.mono_ns + self._patience_ns)
+            self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
 
     def _release(self, block_hash: bytes) -> None:
         """Cancel the pending requests for a block, at every peer that was asked for it."""
@@ -480,4 +480,4 @@ class SyncManager(Manager):
             self._peers[peer_id].in_flight.pop(block_hash, None)
         for source in self._earlier.pop(block_hash, ()):
             source.in_flight.pop(block_hash, None)
-        self._patience.cancel(block_hash)
+        self._retry_timers.cancel(block_hash)

@@ -81,11 +81,11 @@ class Targets:
             self._awaited.clear()
             self._withheld, self._ledger.is_withheld = None, False
             return
-        best = followed = self._branch(tree.best_header, now)
+        best = followed = self._describe_branch(tree.best_header, now)
         self.is_stalled = self._is_stalled(best, now)
         branches = [best]
         for last in self._heavier_than_tip() if self.is_stalled else ():
-            followed = self._branch(last, now)
+            followed = self._describe_branch(last, now)
             branches.append(followed)
             if not self._is_stalled(followed, now):
                 break
@@ -122,7 +122,7 @@ class Targets:
         if branch is not None and (before is None or before.first_missing is not branch.first_missing):
             self._ledger.outbox.publish(Notice("warning", *self.warnings()))
 
-    def _branch(self, last: Entry, now: Now) -> _Branch:
+    def _describe_branch(self, last: Entry, now: Now) -> _Branch:
         """Describe the branch that ends at `last`, and start the clock of its first missing block if that is new."""
         first = self._tree.first_unlinked(last)
         if first is None:
@@ -132,10 +132,10 @@ class Targets:
         if now.mono_ns < since_ns + self._timeout_ns and self._ledger.is_congested():
             since_ns = self._awaited[first.hash] = now.mono_ns
         if len(self._awaited) > MAX_AWAITED:
-            self._forget_some()
+            self._prune_awaited()
         return _Branch(last, first, since_ns)
 
-    def _forget_some(self) -> None:
+    def _prune_awaited(self) -> None:
         """Shrink `_awaited`: drop the blocks that have arrived, and then the oldest ones down to half the limit."""
         missing = [each for each in self._awaited.items() if self._ledger.is_missing(each[0])]
         self._awaited = dict(missing[-MAX_AWAITED // 2 :])

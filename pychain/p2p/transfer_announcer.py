@@ -35,11 +35,11 @@ from pychain.p2p.wire import Wire
 
 MAX_URGENT: Final = 10_000
 """The most transactions that can be queued for one peer to be announced without a delay."""
-_BATCHES_A_TURN: Final = 16
+_BATCHES_PER_TURN: Final = 16
 """The most `inv` messages that one turn sends. They take a few milliseconds even at full length."""
 _INBOUND: Final = -1
 """The key of the timer that all inbound peers share. An outbound peer's timer has the peer's number as its key."""
-_WAITS_AT_ONCE: Final = 64
+_DELAYS_PER_DRAW: Final = 64
 """How many random delays are drawn in one batch."""
 _REPLAY_TOKEN_NS: Final = limits.REPLAY_RATE.period_ns // limits.REPLAY_RATE.tokens
 _TRANSACTION: Final = Kind.TRANSACTION
@@ -241,7 +241,7 @@ class TransferAnnouncer(Manager):
         from one that always runs.
         """
         if not self._waits:
-            self._waits = self._random.waits(_WAITS_AT_ONCE)[::-1]
+            self._waits = self._random.waits(_DELAYS_PER_DRAW)[::-1]
         at_ns = self._release_ns[receiver.timer] = now.mono_ns + (receiver.delay_ns * self._waits.pop() >> WAIT_BITS)
         self.wake(at_ns)
 
@@ -259,7 +259,7 @@ class TransferAnnouncer(Manager):
                 del self._release_ns[timer]
                 for receiver in self._inbound.values() if timer == _INBOUND else (self._receivers[timer],):
                     self._release(receiver, mono_ns)
-        budget = _BATCHES_A_TURN
+        budget = _BATCHES_PER_TURN
         for peer_id, at_ns in tuple(self._send_ns.items()):
             if at_ns <= mono_ns and budget:
                 budget -= 1
@@ -296,10 +296,10 @@ class TransferAnnouncer(Manager):
             return closed_until
         is_replaying = receiver.replayed < receiver.replay_end
         # New transactions and a replay each get half of a message, so that neither holds up the other.
-        txids = self._next_new(receiver, limits.MAX_INV // 2 if is_replaying else limits.MAX_INV)
+        txids = self._pop_new(receiver, limits.MAX_INV // 2 if is_replaying else limits.MAX_INV)
         if is_replaying and self._replay_bucket.take(1, now.mono_ns):
             old, receiver.replayed = self._log.read(receiver.replayed, receiver.replay_end, limits.MAX_INV - len(txids))
-            txids = self._above_filter(receiver, old) + txids  # an account's earlier transfers come first
+            txids = self._apply_fee_filter(receiver, old) + txids  # an account's earlier transfers come first
         if txids:
             self._wire.send(receiver.peer_id, Inv(_TRANSACTION, tuple(txids)))
             receiver.window.on_sent(len(txids), now)
@@ -311,7 +311,7 @@ class TransferAnnouncer(Manager):
             self.replay(receiver.peer_id, now)
         return NEVER
 
-    def _next_new(self, receiver: _Receiver, count: int) -> list[bytes]:
+    def _pop_new(self, receiver: _Receiver, count: int) -> list[bytes]:
         """Consume up to `count` released and urgent txids, and return those to announce to the peer.
 
         Txids that the peer already has, or that are below its fee filter, are left out. The others are marked as known.
@@ -322,9 +322,9 @@ class TransferAnnouncer(Manager):
                 del receiver.urgent[txid]
                 if txid in self._pending:
                     txids.append(txid)
-        return self._holders.add(self._above_filter(receiver, txids), receiver.bit)
+        return self._holders.add(self._apply_fee_filter(receiver, txids), receiver.bit)
 
-    def _above_filter(self, receiver: _Receiver, txids: list[bytes]) -> list[bytes]:
+    def _apply_fee_filter(self, receiver: _Receiver, txids: list[bytes]) -> list[bytes]:
         """Returns the txids whose fee rate is at least the peer's fee filter."""
         wanted = []
         for txid in txids:

@@ -33,7 +33,7 @@ from pychain.p2p.requests import RequestTracker
 from pychain.p2p.transfer_announcer import TransferAnnouncer
 from pychain.p2p.transfer_recovery import TransferRecovery
 
-_SETTLING_NS: Final = seconds(1)
+_MEMPOOL_UPDATE_NS: Final = seconds(1)
 """The delay after a new block that lets the mempool remove the block's transfers."""
 
 
@@ -118,7 +118,7 @@ class TransferGossip(Manager):
             for block in connected:
                 self._announcer.forget_holders(block.txid_list())
             if connected:
-                self._note_room(connected[-1], now)
+                self._schedule_overlooked_check(connected[-1], now)
         for arrival in outcomes.arrivals:
             self._announcer.mark_known(arrival.peer, arrival.txids)
             self._requests.received(arrival.txids, now)
@@ -158,7 +158,7 @@ class TransferGossip(Manager):
 
     # --- transfers that miners overlook
 
-    def _note_room(self, block: Block, now: Now) -> None:
+    def _schedule_overlooked_check(self, block: Block, now: Now) -> None:
         """If the mempool has old transfers, record a new block's unused space and schedule a check for them."""
         oldest = self._oldest()
         if oldest is None or oldest.since > now.wall_s - limits.OVERLOOKED_S or block.coinbase is None:
@@ -167,7 +167,7 @@ class TransferGossip(Manager):
         # A template reserves space for the longest coinbase.
         self._room = max_bytes - len(block.raw) - MAX_EXTRA_BYTES, now.wall_s
         if self._check_ns is None:
-            self._check_ns = max(now.mono_ns + _SETTLING_NS, self._next_replay_ns)
+            self._check_ns = max(now.mono_ns + _MEMPOOL_UPDATE_NS, self._next_replay_ns)
             self.wake(self._check_ns)
 
     def _oldest(self) -> Pending | None:

@@ -105,7 +105,7 @@ class TransferRecovery(Manager):
         source = self._sources.get(peer_id)
         if source is not None:
             source.has_missed = True
-            self._ask_later(peer_id, source, now)
+            self._schedule_get_mempool(peer_id, source, now)
             self.acknowledge()
 
     def on_gap(self, peer_id: int, now: Now) -> None:
@@ -115,9 +115,9 @@ class TransferRecovery(Manager):
         """
         source = self._sources.get(peer_id)
         if source is not None:
-            self._ask_later(peer_id, source, now)
+            self._schedule_get_mempool(peer_id, source, now)
 
-    def _ask_later(self, peer_id: int, source: _Source, now: Now) -> None:
+    def _schedule_get_mempool(self, peer_id: int, source: _Source, now: Now) -> None:
         """Start a peer's `get_mempool` timer unless it is running, keeping the minimum interval between requests."""
         if peer_id not in self._timers:
             at_ns = max(now.mono_ns + limits.GET_MEMPOOL_DELAY_NS, source.next_request_ns)
@@ -130,7 +130,7 @@ class TransferRecovery(Manager):
         for peer_id in self._timers.due(now.mono_ns):
             source = self._sources[peer_id]
             if self._ledger.is_behind():  # the answer would be ignored too
-                self._ask_later(peer_id, source, now)
+                self._schedule_get_mempool(peer_id, source, now)
                 continue
             has_gap = transfers.has_gap(peer_id)
             if has_gap:

@@ -81,7 +81,7 @@ class _Difference(msgspec.Struct, frozen=True):
     is_silent: bool
 
 
-class _Other(msgspec.Struct, frozen=True):
+class _DivergentPeer(msgspec.Struct, frozen=True):
     """A peer with other rules, and how to recognise it when it returns."""
 
     difference: _Difference
@@ -109,11 +109,11 @@ class Adoption(Manager):
         self._outbox = ledger.outbox
         self._peers = peers
         self._upgrades = ledger.tree.rulebook.spec.upgrades
-        self._connected: dict[int, _Other] = {}
-        self._gone: dict[int, _Other] = {}
+        self._connected: dict[int, _DivergentPeer] = {}
+        self._gone: dict[int, _DivergentPeer] = {}
         """Peers with other rules that have left, by the id of their last connection, the oldest first."""
         self._expiry: Timers[int] = Timers()
-        self._told: dict[str, int] = {}
+        self._goodbye_ns: dict[str, int] = {}
         """When a host last got a goodbye ahead of an upgrade, in monotonic ns."""
         self._published: list[str] = []
 
@@ -124,7 +124,9 @@ class Adoption(Manager):
             self._forget(peer_id)
         difference = self._compare(peer.hello)
         if difference is not None:
-            self._connected[peer.peer_id] = _Other(difference, peer.identity, peer.address.host, peer.hello.listen_port)
+            self._connected[peer.peer_id] = _DivergentPeer(
+                difference, peer.identity, peer.address.host, peer.hello.listen_port
+            )
         self.watch(now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
@@ -171,26 +173,30 @@ class Adoption(Manager):
 
         This is called when the tip has changed or a peer has connected.
         """
-        coming = self._tree.tip.height + 1
+        next_height = self._tree.tip.height + 1
         for peer_id, other in list(self._connected.items()):
             height = other.difference.height
             if height is None or not other.difference.must_leave:
                 continue
-            if height <= coming:
+            if height <= next_height:
                 text = f"the rules of this network changed at block {height}: get its new chain spec, and update"
                 self._peers.hang_up(peer_id, GoodbyeCode.OTHER_RULES, text)
-            elif height <= coming + FAREWELL_BLOCKS and other.difference.is_silent and self._may_tell(other.host, now):
-                when = f"the rules of this network change at block {height}, in {height - coming + 1} blocks"
+            elif (
+                height <= next_height + FAREWELL_BLOCKS
+                and other.difference.is_silent
+                and self._claim_goodbye(other.host, now)
+            ):
+                when = f"the rules of this network change at block {height}, in {height - next_height + 1} blocks"
                 self._peers.hang_up(peer_id, GoodbyeCode.OTHER_RULES, f"{when}: get its new chain spec, and update")
         self._publish()
 
-    def _may_tell(self, host: str, now: Now) -> bool:
+    def _claim_goodbye(self, host: str, now: Now) -> bool:
         """Returns True, and records the time, if a host has had no advance goodbye in the last day."""
-        if now.mono_ns < self._told.get(host, -FAREWELL_NS) + FAREWELL_NS:
+        if now.mono_ns < self._goodbye_ns.get(host, -FAREWELL_NS) + FAREWELL_NS:
             return False
-        if len(self._told) >= MAX_REMEMBERED:
-            del self._told[next(iter(self._told))]
-        self._told[host] = now.mono_ns
+        if len(self._goodbye_ns) >= MAX_REMEMBERED:
+            del self._goodbye_ns[next(iter(self._goodbye_ns))]
+        self._goodbye_ns[host] = now.mono_ns
         return True
 
     def _publish(self) -> None:

@@ -138,8 +138,8 @@ class PoolSession:
     def open(self) -> list[Event]:
         """Start the login on a new connection, and return the first request as a `Send` event."""
         if self._roll_versions:
-            wishes = {"version-rolling.mask": f"{ROLLABLE_BITS:08x}", "version-rolling.min-bit-count": 0}
-            self._ask("mining.configure", [["version-rolling"], wishes], self._configured)
+            options = {"version-rolling.mask": f"{ROLLABLE_BITS:08x}", "version-rolling.min-bit-count": 0}
+            self._send_request("mining.configure", [["version-rolling"], options], self._on_configured)
         else:
             self._subscribe()
         return self._drain()
@@ -149,7 +149,7 @@ class PoolSession:
         try:
             message = decode_message(line)
             if isinstance(message, Call):
-                self._called(message)
+                self._on_call(message)
             elif (ask := self._asked.pop(message.id, None)) is not None:
                 ask(message)
         except DecodeError as error:
@@ -167,14 +167,14 @@ class PoolSession:
             f"{share.nonce:08x}",
             *rolled,
         ]
-        self._ask("mining.submit", params, lambda answer: self._events.append(Judged(share, _refusal(answer))))
+        self._send_request("mining.submit", params, lambda answer: self._events.append(Judged(share, _refusal(answer))))
         return self._drain()
 
     def _drain(self) -> list[Event]:
         events, self._events = self._events, []
         return events
 
-    def _ask(self, method: str, params: list[Any], answered: Callable[[Answer], None]) -> None:
+    def _send_request(self, method: str, params: list[Any], answered: Callable[[Answer], None]) -> None:
         """Queue a request to the server, and register `answered` as the callback for its response."""
         call_id = next(self._ids)
         self._asked[b"%d" % call_id] = answered
@@ -182,7 +182,7 @@ class PoolSession:
 
     # --- logging in
 
-    def _configured(self, answer: Answer) -> None:
+    def _on_configured(self, answer: Answer) -> None:
         """Handle the response to `mining.configure`: store the version mask if rolling was granted, and subscribe."""
         granted = answer.result if isinstance(answer.result, dict) else {}
         if granted.get("version-rolling") is True:
@@ -191,9 +191,9 @@ class PoolSession:
 
     def _subscribe(self) -> None:
         self.state = ClientState.SUBSCRIBING
-        self._ask("mining.subscribe", [self._agent], self._subscribed)
+        self._send_request("mining.subscribe", [self._agent], self._on_subscribed)
 
-    def _subscribed(self, answer: Answer) -> None:
+    def _on_subscribed(self, answer: Answer) -> None:
         """Handle the response to `mining.subscribe`: store the extranonce and authorize, or give up if it was
         refused.
         """
@@ -203,9 +203,9 @@ class PoolSession:
             return
         self._set_extranonce(result[1:3])
         self.state = ClientState.AUTHORIZING
-        self._ask("mining.authorize", [self._user, self._password], self._authorized)
+        self._send_request("mining.authorize", [self._user, self._password], self._on_authorized)
 
-    def _authorized(self, answer: Answer) -> None:
+    def _on_authorized(self, answer: Answer) -> None:
         """Handle the response to `mining.authorize`, which completes the login or ends the session for good."""
         refusal = _refusal(answer)
         if refusal is not None:
@@ -216,11 +216,11 @@ class PoolSession:
 
     # --- calls from the server
 
-    def _called(self, call: Call) -> None:
+    def _on_call(self, call: Call) -> None:
         """Handle a request or notification from the server. Unknown methods are ignored."""
         match call.method:
             case "mining.notify":
-                self._notified(Job.from_params(call.params))
+                self._on_notify(Job.from_params(call.params))
             case "mining.set_difficulty":
                 if not call.params or not is_difficulty(call.params[0]):
                     raise DecodeError("mining.set_difficulty has an invalid difficulty")
@@ -230,9 +230,9 @@ class PoolSession:
             case "mining.set_version_mask":
                 self._mask = hex_word("the version mask", (call.params or [None])[0]) & ROLLABLE_BITS
                 if self._work is not None:  # a mask applies at once (BIP 310), other settings from the next job
-                    self._begin(replace(self._work, version_mask=self._mask))
+                    self._start_work(replace(self._work, version_mask=self._mask))
             case "client.show_message":
-                self._events.append(Told(_text((call.params or [""])[0])))
+                self._events.append(Told(_safe_text((call.params or [""])[0])))
             case "client.reconnect":
                 self._events.append(Lost("the server asks to reconnect"))
             case "client.get_version" if call.id != NO_ID:
@@ -240,14 +240,14 @@ class PoolSession:
             case "mining.ping" if call.id != NO_ID:
                 self._events.append(Send(encode_result(call.id, "pong")))
 
-    def _notified(self, job: Job) -> None:
+    def _on_notify(self, job: Job) -> None:
         """Start work on a job from `mining.notify`, with the current extranonce, version mask and difficulty."""
         if not self._extranonce2_bytes:
             raise DecodeError(f"{NOTIFY} came before the subscription was answered")
         block_target = target_from_bits(job.bits)
         # If blocks are easier than shares, search for blocks, so that none is missed.
         target = max(searched_target(self.difficulty), block_target)
-        self._begin(
+        self._start_work(
             Assignment(
                 job=job,
                 extranonce1=self._extranonce1,
@@ -259,7 +259,7 @@ class PoolSession:
             )
         )
 
-    def _begin(self, work: Assignment) -> None:
+    def _start_work(self, work: Assignment) -> None:
         self._work = work
         self._events.append(NewWork(work))
 
@@ -278,12 +278,12 @@ def _refusal(answer: Answer) -> str | None:
     if error is None and answer.result not in (False, None):
         return None
     if isinstance(error, list) and len(error) > 1:
-        return _text(f"{error[1]} (code {error[0]})")
+        return _safe_text(f"{error[1]} (code {error[0]})")
     if isinstance(error, dict):
-        return _text(f"{error.get('message')} (code {error.get('code')})")
-    return "no reason given" if error is None else _text(str(error))
+        return _safe_text(f"{error.get('message')} (code {error.get('code')})")
+    return "no reason given" if error is None else _safe_text(str(error))
 
 
-def _text(words: object) -> str:
+def _safe_text(words: object) -> str:
     """Returns a value from the server as truncated, printable text."""
     return printable(str(words)[:MAX_TEXT_CHARACTERS])

@@ -120,8 +120,9 @@ def hex_number(what: str, text: object) -> int:
 
 def rolled_versions(version: int, mask: int, count: int) -> tuple[int, ...]:
     """Returns up to `count` distinct header versions, made by counting from 0 in the bits of `version` in `mask`."""
-    places = [1 << bit for bit in range(32) if mask >> bit & 1]
+    bit_values = [1 << bit for bit in range(32) if mask >> bit & 1]
     rolled = (
-        version & ~mask | sum(place for at, place in enumerate(places) if number >> at & 1) for number in range(count)
+        version & ~mask | sum(value for at, value in enumerate(bit_values) if number >> at & 1)
+        for number in range(count)
     )
     return tuple(dict.fromkeys(rolled))

@@ -17,24 +17,24 @@ class ShareMeter:
 
     def __init__(self, now_ns: int) -> None:
         self._begun_ns = self._updated_ns = now_ns
-        self._faded = 0.0
+        self._decayed_work = 0.0
 
     def add(self, difficulty: float, now_ns: int) -> None:
         """Add a share of this difficulty."""
-        self._fade(now_ns)
-        self._faded += difficulty
+        self._decay(now_ns)
+        self._decayed_work += difficulty
 
     def rate(self, now_ns: int) -> float:
         """Returns the estimated hashes per second."""
-        self._fade(now_ns)
+        self._decay(now_ns)
         age = (now_ns - self._begun_ns) / NS
         # A young meter has observed less than a full span, so divide by the weighted time that it has observed.
         seen_s = RATE_SPAN_S * -math.expm1(-age / RATE_SPAN_S)
-        return self._faded * HASHES_PER_DIFFICULTY / seen_s if seen_s > 0 else 0.0
+        return self._decayed_work * HASHES_PER_DIFFICULTY / seen_s if seen_s > 0 else 0.0
 
-    def _fade(self, now_ns: int) -> None:
+    def _decay(self, now_ns: int) -> None:
         """Apply the exponential decay since the last update to the sum of share difficulties."""
-        self._faded *= math.exp((self._updated_ns - now_ns) / NS / RATE_SPAN_S)
+        self._decayed_work *= math.exp((self._updated_ns - now_ns) / NS / RATE_SPAN_S)
         self._updated_ns = now_ns
 
 

@@ -103,8 +103,8 @@ class Session:
         self._extranonce2_bytes = EXTRANONCE2_BYTES
         self._effects: list[Effect] = []
         self._sent: OrderedDict[str, _SentJob] = OrderedDict()
-        self._told_difficulty: float | None = None
-        self._on: Work | None = None
+        self._sent_difficulty: float | None = None
+        self._current_work: Work | None = None
         self._solved: tuple[Block, Worker] | None = None
         self._mask = 0
         self._faults = 0
@@ -142,7 +142,7 @@ class Session:
             try:
                 message = decode_message(line)
             except DecodeError as error:
-                self._fault(str(error))
+                self._count_fault(str(error))
             else:
                 if isinstance(message, Call):  # an answer to a call that we never made is ignored
                     self._serve(message, now)
@@ -151,7 +151,7 @@ class Session:
     def offer(self, now: Now) -> list[Effect]:
         """Returns the effects that send the current work as a new job, if there is work and the miner is ready."""
         if self.is_ready and not self._ended:
-            self._offer()
+            self._send_job()
         return self._drain()
 
     def tick(self, now: Now) -> list[Effect]:
@@ -160,7 +160,7 @@ class Session:
             if now.mono_ns - self.since.mono_ns >= LOGIN_TIMEOUT_NS:
                 self._end("it did not subscribe and authorize in time")
         elif self.vardiff.tick(now.mono_ns):
-            self._offer()
+            self._send_job()
         return self._drain()
 
     def close(self) -> None:
@@ -193,25 +193,25 @@ class Session:
             self._effects.append(Solved(*self._solved, answer))
             self._solved = None
         elif answer:
-            self._say(answer)
+            self._send_line(answer)
         if self._bad_shares >= MAX_BAD_SHARES:
             self._end(f"{MAX_BAD_SHARES} shares in a row that could not count")
-        elif self.is_ready and (self._on is None or self.difficulty != self._told_difficulty):
-            self._offer()
+        elif self.is_ready and (self._current_work is None or self.difficulty != self._sent_difficulty):
+            self._send_job()
 
     def _configure(self, params: list[Any], now: Now) -> dict[str, Any]:
         """Handle `mining.configure` (BIP 310), and return the result for each requested extension."""
         names = params[0] if params and isinstance(params[0], list) else []
-        wishes = params[1] if len(params) > 1 and isinstance(params[1], dict) else {}
+        options = params[1] if len(params) > 1 and isinstance(params[1], dict) else {}
         granted: dict[str, Any] = {}
         for name in names:
             match name:
                 case "version-rolling":
-                    self._mask = _wished_mask(wishes.get("version-rolling.mask")) & ROLLABLE_BITS
+                    self._mask = _requested_mask(options.get("version-rolling.mask")) & ROLLABLE_BITS
                     granted[name] = self._mask != 0
                     granted["version-rolling.mask"] = f"{self._mask:08x}"
                 case "minimum-difficulty":
-                    least = wishes.get("minimum-difficulty.value")
+                    least = options.get("minimum-difficulty.value")
                     granted[name] = is_difficulty(least) or (least == 0 and least is not False)  # 0 is for none
                     if granted[name]:
                         self.vardiff.demand(float(least or 0))
@@ -223,12 +223,12 @@ class Session:
 
     def _subscribe(self, params: list[Any], now: Now) -> list[Any]:
         """Handle `mining.subscribe`, and return the subscriptions, extranonce1 and the size of extranonce2."""
-        self._happen(SessionEvent.SUBSCRIBED)
+        self._advance(SessionEvent.SUBSCRIBED)
         if params and isinstance(params[0], str):
             self.agent = printable(params[0][:MAX_AGENT_CHARACTERS])
         is_proxy = any(name in self.agent.lower() for name in PROXY_AGENTS)
         self._extranonce2_bytes = PROXY_EXTRANONCE2_BYTES if is_proxy else EXTRANONCE2_BYTES
-        self._on = None  # a miner expects a fresh job after each subscription
+        self._current_work = None  # a miner expects a fresh job after each subscription
         session_id = self._extranonce1.hex()  # sessions are not resumed, but miners expect an id
         return [[[SET_DIFFICULTY, session_id], [NOTIFY, session_id]], self._extranonce1.hex(), self._extranonce2_bytes]
 
@@ -268,7 +268,7 @@ class Session:
             self.workers[user] = self._registry.log_in(user, recipient, now.mono_ns)
         if len(params) > 1 and (fixed := _difficulty_in(params[1])) is not None:
             self.vardiff.fix(fixed)
-        self._happen(SessionEvent.AUTHORIZED)
+        self._advance(SessionEvent.AUTHORIZED)
         return True
 
     def _recipient(self, address: str) -> bytes:
@@ -302,26 +302,26 @@ class Session:
             max_time = now.wall_s + self._spec.max_future_s
             share = share_of(sent.work, self._extranonce1, submission, self._mask, max_time)
             # This comes before the share checks, because a block on a stale parent may still win a race.
-            self._find_block(share, worker)
+            self._submit_if_block(share, worker)
             target = max(sent.target, sent.work.template.target)  # a block always counts
             check(share, target, self._workbook.is_on(sent.work.template.prev_hash))
         except RefusedError as refused:
-            self._rejected(refused.code, worker)
+            self._count_rejected(refused.code, worker)
             raise
         # A block that misses the share target is credited only with the network's lower difficulty.
         difficulty = sent.difficulty if share.value <= sent.target else self._workbook.network_difficulty
-        self._accepted(share, difficulty, worker, now)
+        self._count_accepted(share, difficulty, worker, now)
         return True
 
     # --- shares
 
-    def _find_block(self, share: Share, worker: Worker) -> None:
+    def _submit_if_block(self, share: Share, worker: Worker) -> None:
         """Queue a share for submission if it meets the block target and is the first such share on its parent."""
         template = share.work.template
         if share.value <= template.target and self._workbook.claim(template.prev_hash):
             self._solved = share.work.block(share.extranonces, share.time, share.nonce, share.version), worker
 
-    def _accepted(self, share: Share, difficulty: float, worker: Worker, now: Now) -> None:
+    def _count_accepted(self, share: Share, difficulty: float, worker: Worker, now: Now) -> None:
         """Credit an accepted share to the connection, the worker and the server, and feed it to the variable
         difficulty.
         """
@@ -330,7 +330,7 @@ class Session:
             tally.accept(difficulty, now.mono_ns, now.wall_s)
         self.vardiff.share(difficulty, difficulty_reached(share.value), now.mono_ns)
 
-    def _rejected(self, code: ErrorCode, worker: Worker | None) -> None:
+    def _count_rejected(self, code: ErrorCode, worker: Worker | None) -> None:
         """Count a rejected share. Rejections that an honest miner does not get also count towards `MAX_BAD_SHARES`."""
         tallies = [self.tally, self._registry.total]
         if worker is not None:
@@ -342,27 +342,27 @@ class Session:
 
     # --- sending
 
-    def _offer(self) -> None:
+    def _send_job(self) -> None:
         """Send the current work as a new job, preceded by `mining.set_difficulty` if the difficulty has changed."""
         worker = next(iter(self.workers.values()))
-        work = self._workbook.work_for(worker.recipient, self._extranonce2_bytes, self._on)
+        work = self._workbook.work_for(worker.recipient, self._extranonce2_bytes, self._current_work)
         if work is None:
             return
-        if self.difficulty != self._told_difficulty:
-            self._told_difficulty = self.difficulty
-            self._say(encode_call(SET_DIFFICULTY, [_plain(self.difficulty)]))
-        clean = self._on is None or self._on.template.prev_hash != work.template.prev_hash
+        if self.difficulty != self._sent_difficulty:
+            self._sent_difficulty = self.difficulty
+            self._send_line(encode_call(SET_DIFFICULTY, [_json_number(self.difficulty)]))
+        clean = self._current_work is None or self._current_work.template.prev_hash != work.template.prev_hash
         if len(self._sent) >= MAX_SENT_JOBS:
             self._sent.popitem(last=False)
-        self._on = work
+        self._current_work = work
         job_id = self._workbook.next_job_id()
         self._sent[job_id] = _SentJob(work, self.difficulty, accepted_target(self.difficulty))
-        self._say(work.notification(job_id, clean))
+        self._send_line(work.notification(job_id, clean))
 
-    def _say(self, line: bytes) -> None:
+    def _send_line(self, line: bytes) -> None:
         self._effects.append(Say(line))
 
-    def _fault(self, text: str) -> None:
+    def _count_fault(self, text: str) -> None:
         """Count a line that is not a Stratum message, and close the connection after `MAX_FAULTS` of them."""
         self._faults += 1
         if self._faults >= MAX_FAULTS:
@@ -372,10 +372,10 @@ class Session:
         """Send the miner the reason and close the connection, unless it is closing already."""
         if not self._ended:
             self._ended = True
-            self._say(encode_call("client.show_message", [f"closing: {reason}"]))
+            self._send_line(encode_call("client.show_message", [f"closing: {reason}"]))
             self._effects.append(End(reason))
 
-    def _happen(self, event: SessionEvent) -> None:
+    def _advance(self, event: SessionEvent) -> None:
         self.state = TRANSITIONS[self.state][event]
 
 
@@ -389,7 +389,7 @@ _HANDLERS: Final[dict[str, Callable[[Session, list[Any], Now], Any]]] = {
 }
 
 
-def _wished_mask(text: object) -> int:
+def _requested_mask(text: object) -> int:
     """Parse the version mask that a miner requests. Returns all bits if it gave none, and 0 if it is malformed."""
     try:
         return 0xFFFF_FFFF if text is None else hex_word("the mask", text)
@@ -412,6 +412,6 @@ def _difficulty_in(password: object) -> float | None:
     return None
 
 
-def _plain(difficulty: float) -> float | int:
+def _json_number(difficulty: float) -> float | int:
     """Returns a whole difficulty as an int, because some firmware cannot parse a number such as `8.0`."""
     return int(difficulty) if difficulty.is_integer() else difficulty

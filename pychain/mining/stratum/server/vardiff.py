@@ -40,12 +40,12 @@ class VarDiff:
         self._worst = math.inf
         self.fixed = False
         self.least = 0.0
-        self._begin(now_ns)
+        self._start_window(now_ns)
 
     def suggest(self, difficulty: float, now_ns: int) -> None:
         """Adopt the difficulty that the miner suggests, and start a new measurement window."""
         self.difficulty = max(difficulty, self.least)
-        self._begin(now_ns)
+        self._start_window(now_ns)
 
     def fix(self, difficulty: float) -> None:
         """Set the difficulty that the miner chose, and stop retargeting."""
@@ -72,7 +72,7 @@ class VarDiff:
         """Retarget if the measurement window is over. Returns True if the difficulty changed."""
         return now_ns - self._since_ns >= RETARGET_WINDOW_S * NS and self._retarget(now_ns)
 
-    def _begin(self, now_ns: int) -> None:
+    def _start_window(self, now_ns: int) -> None:
         self._since_ns = now_ns
         self._work = 0.0
         self._shares = 0
@@ -86,7 +86,7 @@ class VarDiff:
         seconds = max(now_ns - self._since_ns, 1) / NS
         searched = self._worst if self._shares >= SURE_SHARES else 0.0
         work = max(self._work or _HALF_A_SHARE * self.difficulty, self._shares * searched)
-        self._begin(now_ns)
+        self._start_window(now_ns)
         if self.fixed:
             return False
         factor = work / seconds * SHARE_PERIOD_S / self.difficulty
