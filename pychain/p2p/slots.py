@@ -622,7 +622,7 @@ _DECODER: Final = msgpack.Decoder(Annotated[tuple[_Text, ...], Meta(max_length=M
 
 
 class Anchors:
-    """The anchors of the previous run that are still to be dialled (`to_dial`), and the anchors that are connected now."""
+    """The anchors of the previous run that are still to be dialled, and the anchors that are connected now."""
 
     def __init__(self) -> None:
         self.left: list[NetAddress] = []

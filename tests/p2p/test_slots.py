@@ -106,7 +106,7 @@ def test_an_address_added_while_connected_makes_that_peer_manual() -> None:
 
 def test_manual_addresses_are_bounded() -> None:
     node = Node(*map(public, range(64)))
-    with pytest.raises(AddressError, match="64 addresses"):
+    with pytest.raises(AddressError, match="64 manual peers"):
         node.slots.add_manual(Endpoint(public(99)), at(0))
 
 
