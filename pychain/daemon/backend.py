@@ -1,4 +1,4 @@
-"""The API's backend in a daemon: an event loop, threads, and this machine. Loop thread only."""
+"""The daemon's implementation of the API's `Backend`. Use it only on the event loop's thread."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _log = logging.getLogger(__name__)
 
 
 class LoopSignal:
-    """A signal of the event loop."""
+    """An `asyncio.Event` whose `wait` can time out."""
 
     def __init__(self) -> None:
         self._event = asyncio.Event()
@@ -38,6 +38,7 @@ class LoopSignal:
         self.clear = self._event.clear
 
     async def wait(self, timeout_s: float | None = None) -> bool:
+        """Wait until the signal is set. Returns False if `timeout_s` passed first."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._event.wait()
@@ -47,11 +48,11 @@ class LoopSignal:
 
 
 class ThisMachine(Struct, frozen=True):
-    """The machine of a daemon's node.
+    """What the API knows about the daemon's process and host.
 
-    bound: the addresses of the listening sockets, which may be wildcards.
-    has_external: whether the operator has named the addresses at which the node is reached.
-    stop: begins a clean stop and returns at once.
+    bound: the addresses of the P2P listening sockets, which may be wildcards.
+    has_external: True if the operator configured external addresses.
+    stop: starts a clean shutdown and returns at once.
     """
 
     name: str
@@ -72,7 +73,10 @@ class ThisMachine(Struct, frozen=True):
 
     @property
     def addresses(self) -> tuple[NetAddress, ...]:
-        """Nobody can dial a wildcard. The operator's external addresses replace it, or else this machine's own."""
+        """The listening addresses that a peer could dial.
+
+        A wildcard is replaced by this host's own address, or left out if external addresses are configured.
+        """
         if self.has_external:
             return tuple([address for address in self.bound if address.is_usable])
         return dialable(self.bound)
@@ -92,7 +96,7 @@ class ThisMachine(Struct, frozen=True):
 
 
 class DaemonBackend:
-    """An engine, its events, and the machine that it runs on."""
+    """Gives the API access to a running engine, its events and its host."""
 
     def __init__(self, engine: Engine, events: EventHub, machine: ThisMachine) -> None:
         self.queries = engine.node.queries
@@ -114,6 +118,7 @@ class DaemonBackend:
         return self.clock.mocked_s
 
     def mock_time(self, wall_s: int | None) -> None:
+        """Freeze the wall clock at Unix time `wall_s`, or unfreeze it with None, and wake the node up."""
         self.clock.mock(wall_s)
         self._feed(Tick())
 
@@ -122,6 +127,7 @@ class DaemonBackend:
         return self.clock.offset_s
 
     def shift_time(self, offset_s: int) -> None:
+        """Set the wall clock `offset_s` seconds ahead of the system's, and wake the node up."""
         self.clock.offset_s = offset_s
         self._feed(Tick())
 
@@ -129,12 +135,14 @@ class DaemonBackend:
         return asyncio.to_thread(work)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run a coroutine as a background task. An exception that it raises is logged."""
         task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks[task] = None  # the loop itself does not keep tasks alive
         task.add_done_callback(self._ended)
         return task
 
     def _ended(self, task: asyncio.Task[None]) -> None:
+        """Release a finished background task, and log its exception if it raised one."""
         del self._tasks[task]
         error = None if task.cancelled() else task.exception()
         if error is not None:
@@ -142,5 +150,5 @@ class DaemonBackend:
 
 
 def prune_height(engine: Engine) -> Callable[[], int | None]:
-    """`Machine.prune_height` for an engine."""
+    """Return a function that reports the prune height: None if pruning is off and nothing was ever pruned."""
     return lambda: engine.store.pruned_below or (0 if engine.prunes else None)

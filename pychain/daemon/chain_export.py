@@ -1,4 +1,4 @@
-"""Writing the active chain of a data directory to a chain file, also while a node runs on the directory."""
+"""Exports the active chain of a data directory to a chain file. A node may be running on the directory meanwhile."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ class ExportFailedError(PychainError):
 
 @dataclass(frozen=True, slots=True)
 class Exported:
-    """The height of the last block in a chain file, and the file's size."""
+    """The result of an export: the height of the last block, and the size of the file."""
 
     height: int
     file_bytes: int
 
 
 def export_chain(settings: Settings, path: Path, report: Callable[[int, int], None]) -> Exported:
-    """Write all blocks from height 1 to the tip. `report` is called with (height, tip height).
+    """Write the blocks from height 1 to the tip to `path`. `report` is called with (height, tip height).
 
-    A file is there only once it is complete; a device or a pipe gets the blocks as they are read. Errors are OSError,
-    StoreError and ExportFailedError.
+    A regular file appears only when it is complete, whereas a device or pipe receives blocks as they are read. Raises
+    ExportFailedError if a block is missing, and OSError or StoreError if I/O fails.
     """
     store = LmdbStore(settings.datadir, settings.spec.genesis_hash, read_only=True)
     try:
@@ -50,6 +50,7 @@ def export_chain(settings: Settings, path: Path, report: Callable[[int, int], No
 
 
 def _blocks(store: LmdbStore, chain: Queries, tip: int, report: Callable[[int, int], None]) -> Iterator[bytes]:
+    """Yield the raw blocks from height 1 to `tip`, reporting progress. Raises ExportFailedError if one is missing."""
     for height in range(1, tip + 1):
         entry = chain.at(height)
         assert entry is not None
@@ -59,4 +60,5 @@ def _blocks(store: LmdbStore, chain: Queries, tip: int, report: Callable[[int, i
         yield raw
         if height % REPORT_EVERY == 0 or height == tip:
             report(height, tip)
-            store.release_memory()  # which also lets the running node use again what it has freed since
+            # This also renews our snapshot, so that a running node can reuse the LMDB pages it has freed since.
+            store.release_memory()

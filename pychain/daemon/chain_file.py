@@ -1,7 +1,7 @@
-"""A chain as one file: the blocks of the active chain from height 1 on, framed as in Bitcoin's bootstrap file.
+"""The chain file format: the blocks of the active chain from height 1, framed as in Bitcoin's bootstrap.dat.
 
-A record is `4 magic | u32 length | raw block`, little-endian, the magic being the first four bytes of the genesis hash:
-so a file of another network is recognised at its first record. Blocks have their own proof, and need no checksum.
+A record is `4 magic | u32 length (little-endian) | raw block`. The magic is the first four bytes of the genesis hash,
+so a file of another network is recognised at its first record. Records need no checksum, because blocks are validated.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pychain.chain.spec import PACKAGED_NETWORKS, packaged_spec
 
 _RECORD = struct.Struct("<4sI")
 RECORD_BYTES = _RECORD.size
-"""In front of each block."""
+"""The size of the magic and length in front of each block."""
 _COMPRESSED = {
     b"\x1f\x8b": "gzip -dc",
     b"(\xb5/\xfd": "zstd -dc",
@@ -23,7 +23,7 @@ _COMPRESSED = {
     b"BZh": "bzip2 -dc",
     b"PK\3\4": "unzip -p",
 }
-"""How such files begin, and what unpacks them."""
+"""The magic bytes of compressed files, and the command that decompresses each kind."""
 
 
 class ChainFileError(PychainError):
@@ -31,7 +31,7 @@ class ChainFileError(PychainError):
 
 
 def magic_of(genesis_hash: bytes) -> bytes:
-    """The first bytes of each record of a network's chain file."""
+    """Return the four bytes that start each record in a chain file of this network."""
     return genesis_hash[:4]
 
 
@@ -46,17 +46,19 @@ def write_chain(out: BinaryIO, genesis_hash: bytes, blocks: Iterable[bytes]) -> 
 
 
 def read_chain(source: BinaryIO, genesis_hash: bytes, max_block_bytes: int) -> Iterator[bytes]:
-    """The raw blocks of a file. After the last whole one, ChainFileError if the file is of another network, damaged,
-    or ends within a block. An empty file is the export of a chain that has only its genesis block."""
+    """Yield the raw blocks of a chain file. An empty file is valid, and stands for a chain with only its genesis.
+
+    Raises ChainFileError on reaching a record that is damaged, truncated or of another network.
+    """
     magic, number, start = magic_of(genesis_hash), 0, 0
     while head := source.read(RECORD_BYTES):
         number += 1
         found, length = head[: len(magic)], int.from_bytes(head[len(magic) :], "little")
         if not magic.startswith(found):
             what = f"{_record(number, start)} is damaged" if number > 1 else _other_file(found)
-            raise ChainFileError(f"{what}: {magic.hex()} is expected, not {found.hex()}")
+            raise ChainFileError(f"{what}: expected magic {magic.hex()}, found {found.hex()}")
         if len(head) == RECORD_BYTES and length > max_block_bytes:
-            raise ChainFileError(f"{_record(number, start)} has {length} bytes, a block at most {max_block_bytes}")
+            raise ChainFileError(f"{_record(number, start)} has {length} bytes, but the limit is {max_block_bytes}")
         if len(head) < RECORD_BYTES or len(raw := source.read(length)) < length:
             raise ChainFileError(f"the file ends within {_record(number, start)}")
         yield raw
@@ -68,11 +70,11 @@ def _record(number: int, start: int) -> str:
 
 
 def _other_file(start: bytes) -> str:
-    """Why a file that begins so is no chain of this network."""
+    """Explain why a file that begins with the bytes `start` is not a chain file of this network."""
     for beginning, unpack in _COMPRESSED.items():
         if start.startswith(beginning):
-            return f"the file is compressed (`{unpack} FILE | pychain chain import -` reads it)"
+            return f"the file is compressed (use `{unpack} FILE | pychain chain import -`)"
     for name in PACKAGED_NETWORKS:
         if start == magic_of(packaged_spec(name).genesis_hash):
-            return f"this is a chain of the network '{name}' (--network chooses it)"
+            return f"this is a chain of the network '{name}' (select it with --network)"
     return "this is not a chain of this network"

@@ -1,6 +1,6 @@
-"""Loading a chain file into a data directory through the node's own pipeline, which checks every rule.
+"""Imports a chain file into a data directory. The blocks go through the node's normal, full validation.
 
-The file is read a bounded amount ahead of the durable tip, so memory does not grow with the chain.
+The file is read only a bounded amount ahead of the durable tip, so memory does not grow with the file.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ from pychain.system.files import open_input
 
 CHUNK_BLOCKS = 2_000
 CHUNK_BYTES = 4 * 1024 * 1024
-"""Blocks submitted to the node at once."""
+"""The limits on a chunk, which is the blocks that are submitted to the node at once."""
 VERIFIERS = 2
-"""The next blocks are checked beside signatures. (In a daemon that would delay answers, see `interpreter`.)"""
+"""Two threads let one chunk's Python checks overlap another's signatures. An import has no API latency to protect."""
 READ_BYTES = 1024 * 1024
-"""Read from the file at once: blocks may be a few hundred bytes."""
+"""The size of the read buffer. It is large because a block may have only a few hundred bytes."""
 CHUNKS_AHEAD = 8
-"""Chunks read and not yet durable: enough to keep verifiers, node and disk busy, within about 40 MB."""
+"""The most chunks that are read but not yet durable. This keeps the verifiers and the disk busy with about 40 MB."""
 
 
 class ImportFailedError(PychainError):
@@ -56,18 +56,21 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class Imported:
-    """The durable tip's height after an import, and whether the file's last block is on its chain: otherwise the
-    blocks are kept as a branch with less work."""
+    """The result of an import.
+
+    height: the height of the durable tip.
+    is_best: True if the file's last block is in the active chain. Otherwise it is stored on a branch with less work.
+    """
 
     height: int
     is_best: bool
 
 
 def import_chain(settings: Settings, path: Path, report: Callable[[Progress], None]) -> Imported:
-    """Load a chain file into the settings' data directory, which no other node may use meanwhile.
+    """Import a chain file into the data directory of `settings`. No node may be using that directory.
 
-    Errors are ChainFileError, ImportFailedError, ConfigError, StoreError and OSError. All blocks before the place of an
-    error are imported.
+    Raises ChainFileError for a damaged file, ImportFailedError for an invalid block, and ConfigError, StoreError or
+    OSError if the directory cannot be used. The blocks before a damaged or invalid one stay imported.
     """
     with open_input(path, READ_BYTES) as source:
         directory = DataDirectory(settings.datadir)
@@ -80,7 +83,7 @@ def import_chain(settings: Settings, path: Path, report: Callable[[Progress], No
 
 
 class _Loader:
-    """One import: an engine, and the blocks that its node refused."""
+    """An engine without peers, for one import. `refused` holds the reason for the last rejected block."""
 
     def __init__(self, settings: Settings, stack: AsyncExitStack) -> None:
         self.refused: str | None = None
@@ -101,6 +104,7 @@ class _Loader:
         stack.push_async_callback(self.engine.workers.close)
 
     def _carry(self, effect: Effect) -> None:
+        """Record why a block was rejected, and ignore other events. A node without peers has no network effects."""
         match effect:
             case Publish(BlockRefused() as event):
                 self.refused = event.detail
@@ -114,16 +118,18 @@ class _Loader:
         return self.engine.node.queries.tip.height
 
     async def put(self, raws: tuple[bytes, ...]) -> None:
-        """Submit blocks. ImportFailedError if one breaks a rule."""
+        """Submit raw blocks, and wait for the node's verdict. Raises ImportFailedError if one is rejected."""
         answer = await self.engine.driver.ask(LoadBlocks(raws))
         self.is_best = answer != INCONCLUSIVE
         if answer is not None and self.is_best:
+            # Let the valid blocks before it be committed, so that the message has the final height.
             await self.engine.driver.ask(AwaitRest())
             why = self.refused or (answer.text if isinstance(answer, Refused) else str(answer))
             raise ImportFailedError(f"the block after height {self.height} is refused: {why}")
 
 
 async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: Callable[[Progress], None]) -> Imported:
+    """Start an engine, submit the file's blocks chunk by chunk, and stop the engine."""
     async with AsyncExitStack() as stack:
         loader = _Loader(settings, stack)
         driver = loader.engine.driver
@@ -133,6 +139,7 @@ async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: C
         try:
             for chunk in chunks:
                 waiting.append(asyncio.create_task(loader.put(chunk)))
+                # Yield to the event loop, so that the chunk is submitted before the next blocking read.
                 await asyncio.sleep(0)
                 while len(waiting) >= CHUNKS_AHEAD:
                     await waiting.popleft()
@@ -154,7 +161,10 @@ async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: C
 
 
 class _Chunks:
-    """Chunks of up to `CHUNK_BLOCKS` blocks or about `CHUNK_BYTES`. They end before a damaged record, with `fault`."""
+    """Groups raw blocks into chunks of up to `CHUNK_BLOCKS` blocks or about `CHUNK_BYTES`.
+
+    A damaged record ends the iteration and is stored in `fault`, so that the blocks before it are still imported.
+    """
 
     def __init__(self, blocks: Iterator[bytes]) -> None:
         self.fault: ChainFileError | None = None
@@ -166,6 +176,7 @@ class _Chunks:
             yield chunk
 
     def _next(self) -> Iterator[bytes]:
+        """Yield the blocks of the next chunk. A ChainFileError ends the chunk and is stored in `fault`."""
         room = CHUNK_BYTES
         try:
             for raw in islice(self._blocks, CHUNK_BLOCKS):

@@ -1,4 +1,4 @@
-"""The daemon's clock: the machine's monotonic and wall time as a `Now`; dev networks may set the wall time."""
+"""The daemon's clock. On development networks its wall time can be frozen or shifted."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ MS = 1_000_000
 
 
 class Clock:
-    """It may be read from any thread."""
+    """The system's monotonic and wall time. Any thread may read it."""
 
     def __init__(self) -> None:
         self._mocked_s: int | None = None
         self.offset_s = 0
-        """How far the wall clock is ahead of the machine's; only dev networks set it."""
+        """Seconds by which the wall time is ahead of the system's. Only development networks set it."""
 
     mono_ns = staticmethod(time.monotonic_ns)
     sleep = staticmethod(asyncio.sleep)
@@ -26,21 +26,22 @@ class Clock:
         return Now(time.monotonic_ns(), self.wall_s())
 
     def wall_s(self) -> int:
-        """Unix seconds, mocked or the machine's."""
+        """Return the node's wall time in Unix seconds: the mock time if set, else the system's plus `offset_s`."""
         mocked = self._mocked_s
         return wall_time(time.time_ns() // NS + self.offset_s if mocked is None else mocked)
 
     def unix_ms(self) -> int:
-        """The machine's time, mocked or not."""
+        """Return the system's Unix time in milliseconds, ignoring the mock time and the offset."""
         return time.time_ns() // MS
 
     @property
     def mocked_s(self) -> int | None:
-        """The mocked time, None if it follows the machine's."""
+        """The mock time in Unix seconds, or None if none is set."""
         return self._mocked_s
 
     def mock(self, wall_s: int | None) -> None:
-        """Stop at `wall_s`, like Bitcoin Core's setmocktime; None returns to the machine's time.
+        """Freeze the wall time at `wall_s`, like Bitcoin Core's setmocktime. None returns to the system's time.
 
-        The caller must have checked that the network allows it (only dev networks do)."""
+        The caller must check that this is a development network.
+        """
         self._mocked_s = wall_s

@@ -1,7 +1,14 @@
-"""The thread that writes to the store: commits in order, and between them the maintenance that commits leave.
+"""The commit thread: runs commits in order, and the store's deferred maintenance between them.
 
-A commit waits for at most one step of maintenance. When there is no commit for a while, all of it is done, so that an
-idle node uses little memory and starts quickly.
+Commits and maintenance steps (`WritableStore.tend`) share one thread with a FIFO queue. So commits reach the disk in
+the order in which they were submitted. At most one maintenance step is queued or running, and each step puts the next
+at the back of the queue, so a commit waits for one step at most.
+
+Durability never depends on maintenance. A commit is durable when it returns, and maintenance only moves data from the
+journal to the tables (see `store.sweep`). It can be interrupted at any point by a shutdown or a crash.
+
+A busy node lets the journal grow, because large sweeps are cheaper. After `QUIET_S` without a commit the whole journal
+is swept, so that an idle node uses little memory and restarts quickly.
 """
 
 from __future__ import annotations
@@ -15,11 +22,14 @@ from pychain.ledger.store import WritableStore
 from pychain.system.threads import show_name
 
 QUIET_S = 5.0
-"""Without a commit for this long the node counts as idle."""
+"""Seconds without a commit after which the node counts as idle."""
 
 
 class Committer:
-    """One thread beside the loop. `fail` is called on the loop with an exception that is a bug."""
+    """Owns the commit thread.
+
+    `fail` is called on the event loop with any exception from maintenance, which is a bug.
+    """
 
     def __init__(self, store: WritableStore, fail: Callable[[BaseException], None], quiet_s: float = QUIET_S) -> None:
         self._store = store
@@ -28,20 +38,21 @@ class Committer:
         self._loop = asyncio.get_running_loop()
         self.pool = ThreadPoolExecutor(1, "commit", show_name)
         self._tending = False
-        """A step is queued or running."""
+        """True while a maintenance step is queued or running."""
         self._is_quiet = False
         self._timer: asyncio.TimerHandle | None = None
 
     def submit(self, commit: Callable[[], None]) -> None:
-        """Run a commit when its turn comes. It must not raise."""
+        """Queue a commit behind the work already queued, and restart the idle timer. `commit` must not raise."""
         self.pool.submit(commit)
         self._is_quiet = False
+        # Queued after the commit, so that maintenance does not delay it.
         self._tend()
         self._stop_waiting()
         self._timer = self._loop.call_later(self._quiet_s, self._on_quiet)
 
     async def close(self) -> None:
-        """Drop what has not begun, and wait for the rest."""
+        """Cancel queued work, and wait for the running commit or maintenance step."""
         self._stop_waiting()
         self.pool.shutdown(wait=False, cancel_futures=True)
         await asyncio.to_thread(self.pool.shutdown)
@@ -55,12 +66,13 @@ class Committer:
         self._tend()
 
     def _tend(self) -> None:
+        """Queue a maintenance step, unless one is already queued or running."""
         if not self._tending:
             self._tending = True
             self.pool.submit(self._step)
 
     def _step(self) -> None:
-        """On the thread: run one step, and queue the next behind the waiting commits."""
+        """Run one maintenance step on the commit thread. If more remain, queue the next behind any waiting commits."""
         try:
             more = self._store.tend(self._is_quiet)
         except Exception as error:

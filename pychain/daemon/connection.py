@@ -1,7 +1,15 @@
-"""One TCP connection: bytes in, bytes out with a bounded buffer, and a close that lets the last bytes arrive.
+"""One TCP connection to a peer: turns socket events into node inputs, and sends the node's bytes.
 
-Sent data waits in our own queue. The loop's transport gets one piece at a time and is asked how much of it is left, so
-the node knows how its bytes drain, even if the peer reads slowly.
+A connection is open, then closing, then closed. The node receives exactly one `PeerOpened`, then `BytesReceived` and
+`BytesDrained`, then exactly one `PeerClosed`. A connection that was not admitted produces no input at all.
+
+Outgoing data waits in our own queue, and asyncio's transport gets it one piece at a time. After each piece we ask
+asyncio how much is still unsent, and report the rest as `BytesDrained`. The node uses these reports for backpressure,
+so this module needs no limit of its own for a peer that reads slowly.
+
+A graceful close sends the queue, then a FIN, and keeps reading until the peer closes too. Closing a socket that has
+unread input makes the kernel send a RST, which can destroy our last message (the goodbye) before the peer reads it.
+`GRACE_S` and `DISCARD_BYTES` bound what a peer can make us spend on this.
 """
 
 from __future__ import annotations
@@ -17,69 +25,75 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.system.sockets import disable_delay
 
 PIECE_BYTES = 128 * 1024
-"""Bytes given to the loop's transport at once; the rest waits here uncopied."""
+"""The most bytes passed to asyncio's transport in one write. The rest waits in our queue without being copied."""
 GRACE_S = 2.0
-"""Time for sent data to leave and for the peer to close, after either side hung up."""
+"""Seconds that a closing connection has to send its last data and see the peer close, before it is aborted."""
 DISCARD_BYTES = 1024 * 1024
-"""Bytes read and dropped while a connection ends: closing with unread bytes would reset it and lose our last data."""
+"""The most bytes that a closing connection reads and discards before it is aborted."""
 
 
 class Owner(Protocol):
-    """A connection's interface to its transport."""
+    """What a connection needs from the `Transport` that owns it."""
 
     buffer: memoryview
-    """The shared receive buffer: the loop reads and delivers one connection at a time."""
+    """The receive buffer. All connections can share it, because the event loop reads and delivers one at a time."""
 
     def feed(self, event: Input) -> None: ...
 
     def admit(self, connection: Connection) -> int | None:
-        """The id of a new peer, or None if there is no room."""
+        """Register a new connection. Returns its peer id, or None if it is refused."""
         ...
 
     def hold_reading(self, connection: Connection) -> bool:
-        """Whether to pause reading; the transport resumes it."""
+        """Return True if the connection must pause reading. The owner later calls its `resume_reading`."""
         ...
 
     def ending(self, connection: Connection) -> None:
-        """The connection begins to close."""
+        """Called when the connection starts a graceful close."""
         ...
 
     def release(self, connection: Connection) -> None:
-        """The connection is closed."""
+        """Unregister a connection that has closed."""
         ...
 
 
 class Connection(asyncio.BufferedProtocol):
-    """From `connection_made` to `connection_lost`: one `PeerOpened`, then bytes, then one `PeerClosed`."""
+    """The asyncio protocol of one peer connection."""
 
     def __init__(self, owner: Owner, dialled: Endpoint | None = None, *, as_listener: bool = False) -> None:
-        """as_listener: both sides dial, and the other one begins."""
+        """Create a connection that is not open yet.
+
+        dialled: the endpoint that we dial, or None for an accepted connection.
+        as_listener: treat a dialled connection as inbound. In hole punching both sides dial, and the other side starts
+            the handshake.
+        """
         self._owner = owner
         self._dialled = dialled
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._outbox: deque[bytes | memoryview] = deque()
         self._in_transport = 0  # bytes given to the loop's transport and not yet reported as drained
-        self._full = False  # the loop's transport holds bytes that the kernel did not take
+        self._full = False  # asyncio holds bytes that the kernel has not accepted yet
         self._ending: str | None = None  # the reason, once the connection is ending
         self._grace: asyncio.TimerHandle | None = None
         self._discarded = 0
         self.is_inbound = dialled is None or as_listener
         self.peer: int | None = None
-        """Its id in the node; None before it is open, or if it was not admitted."""
+        """The node's id for this connection. None before it opens, or if it was not admitted."""
 
     # --- called by the transport
 
     def send(self, data: bytes) -> None:
-        """Queue bytes; ignored once the connection is ending."""
+        """Queue bytes for sending. Does nothing if the connection is closing or closed."""
         if self._ending is None and self._transport is not None:
             self._outbox.append(data)
             self._pump()
 
     def hang_up(self, reason: str) -> None:
-        """Close once everything is sent, or after a short grace."""
+        """Close gracefully: send what is queued and wait for the peer to close, for at most `GRACE_S`."""
         if self._ending is None and self._transport is not None:
             self._end(reason)
+            # Reading may be paused for congestion. It must resume, or we would never see the peer close.
             self._transport.resume_reading()
             self._pump()
 
@@ -96,6 +110,7 @@ class Connection(asyncio.BufferedProtocol):
     # --- called by the loop
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Ask the owner to admit the new socket, and report `PeerOpened`. Aborts the socket if it is refused."""
         tcp = cast(asyncio.Transport, transport)
         endpoint = self._dialled or _remote_end(tcp)
         peer = None if endpoint is None else self._owner.admit(self)
@@ -105,13 +120,16 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = tcp
         self.peer = peer
         disable_delay(tcp.get_extra_info("socket"))
-        tcp.set_write_buffer_limits(high=0)  # notify whenever bytes are left, and when none are
+        # With a limit of 0, asyncio calls `pause_writing` as soon as it has to buffer anything, and `resume_writing`
+        # when its buffer is empty again. So the backlog stays in our queue, where we can count it.
+        tcp.set_write_buffer_limits(high=0)
         self._owner.feed(PeerOpened(peer, endpoint, inbound=self.is_inbound))
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._owner.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
+        """Pass the bytes just read to the node, or discard them if the connection is closing."""
         if self.peer is None or self._transport is None:
             return
         if self._ending is not None:
@@ -119,12 +137,13 @@ class Connection(asyncio.BufferedProtocol):
             if self._discarded > DISCARD_BYTES:
                 self._transport.abort()
             return
+        # The bytes are copied because the input may be queued, and the next read overwrites the shared buffer.
         self._owner.feed(BytesReceived(self.peer, bytes(self._owner.buffer[:nbytes])))
         if self._owner.hold_reading(self):
             self._transport.pause_reading()
 
     def eof_received(self) -> bool:
-        """The peer stopped sending, so we close; the grace bounds how long it may take to read the rest."""
+        """Drop the send queue and let asyncio close the socket, because the peer has closed its side."""
         self._end("closed by the peer")
         self._outbox.clear()
         return False
@@ -137,6 +156,7 @@ class Connection(asyncio.BufferedProtocol):
         self._pump()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Unregister the connection and report `PeerClosed`, if it had been admitted."""
         if self._grace is not None:
             self._grace.cancel()
         if self.peer is None:
@@ -150,7 +170,10 @@ class Connection(asyncio.BufferedProtocol):
     # --- sending
 
     def _pump(self) -> None:
-        """Give the loop's transport pieces until it buffers one, and report the bytes that left."""
+        """Write queued data until the socket would block, and report the bytes that the kernel accepted.
+
+        If the connection is closing, reports nothing, and sends the FIN once the queue is empty.
+        """
         assert self._transport is not None
         while self._outbox and not self._full and self._transport is not None:
             piece = self._next_piece()
@@ -167,7 +190,7 @@ class Connection(asyncio.BufferedProtocol):
             self._owner.feed(BytesDrained(self.peer, drained))
 
     def _next_piece(self) -> bytes | memoryview:
-        """Up to PIECE_BYTES from the head of the queue: a part of one send, or several joined."""
+        """Pop up to `PIECE_BYTES` from the send queue, splitting a large item or joining small ones."""
         first = self._outbox.popleft()
         if len(first) > PIECE_BYTES:
             rest = memoryview(first)
@@ -180,13 +203,14 @@ class Connection(asyncio.BufferedProtocol):
         return b"".join(pieces) if len(pieces) > 1 else first
 
     def _half_close(self, transport: asyncio.Transport) -> None:
-        """Send the end of our stream, and continue reading until the peer closes too."""
+        """Send a FIN, but keep reading until the peer closes too."""
         try:
             transport.write_eof()
         except OSError:  # the peer closed first
             transport.abort()
 
     def _end(self, reason: str) -> None:
+        """Mark the connection as closing, and schedule an abort after `GRACE_S`. The first reason is kept."""
         if self._ending is None:
             self._ending = reason
             self._owner.ending(self)
@@ -194,7 +218,7 @@ class Connection(asyncio.BufferedProtocol):
 
 
 def failure_text(error: BaseException) -> str:
-    """A network error in the operating system's words."""
+    """Return a short description of a network error, such as "connection refused"."""
     if isinstance(error, TimeoutError) and not error.errno:
         return "timed out"
     if isinstance(error, OSError) and error.errno is not None and error.errno > 0:
@@ -205,6 +229,6 @@ def failure_text(error: BaseException) -> str:
 
 
 def _remote_end(transport: asyncio.Transport) -> Endpoint | None:
-    """The other end, None if it is already gone."""
+    """Return the remote address of a socket, or None if the peer has already disconnected."""
     name = transport.get_extra_info("peername")
     return Endpoint(NetAddress.observed(name[0], name[1])) if name else None

@@ -1,6 +1,7 @@
-"""The daemon: a node with its store, sockets, threads and API, assembled, started and stopped in order.
+"""The daemon: assembles a node with its store, sockets, threads and API, and starts and stops them in order.
 
-`run` runs one from settings to exit code.
+`run` is the entry point. Every part registers its cleanup on one exit stack, so the parts stop in reverse order:
+Stratum and the API first, then the node itself, its connections, the miner, the workers, and finally the store.
 """
 
 from __future__ import annotations
@@ -74,25 +75,25 @@ if TYPE_CHECKING:
 _log = logging.getLogger(__name__)
 
 STOP_TIMEOUT_S = 60.0
-"""Time for the node to stop cleanly: one commit on a slow disk, with plenty to spare."""
+"""Seconds that the node has to stop cleanly. This is ample for one commit on a slow disk."""
 MAX_ACCEPTED = MAX_INBOUND + MAX_HALF_OPEN
-"""Inbound connections: the slots, and those whose handshake is not complete."""
+"""The most inbound connections: the peer slots, plus connections that are still in their handshake."""
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
-"""Ctrl-C and `kill`. SIGHUP opens the log again, as daemons do, so a node outlives its terminal."""
+"""Ctrl-C and `kill`. SIGHUP only reopens the log, so a node outlives its terminal."""
 STRATUM_SHARE = 4
-"""Miners use at most every fourth descriptor."""
+"""Stratum connections may use at most a quarter of the file descriptors."""
 API_SHARE = 2
-"""API clients use at most every second one."""
+"""API connections may use at most half of the file descriptors."""
 COOKIE_BYTES = 32
-"""Random bytes of the password in `.cookie`, as in Core."""
+"""The number of random bytes in the `.cookie` password, as in Bitcoin Core."""
 RESERVED_DESCRIPTORS = 256
-"""Descriptors reserved for store, log, API, loop, and the connections that we make."""
+"""File descriptors reserved for the store, the log, the API, the event loop and outbound connections."""
 _NO_THREAD = "can't start new thread"
-"""Python's message for a limit of the system."""
+"""The message of Python's RuntimeError when the system's thread limit is reached."""
 
 
 def run(settings: Settings) -> str | None:
-    """Run a node until it is told to stop. Returns None after a clean end, or one line that says what went wrong."""
+    """Run a node until it stops. Returns None after a clean stop, or else a one-line error message."""
     options = settings.options
     with ExitStack() as stack:
         try:
@@ -112,17 +113,20 @@ def run(settings: Settings) -> str | None:
 
 
 def _require_core(settings: Settings) -> None:
-    """ConfigError if a node that strangers can reach would run without the C core, and nobody has allowed it."""
+    """Raise ConfigError if the C core is missing, unless this is a development network or `allow_slow` is set."""
     if native.fallback_reason is None or settings.spec.dev or settings.options.allow_slow:
         return
     raise ConfigError(
-        f"{native.fallback_reason}: install a C compiler and then this package again (pip install --force-reinstall "
-        f"--no-cache-dir), or allow it with --allow-slow"
+        f"{native.fallback_reason}: install a C compiler and reinstall this package (pip install --force-reinstall "
+        f"--no-cache-dir), or run anyway with --allow-slow"
     )
 
 
 def _run_told(settings: Settings, directory: DataDirectory, supervisor: Supervisor) -> str | None:
-    """Run with the log on standard error too, unless the live view is shown. Returns the fault, if there was one."""
+    """Run the node on a new event loop, also logging to standard error unless the live view is shown.
+
+    Returns None after a clean stop, or else a one-line error message.
+    """
     live = settings.options.live and is_drawable()
     log = None if live else set_up_log(settings.options.log_level, settings.options.log_format)
     try:
@@ -136,7 +140,7 @@ def _run_told(settings: Settings, directory: DataDirectory, supervisor: Supervis
     except (MemoryError, RuntimeError) as error:
         if isinstance(error, RuntimeError) and str(error) != _NO_THREAD:
             raise
-        return "the system's limits leave no memory or threads for this process (see `ulimit -a`)"
+        return "out of memory or threads: raise the limits of this process (see `ulimit -a`)"
     except KeyboardInterrupt:
         _log.info("stopped while it was starting")
         return None
@@ -148,8 +152,10 @@ def _run_told(settings: Settings, directory: DataDirectory, supervisor: Supervis
 async def _serve(
     settings: Settings, directory: DataDirectory, supervisor: Supervisor, console: TextIO | None
 ) -> str | None:
-    """Run one node on the loop. Returns None after a clean stop, or a line with the reason. console: where the log is
-    shown; None for the live view."""
+    """Start a daemon, wait until it must stop, and stop it. Returns None after a clean stop, or else an error message.
+
+    console: the stream that shows the log, or None to show the live view.
+    """
     async with AsyncExitStack() as stack:
         try:
             daemon = Daemon(settings, directory, stack)
@@ -165,10 +171,10 @@ async def _serve(
 
 
 class Daemon:
-    """The parts of one node. Everything opened is pushed on `stack`, which closes it in reverse order."""
+    """All parts of one running node. Each registers its cleanup on `stack`."""
 
     def __init__(self, settings: Settings, directory: DataDirectory, stack: AsyncExitStack) -> None:
-        """Open the store and bind the ports. ConfigError or OSError with one line if that fails."""
+        """Bind the ports and open the store. Raises ConfigError or OSError if that fails."""
         self._settings = settings
         self._directory = directory
         self._stack = stack
@@ -178,14 +184,17 @@ class Daemon:
         self._loop.set_exception_handler(_log_stray)
         if heeded([signal.SIGHUP]):
             self._loop.add_signal_handler(signal.SIGHUP, reopen_log)
-        for number in heeded(_STOP_SIGNALS):  # until the loop runs: a long chain takes a while to open
+        # Opening a long chain blocks the event loop for a while. Until then, let these signals raise
+        # KeyboardInterrupt, so that the operator can abort the start.
+        for number in heeded(_STOP_SIGNALS):
             signal.signal(number, signal.default_int_handler)
         warnings = _warnings(directory)
-        for line in warnings:  # one of them may be why the store does not open
+        for line in warnings:  # logged first, because one may explain why the store fails to open
             _log.warning("%s", line)
         identity = load_identity(directory.path, SystemEntropy())
         descriptors = raise_descriptor_limit()
         self._api_room = descriptors // API_SHARE
+        # Ports are bound before the slow opening of the store, so that a port in use is reported at once.
         self._listeners = self._bind(settings.listen, settings.p2p_port)
         (self._api_listener,) = self._bind((settings.options.api_host,), settings.api_port)
         self._stratum_listener = self._bind_stratum(settings)
@@ -229,13 +238,14 @@ class Daemon:
         on_first(self._stop_wanted.set, _STOP_SIGNALS)
 
     def _bind(self, hosts: tuple[str, ...], port: int) -> list[socket.socket]:
+        """Bind a listening socket on each host, and register it to be closed with the daemon."""
         listeners = bind_listeners(hosts, port)
         for listener in listeners:
             self._stack.callback(listener.close)
         return listeners
 
     def _stratum_server(self, room: int) -> StratumServer | None:
-        """The Stratum server, if there is one."""
+        """Create the Stratum server for at most `room` connections. Returns None if no Stratum port is configured."""
         if self._stratum_listener is None:
             return None
         from pychain.daemon.stratum.server import StratumServer  # most nodes have none, and start faster
@@ -248,10 +258,11 @@ class Daemon:
         return None if port is None else self._bind((settings.options.stratum_host,), port)[0]
 
     async def start(self) -> None:
-        """Start the node and its API, and write `ready.json`."""
+        """Start the node, its listeners and its API, and then write `ready.json`."""
         for name in unknown_variables():
             _log.warning("%s is set, but is not a setting of a node", name)
-        gc.freeze()  # the loaded index stays: full collections would only scan it in vain and block the loop
+        # The loaded header index lives as long as the node. Scanning it in every full collection would stall the loop.
+        gc.freeze()
         self._events.listen(EventLog().log)
         self._watchdog.start()
         self._stack.callback(self._watchdog.stop)
@@ -259,6 +270,8 @@ class Daemon:
         self._notify()
         self._stack.callback(self._miner.close)
         self._stack.push_async_callback(self._transport.close, "this node is stopping")
+        # Registered after the transport and the workers, so it runs before they close. The node needs them to send its
+        # goodbyes and make its last commit.
         self._stack.push_async_callback(self.end)
         self._driver.feed(Start())
         for damage in self._engine.store.damaged:
@@ -275,17 +288,21 @@ class Daemon:
             await self._stratum.start(self._stratum_listener)
             self._stack.push_async_callback(self._stratum.close)
         ready = self._ready()
+        # This comes last, because other programs take `ready.json` as the sign that every port is served.
         self._directory.announce(ready)
         for line in places(ready, self._directory.path):
             _log.info("%s", line)
 
     async def _be_found(self) -> None:
-        """Have the port forwarded, and look for nodes in the local network, where the operator wants it."""
+        """Start tracking this host's addresses, and start port mapping and mDNS if they are enabled.
+
+        None of this runs behind a proxy, because it would reveal the node's address.
+        """
         options, machine = self._settings.options, self.context.machine
         if self._settings.proxy is not None:
             for name in ("map_port", "mdns"):
                 if getattr(options, name):
-                    _log.warning("%s is not used: it would tell others of a node that hides behind a proxy", name)
+                    _log.warning("%s is ignored, because it would reveal a node that is behind a proxy", name)
             return
         await follow_addresses(self._bound, self._feed, self._stack)
         if options.map_port:
@@ -294,7 +311,7 @@ class Daemon:
             await find_local_peers(self._bound, PeerId(machine.node_id), self._feed, self._stack)
 
     def _notify(self) -> None:
-        """Run the operator's commands for events, if there are any."""
+        """Start running the `blocknotify` and `walletnotify` commands, if either is configured."""
         options = self._settings.options
         if options.blocknotify is not None or options.walletnotify is not None:
             from pychain.daemon.notify import Notifier  # few nodes have any
@@ -309,7 +326,7 @@ class Daemon:
             self._stack.callback(notifier.close)
 
     def live_view(self) -> LiveView:
-        """The view of this node in a terminal."""
+        """Create the terminal dashboard of this node."""
         from pychain.daemon.live import LiveView  # slow to import: a node without a terminal starts without it
 
         log = self._directory.path / LOG_FILE
@@ -317,13 +334,13 @@ class Daemon:
         return LiveView(self.context, self._ready(), log, interval_s, self._engine.node.config.external)
 
     async def until_told(self) -> None:
-        """Wait until the node is told to stop, or has ended by itself."""
+        """Wait until a stop is requested, or the node has stopped by itself."""
         wanted = self._loop.create_task(self._stop_wanted.wait())
         await asyncio.wait((wanted, self._driver.ended), return_when=asyncio.FIRST_COMPLETED)
         wanted.cancel()
 
     async def end(self) -> str | None:
-        """Let the node say goodbye and save its tables, unless it has ended. Returns a line if something failed."""
+        """Stop the node cleanly, unless it has already stopped. Returns None, or an error message if it failed."""
         ended = self._driver.ended
         if not ended.done():
             _log.info("stopping")
@@ -339,14 +356,15 @@ class Daemon:
         self._driver.feed(event)
 
     def _mined(self, block: Block) -> None:
-        """On a mining thread."""
+        """Pass a mined block to the node. Called on a mining thread."""
         self._loop.call_soon_threadsafe(self._feed, BlockMined(block.raw))
 
     def _failed_elsewhere(self, error: BaseException) -> None:
-        """On a mining thread."""
+        """Stop the node after a bug in the miner. Called on a mining thread."""
         self._loop.call_soon_threadsafe(self._driver.fail, error)
 
     def _carry(self, effect: Effect) -> None:
+        """Execute a network, mining or event effect of the node."""
         match effect:
             case Send(peer, data):
                 self._transport.send(peer, data)
@@ -366,6 +384,8 @@ class Daemon:
                 raise AssertionError("the driver and the engine handle the others")
 
     def _look_up(self, name: str, port: int) -> None:
+        """Resolve a host name in the background, and feed the result to the node."""
+
         async def look_up() -> None:
             self._feed(await resolve(name, port))
 
@@ -374,6 +394,7 @@ class Daemon:
         task.add_done_callback(self._lookups.pop)
 
     def _ready(self) -> Ready:
+        """Return the contents of `ready.json`."""
         machine = self.context.machine
         listening = dialable(self._bound)
         external = self._engine.node.config.external
@@ -391,11 +412,12 @@ class Daemon:
 
 
 def _warnings(directory: DataDirectory) -> tuple[str, ...]:
-    """Faults of this machine that the operator should know of."""
+    """Return warnings for the operator about a missing C core or an unsafe data directory."""
     return (*([] if native.fallback_reason is None else [native.fallback_reason]), *directory.warnings())
 
 
 def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Identity) -> NodeConfig:
+    """Build the node's configuration from the settings, the bound P2P addresses and the node's key."""
     libp2p = libp2p_config(settings, bound, identity)
     foreign = None if libp2p is None else libp2p_channel(libp2p, settings.spec.genesis_hash)
     return NodeConfig(
@@ -419,7 +441,7 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
 
 
 def _local(listener: socket.socket) -> str:
-    """`from_this_machine` for a bound socket."""
+    """Return the `host:port` at which a program on this machine reaches a listening socket."""
     return from_this_machine(NetAddress.observed(*listener.getsockname()[:2])).host_port
 
 

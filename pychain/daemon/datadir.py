@@ -1,12 +1,12 @@
-"""The data directory: private to its owner, used by one node at a time, with files that tell programs about the node.
+"""The data directory: its lock, and the files through which local programs find a running node.
 
 | file | content | present |
 |---|---|---|
-| `.lock` | held by `flock`, with the holder's pid for people | always |
+| `.lock` | locked with `flock`; holds the pid, for error messages | always |
 | `ready.json` | where the node listens, see `Ready` | while the node serves |
-| `.cookie` | `__cookie__:<secret>`, the password of local programs, mode 0600 | while the node runs |
+| `.cookie` | `__cookie__:<secret>`, the API password of local programs, mode 0600 | while the node runs |
 
-The system releases the lock when the process ends in any way, so no repair by hand is ever needed.
+The OS releases the lock however the process ends, so a crash never needs manual cleanup.
 """
 
 from __future__ import annotations
@@ -28,20 +28,24 @@ _COOKIE_USER = "__cookie__"
 
 _WRITABLE_BY_OTHERS = stat.S_IWGRP | stat.S_IWOTH
 _PID_BYTES = 20
-"""More than any process id has digits."""
+"""An upper bound on the digits of a process id."""
 _MOUNTS = Path("/proc/self/mountinfo")
-"""What is mounted, on Linux; see proc_pid_mountinfo(5)."""
+"""Linux's table of mounts. See proc_pid_mountinfo(5)."""
 _REMOTE = {"nfs", "nfs4", "cifs", "smb3", "afs", "ceph", "9p", "vboxsf", "fuse.sshfs", "fuse.glusterfs"}
-"""File systems of other machines. LMDB's header forbids them: locks and shared memory may not work there."""
+"""Network file systems. LMDB's documentation forbids them, because locks and memory maps may not work there."""
 
 
 class DirectoryInUseError(PychainError):
-    """Another process has the lock."""
+    """Another process has locked the data directory."""
 
 
 class Ready(msgspec.Struct, frozen=True):
-    """The content of `ready.json`. genesis is in display order; addresses are `host:port`, api a URL, libp2p a
-    multiaddr; multiaddrs: where peers connect, with this node's peer id.
+    """The contents of `ready.json`.
+
+    genesis: the genesis hash in display order.
+    p2p, stratum: `host:port`, as reached from this machine.
+    api: the API's URL.
+    multiaddrs: the addresses at which peers can connect, each with this node's peer id.
     """
 
     pid: int
@@ -60,9 +64,9 @@ class DataDirectory:
     """A data directory that this process locks until `close`."""
 
     def __init__(self, path: Path) -> None:
-        """Create and lock it, and remove the files of a crashed node.
+        """Create and lock the directory, and remove the `ready.json` and `.cookie` of a crashed node.
 
-        DirectoryInUseError if another process has it, ConfigError if it cannot be used.
+        Raises DirectoryInUseError if another process has locked it, and ConfigError if it cannot be used.
         """
         self.path = path
         try:
@@ -73,25 +77,24 @@ class DataDirectory:
             raise ConfigError(f"{path} cannot be the data directory: {error.strerror}") from error
 
     def write_cookie(self, secret: str) -> None:
-        """Write the password of local programs."""
+        """Write `.cookie`, which holds the API password of local programs."""
         self._write(_COOKIE, f"{_COOKIE_USER}:{secret}".encode(), private=True)
 
     def announce(self, ready: Ready) -> None:
-        """Tell programs where the node serves. The file is written atomically."""
+        """Write `ready.json` atomically."""
         self._write(_READY, msgspec.json.encode(ready) + b"\n", private=False)
 
     def close(self) -> None:
-        """Remove the files of `announce` and `write_cookie`, and release the lock."""
+        """Delete `ready.json` and `.cookie`, and release the lock."""
         self._withdraw()
         os.close(self._lock)
 
     def warnings(self) -> list[str]:
-        """Lines for the operator if other users may change the directory, and so show this node a false chain, or if it
-        is on a network drive."""
+        """Return warnings if other users can modify the directory (and so fake the chain), or it is a network drive."""
         status = self.path.stat()
         lines = []
         if status.st_mode & _WRITABLE_BY_OTHERS:
-            lines.append(f"other users may write to the data directory {self.path}: chmod go-w closes it")
+            lines.append(f"other users may write to the data directory {self.path}: fix this with chmod go-w")
         elif status.st_uid not in (0, os.geteuid()):
             owner = f"another user (uid {status.st_uid}), who may change it"
             lines.append(f"the data directory {self.path} belongs to {owner}")
@@ -106,12 +109,13 @@ class DataDirectory:
             (self.path / name).unlink(missing_ok=True)
 
     def _write(self, name: str, content: bytes, *, private: bool) -> None:
+        """Replace a file in the directory atomically. A `private` file is readable only by its owner."""
         with replaced(self.path / name, private=private) as file:
             file.write(content)
 
 
 def is_in_use(path: Path) -> bool:
-    """Whether a node has a data directory's lock."""
+    """Return True if a process holds the lock of the data directory at `path`."""
     try:
         descriptor = os.open(path / _LOCK, os.O_RDONLY | os.O_NOFOLLOW)
     except OSError:
@@ -126,7 +130,7 @@ def is_in_use(path: Path) -> bool:
 
 
 def _file_system(device: int) -> str | None:
-    """The type of the file system on a device, None if the system does not tell."""
+    """Return the file system type of a device number, such as "ext4", or None if it is unknown."""
     number = f"{os.major(device)}:{os.minor(device)}"
     try:
         rows = [line.split() for line in _MOUNTS.read_text("utf-8", "replace").splitlines()]
@@ -136,7 +140,10 @@ def _file_system(device: int) -> str | None:
 
 
 def _take_lock(path: Path) -> int:
-    """The descriptor that holds the lock. Programs that the node starts do not inherit it."""
+    """Lock the data directory, write our pid to the lock file, and return the descriptor that holds the lock.
+
+    Raises DirectoryInUseError if another process holds it. Child processes do not inherit the descriptor.
+    """
     descriptor = open_own(path / _LOCK, os.O_RDWR)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -148,5 +155,5 @@ def _take_lock(path: Path) -> int:
         if not isinstance(error, BlockingIOError):
             raise
         who = f" (pid {int(holder)})" if holder.isdigit() else ""
-        raise DirectoryInUseError(f"another node{who} is using {path}; `pychain stop` stops it") from None
+        raise DirectoryInUseError(f"another node{who} is using {path}; stop it with `pychain stop`") from None
     return descriptor

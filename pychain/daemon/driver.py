@@ -1,8 +1,16 @@
-"""The driver: passes a node its inputs one at a time, carries out its effects in order, and keeps its one deadline.
+"""The driver: runs the node's state machine on the event loop.
 
-It runs on the event loop's thread and never re-enters the node: inputs that arrive while effects are carried out
-wait. A long queue is processed in slices, so that sockets and the API get their time; while it is long, `congested`
-tells the transport to stop reading.
+The node does no I/O. It handles one input at a time and returns effects. The driver queues the inputs, executes the
+effects in order, and keeps one timer for the node's next deadline. It keeps these invariants:
+
+- The node is never re-entered. An effect may produce an input at once (a write reports drained bytes, for example).
+  That input waits until all effects of the current input have been executed.
+- Inputs are handled in the order in which they were fed.
+- A commit becomes visible to the node's reads just before the node handles its `CommitDone`.
+- A long queue is handled in slices of `SLICE_NS`, so that sockets and the API are served in between. While the queue is
+  long, the transport stops reading, which bounds the queue's memory.
+- An exception from the node or from an effect is a bug. The node's state can no longer be trusted, so the node gets no
+  further input and the store stays at its last commit.
 """
 
 from __future__ import annotations
@@ -25,17 +33,17 @@ from pychain.node.requests import Answer, Request
 _log = logging.getLogger(__name__)
 
 SLICE_NS = 3_000_000
-"""How long inputs are handled before the loop continues: a quarter of the bound of 20 ms."""
+"""How long the driver handles inputs before it yields to the event loop. Well below the watchdog's 20 ms."""
 CONGESTED_INPUTS = 64
-"""Queued inputs at which reading stops; with a full receive buffer each that is 4 MiB."""
+"""The queue length at which the transport stops reading from peers."""
 ASKED_TOGETHER = 64
-"""The most requests in one input: a few milliseconds, whatever they are."""
+"""The most requests batched into one input, so that a batch takes a few milliseconds at most."""
 TIMER_GRAIN_S = 0.001
-"""The loops' timers count in milliseconds: rounding up avoids a call that is too early."""
+"""Added to every timer. Event loops count in whole milliseconds, and would otherwise fire before the deadline."""
 
 
 class Machine(Protocol):
-    """The driver's interface to the node."""
+    """What the driver needs from the node's state machine."""
 
     def handle(self, event: Input, now: Now, /) -> list[Effect]: ...
 
@@ -43,11 +51,7 @@ class Machine(Protocol):
 
 
 class Driver:
-    """Drives one node. `carry` carries out one effect; `advance` makes the last commit visible in the store.
-
-    Neither may block; their results go to `feed`. `on_turn` gets the ns that each input took. An exception from the
-    node or from `carry` is a bug: the node is stopped, and `ended` says so.
-    """
+    """Feeds inputs to one node and executes its effects. Use it only on the event loop's thread."""
 
     def __init__(
         self,
@@ -58,6 +62,13 @@ class Driver:
         on_congestion: Callable[[bool], None] = lambda congested: None,
         on_turn: Callable[[int], None] = lambda took_ns: None,
     ) -> None:
+        """Create a driver on the running event loop. None of the callbacks may block.
+
+        carry: executes one effect, and later passes its result, if any, to `feed`.
+        advance: makes the last commit visible to reads of the store.
+        on_congestion: called with True when the queue gets long, and with False when it is empty again.
+        on_turn: called with the nanoseconds that each input took.
+        """
         self._node = node
         self._clock = clock
         self._carry = carry
@@ -72,15 +83,15 @@ class Driver:
         self._timer_ns = 0
         self._asked: dict[int, asyncio.Future[Answer]] = {}
         self._asking: list[Asked] = []
-        """Requests waiting to be batched."""
+        """Requests that have not been fed to the node yet."""
         self._gathered = 0
-        """Their number at the previous turn of the loop."""
+        """How many requests were waiting at the previous iteration of the event loop."""
         self._request_ids = itertools.count(1)
         self.ended: asyncio.Future[str | None] = self._loop.create_future()
-        """Done when the node has stopped: None, or a line with the error."""
+        """Completes when the node has stopped, with None after a clean stop or else a one-line error."""
 
     def feed(self, event: Input) -> None:
-        """Queue an input, and handle it at once unless the driver is busy."""
+        """Queue an input, and handle it at once unless the driver is busy. Does nothing after the node has stopped."""
         if self.ended.done():
             return
         self._inputs.append(event)
@@ -91,7 +102,7 @@ class Driver:
             self._work()
 
     async def ask(self, request: Request) -> Answer:
-        """Send a request to the node; NodeEndedError if the node ends before it answers."""
+        """Send a request to the node and return its answer. Raises NodeEndedError if the node stops first."""
         if self.ended.done():
             raise NodeEndedError("the node has stopped")
         request_id = next(self._request_ids)
@@ -106,8 +117,9 @@ class Driver:
             self._asked.pop(request_id, None)
 
     def _feed_asked(self) -> None:
-        """Requests of many callers are one turn of the node, so wait while each turn of the loop brings more: a turn
-        without any takes some microseconds."""
+        """Feed the waiting requests to the node, in batches of up to `ASKED_TOGETHER`."""
+        # A batch costs the node only one turn, and an idle iteration of the event loop costs only microseconds. So keep
+        # waiting as long as each iteration brings more requests.
         if self._gathered < len(self._asking) < ASKED_TOGETHER:
             self._gathered = len(self._asking)
             self._loop.call_soon(self._feed_asked)
@@ -118,12 +130,12 @@ class Driver:
             self.feed(some[0] if len(some) == 1 else AskedTogether(tuple(some)))
 
     def fail(self, error: BaseException) -> None:
-        """There is a bug, here or in a job: stop, and leave the disk as of the last commit."""
+        """Stop the node after a bug in it or in a worker. The store stays at its last commit."""
         _log.critical("internal error, the node stops", exc_info=error)
         self._end(f"internal error: {type(error).__name__}: {error} (the log has the traceback)")
 
     def _work(self) -> None:
-        """Handle queued inputs until the slice is over; `_busy` stays set while some remain."""
+        """Handle queued inputs for one time slice, and schedule another slice if some remain."""
         now_ns = time.monotonic_ns()
         until_ns = now_ns + SLICE_NS
         try:
@@ -136,13 +148,18 @@ class Driver:
         except Exception as error:
             self.fail(error)
         if self._inputs:
+            # `_busy` stays set, so that `feed` only appends and cannot start a second run ahead of the event loop.
             self._loop.call_soon(self._work)
             return
         self._busy = False
+        # Reading resumes only when the queue is empty, so that sockets are not paused and resumed for every input.
         if self._congested:
             self._set_congested(False)
 
     def _handle(self, event: Input) -> None:
+        """Pass one input to the node, and execute the resulting effects in order."""
+        # Until now the node has read through its own overlay of the pending commit. It drops that overlay when it
+        # handles `CommitDone`, so the store must show the commit first.
         if isinstance(event, CommitDone):
             self._advance()
         for effect in self._node.handle(event, self._clock.now()):
@@ -154,11 +171,13 @@ class Driver:
                 self._carry(effect)
 
     def _answer(self, reply: Reply) -> None:
+        """Deliver the node's reply to the `ask` call that waits for it."""
         answer = self._asked.get(reply.request_id)
         if answer is not None and not answer.done():  # the caller may have given up
             answer.set_result(reply.answer)
 
     def _end(self, fault: str | None) -> None:
+        """Mark the node as stopped: drop queued inputs, cancel the timer, and fail all unanswered requests."""
         if self.ended.done():
             return
         self.ended.set_result(fault)
@@ -173,10 +192,13 @@ class Driver:
         self._congested = congested
         self._on_congestion(congested)
 
-    # --- the deadline: a timer that is never later than the node wants, and is set again if it was too early
+    # --- the node's deadline
 
     def _set_timer(self) -> None:
+        """Make sure that the timer fires no later than the node's next deadline."""
         deadline_ns = self._node.deadline()
+        # The deadline can move with every input. An earlier timer is left running, because that is cheaper than
+        # replacing it each time. `_on_timer` sets it again if it fires too early.
         if deadline_ns is None or (self._timer is not None and self._timer_ns <= deadline_ns):
             return
         if self._timer is not None:
@@ -186,6 +208,7 @@ class Driver:
         self._timer = self._loop.call_later(wait_ns / NS + TIMER_GRAIN_S if wait_ns > 0 else 0, self._on_timer)
 
     def _on_timer(self) -> None:
+        """Feed a `Tick` if the node's deadline has passed. Otherwise set the timer again."""
         self._timer = None
         try:
             deadline_ns = self._node.deadline()

@@ -1,6 +1,17 @@
-"""A node with its store, driver and worker threads: a daemon without its sockets.
+"""The engine: a node with its store, driver and worker threads, but without sockets.
 
-The daemon adds peers, a miner and an API; loading and writing chain files need only this.
+The daemon adds peers, a miner and an API to it. Importing a chain file needs only the engine.
+
+A block passes through the engine in these steps:
+
+1. The driver gives the block's bytes to the node, which returns `VerifyBlocks`.
+2. A worker checks everything that needs no chain state, including signatures, and feeds `BlocksVerified`.
+3. The node connects the block in memory, and returns `Commit`.
+4. The commit thread writes the batch to the store and feeds `CommitDone`. Only now is the block durable.
+5. The node publishes `NewTip`.
+
+A crash before step 4 completes leaves the store either without the batch or with all of it (see `store.lmdb_store`).
+The node's state is only ever changed on the event loop's thread.
 """
 
 from __future__ import annotations
@@ -31,26 +42,30 @@ from pychain.node.node import Node
 from pychain.system.entropy import SystemEntropy
 
 MIN_ROLL_BYTES = 1 << 20
-"""A pruned node's block files are an eighth of what it keeps, so that each removal is small; this is the least size."""
+"""The smallest size limit of a block file.
+
+A pruned node uses files of an eighth of its target size, because it can only delete whole files.
+"""
 
 
 class DiskLimits(Struct, frozen=True):
-    """Bytes for the state's cache and for block files (0: no limit)."""
+    """Size limits of the store.
+
+    cache_bytes: memory for unflushed state changes and cached accounts.
+    prune_bytes: the target size of all block files. 0 disables pruning.
+    """
 
     cache_bytes: int
     prune_bytes: int
 
 
 def disk_limits(options: Options) -> DiskLimits:
-    """The limits in the options."""
+    """Convert the `cache_mb` and `prune_mb` options to bytes."""
     return DiskLimits(options.cache_mb << 20, options.prune_mb << 20)
 
 
 class Engine:
-    """Store, node, driver and workers of one data directory. Loop thread only.
-
-    Everything opened is pushed on `stack`, which closes it.
-    """
+    """The store, node, driver and workers of one data directory. Use it only on the event loop's thread."""
 
     def __init__(
         self,
@@ -64,8 +79,14 @@ class Engine:
         sharing: Sharing,
         on_congestion: Callable[[bool], None] = lambda congested: None,
     ) -> None:
-        """`carry` gets the effects that are not for the disk or the verifiers. StoreError or ConfigError if the
-        directory is for another chain, or cannot be used.
+        """Open the store and load the node from it.
+
+        verifiers: the number of verification threads.
+        stack: receives the callbacks that close the store and the pruner. The caller must close `workers` first.
+        carry: executes the effects that the engine does not handle itself (network, mining, events).
+        on_congestion: see `Driver`.
+
+        Raises StoreError or ConfigError if the directory holds another chain or cannot be used.
         """
         spec = config.rulebook.spec
         self._carry_elsewhere = carry
@@ -79,7 +100,8 @@ class Engine:
         stack.push_async_callback(self._pruner.close)
         known = KnownSignatures()
         self.node = Node(replace(config, verified=known), self.store, SystemEntropy())
-        self.store.release_memory()  # used by the whole header index
+        # Loading the node has read the whole header index. Those pages are not needed again.
+        self.store.release_memory()
         native.release_memory()
         self.clock = Clock()
         turns = meters.turns.observe
@@ -87,11 +109,12 @@ class Engine:
         self.workers = Workers(spec, self.store, self.driver.feed, self.driver.fail, verifiers, meters, sharing, known)
 
     async def prune(self, below: int) -> None:
-        """Remove old blocks now, as `Machine.prune`."""
+        """Delete the block files that hold only blocks below height `below`. The last `KEPT_BLOCKS` always stay."""
         await self._pruner.prune(min(below, self.node.queries.tip.height - KEPT_BLOCKS))
 
     def _carry(self, effect: Effect) -> None:
-        if type(effect) is Publish:  # once for each transfer, so before all else
+        """Execute an effect: pass verification and disk jobs to the workers, and everything else to the owner."""
+        if type(effect) is Publish:  # tested first, because there is one for every transfer
             if type(effect.event) is NewTip:
                 self._pruner.tip_moved(effect.event.height)
             self._carry_elsewhere(effect)

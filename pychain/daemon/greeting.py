@@ -1,4 +1,4 @@
-"""The first lines of a node that is ready: where everything is, and on dev networks which accounts have coins."""
+"""The lines that a node prints at startup: its addresses and paths, and the funded accounts of a dev network."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pychain.wallet.keys import DEV_KEYS, dev_key
 
 
 def places(ready: Ready, datadir: Path) -> Iterator[str]:
-    """Where the node serves and stores, for its log."""
+    """Yield the startup log lines, which list the node's addresses, data directory and log file."""
     yield f"node {ready.node_id} on '{ready.network}' is ready ({native.kernel})"
     yield f"explorer and API: {ready.api}/"
     for address in ready.multiaddrs or ("nothing: this node accepts no connections",):
@@ -29,7 +29,7 @@ def places(ready: Ready, datadir: Path) -> Iterator[str]:
 
 
 def funded_accounts(spec: ChainSpec) -> list[tuple[int, str, int]]:
-    """The accounts that genesis funds and whose keys everybody knows: number of the key, address, base units."""
+    """Return (key number, address, balance in base units) for each dev key that the genesis block funds."""
     if not spec.dev:
         return []
     funded = dict(spec.allocations)
@@ -38,7 +38,7 @@ def funded_accounts(spec: ChainSpec) -> list[tuple[int, str, int]]:
 
 
 def banner(settings: Settings) -> Iterator[str]:
-    """The funded accounts and how to use them, as lines for people; none where there are no such accounts."""
+    """Yield a table of the funded dev accounts with usage hints, or nothing if there are no such accounts."""
     accounts = funded_accounts(settings.spec)
     if not accounts:
         return

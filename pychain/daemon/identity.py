@@ -17,7 +17,7 @@ KEY_FILE = "node.key"
 
 
 def load_identity(datadir: Path, entropy: Entropy) -> Identity:
-    """The identity of this data directory, made at the first start. ConfigError if the file is damaged."""
+    """Load the node's identity key, creating it on the first start. Raises ConfigError if the file is damaged."""
     path = datadir / KEY_FILE
     try:
         seed = path.read_bytes()

@@ -1,4 +1,4 @@
-"""How a node's process shares the interpreter and the cores among its threads."""
+"""Tuning of the Python interpreter for a node: GIL switch interval, garbage collection and thread priorities."""
 
 from __future__ import annotations
 
@@ -13,32 +13,42 @@ from msgspec import Struct
 from pychain.system.threads import show_name
 
 GC_THRESHOLDS = (5_000, 20, 20)
-"""Live new objects that trigger a garbage collection, and collections that trigger one of the next older generation.
-Blocks have thousands of objects without cycles: Python's default of 700 would scan them again and again."""
+"""The arguments of `gc.set_threshold`.
+
+A block has thousands of objects without cycles, which Python's default threshold of 700 would scan again and again.
+"""
 
 
 THREAD_STACK_BYTES = 2 << 20
-"""Address space for the stack of each thread. The default is the limit of the main thread, which may be gigabytes, and
-then no thread fits under a limit on address space."""
+"""The stack size of new threads.
+
+The default is the main thread's limit, which can be gigabytes, and then no thread can start under a limit on address
+space.
+"""
 
 
 class Sharing(Struct, frozen=True):
-    """switch_interval_s: how long a thread may keep the interpreter's lock while another waits. workers_nice: the
-    niceness of the workers' threads (see nice(1)).
+    """How a process divides CPU time between its event loop and its workers.
+
+    switch_interval_s: how long a thread may hold the GIL while another waits for it.
+    workers_nice: the niceness of worker threads (see nice(1)).
     """
 
     switch_interval_s: float
     workers_nice: int
 
     def begin(self) -> None:
-        """Apply this to the process, make garbage collections rarer, and threads small."""
+        """Set the process's GIL switch interval, garbage collection thresholds and thread stack size."""
         sys.setswitchinterval(self.switch_interval_s)
-        gc.freeze()  # the modules
+        gc.freeze()  # loaded modules are never garbage, so collections can skip them
         gc.set_threshold(*GC_THRESHOLDS)
         threading.stack_size(THREAD_STACK_BYTES)
 
     def begin_worker(self) -> None:
-        """Make the calling thread a worker. Only Linux has priorities per thread; if it refuses, all stay equal."""
+        """Name the calling thread and lower its priority.
+
+        Only Linux has per-thread priorities, and errors are ignored.
+        """
         show_name()
         if sys.platform == "linux" and self.workers_nice:
             with suppress(OSError):
@@ -46,15 +56,12 @@ class Sharing(Struct, frozen=True):
 
 
 ANSWERING = Sharing(switch_interval_s=0.0005, workers_nice=10)
-"""For a daemon: peers and API clients wait for its event loop.
+"""The tuning of a daemon, which favours low latency for peers and API clients.
 
-The loop waits one interval each time it wakes beside a worker in pure Python, and again for each further worker: beside
-two of them one ping in a hundred took 145 ms with Python's 5 ms, and 12 ms with this. And workers have a tenth of its
-weight: during a sync on two cores, one call in a hundred took 22 ms at the loop's own weight, 16 ms at nice 3 and 13 ms
-at this, which makes the sync a tenth slower. A second verifier would sync a third faster there, and answer one call in
-a hundred after 25 ms.
+Each time the event loop wakes up, it waits one switch interval for every worker that runs Python code. With two such
+workers, p99 ping latency is 145 ms at Python's default of 5 ms, and 12 ms at this value. During a sync on two cores,
+nice 10 cuts p99 API latency from 22 ms to 13 ms, and makes the sync about 10% slower.
 """
 
 WORKING = Sharing(switch_interval_s=0.005, workers_nice=0)
-"""For a command: threads keep Python's own interval and equal weights, which loads a chain of empty blocks a tenth
-faster."""
+"""The tuning of batch commands, which favours throughput. It imports a chain of empty blocks about 10% faster."""

@@ -1,4 +1,4 @@
-"""How a daemon speaks libp2p: what it offers, and where it says that it listens."""
+"""The daemon's libp2p configuration, and the addresses at which it can be dialled."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ from pychain.p2p.secure_channel import libp2p_channels
 
 
 def libp2p_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Identity) -> Libp2pConfig | None:
-    """The node's part in libp2p; None where that is switched off. `bound`: where it listens."""
+    """Build the node's libp2p configuration from its `bound` addresses. Returns None if libp2p is disabled."""
     if not settings.speaks_libp2p:
         return None
+    # Behind a proxy, advertising a local address would reveal the node.
     addresses = () if settings.proxy is not None else tuple([Multiaddr.parse(str(each)) for each in own(bound)])
     return Libp2pConfig(
         identity,
@@ -41,7 +42,7 @@ def libp2p_config(settings: Settings, bound: tuple[NetAddress, ...], identity: I
 
 
 def libp2p_channel(config: Libp2pConfig, genesis_hash: bytes) -> ChannelFactory:
-    """The connections, and what identify tells on them."""
+    """Return the factory for libp2p connections, with the agent and protocols that identify advertises."""
     protocols = (PROTOCOL, *GOSSIPSUB, DHT, STOP, AUTONAT, DIAL_BACK, *([HOP] if config.serves_relay else []))
     version = network_name(genesis_hash)
     ours = About(agent=f"pychain/{__version__}", version=version, protocols=protocols)
@@ -49,17 +50,20 @@ def libp2p_channel(config: Libp2pConfig, genesis_hash: bytes) -> ChannelFactory:
 
 
 def dialable(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
-    """As `own`, but loopback on a machine that reaches no others."""
+    """Return `local_addresses(bound)`, or loopback addresses if this machine has no route to other hosts."""
     return own(bound) or tuple(map(from_this_machine, bound))
 
 
 def from_this_machine(address: NetAddress) -> NetAddress:
-    """An address to connect to from this machine: loopback instead of "all interfaces"."""
+    """Replace a wildcard host (0.0.0.0 or ::) with loopback, so that a local program can connect to the address."""
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(address.host, address.host)
     return NetAddress(host, address.port)
 
 
 def own(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
-    """The addresses to dial. For a listener on all interfaces it is the one from which this machine reaches others."""
+    """Return the bound addresses, with each wildcard replaced by this machine's outgoing IP address.
+
+    A wildcard is dropped if its address family has no route.
+    """
     hosts = [(address.host if address.is_usable else outward_host(address.host), address.port) for address in bound]
     return tuple([NetAddress(host, port) for host, port in hosts if host is not None])

@@ -1,4 +1,4 @@
-"""Listening sockets: bound before anything is served, so that a taken port is detected early and port 0 is resolved."""
+"""Listening sockets. They are bound before serving starts, to detect a port in use early and to resolve port 0."""
 
 from __future__ import annotations
 
@@ -10,15 +10,16 @@ from collections.abc import Sequence
 BACKLOG = 128
 """The listen backlog."""
 PORT_TRIES = 16
-"""Free ports tried for port 0, until one is free on every host."""
+"""How often port 0 is tried, because a port that is free on the first host may be taken on another."""
 _IPV6_ANY = "::"
 
 
 def bind_listeners(hosts: Sequence[str], port: int) -> list[socket.socket]:
-    """One listening socket per host, all on `port`, or for port 0 on the same free port.
+    """Bind one listening socket per host, all on the same port. Port 0 picks a free one.
 
-    `::` means only IPv6; beside other hosts it is skipped if the machine has no IPv6. OSError, whose strerror is one
-    line, if the port is taken or a host is not an address of this machine."""
+    `::` binds only IPv6. If there are other hosts too, it is skipped on a machine without IPv6. Raises OSError, with a
+    message for the operator in `strerror`, if the port is taken or a host is not local.
+    """
     last = PORT_TRIES - 1 if port == 0 else 0
     for attempt in range(last + 1):
         try:
@@ -30,11 +31,14 @@ def bind_listeners(hosts: Sequence[str], port: int) -> list[socket.socket]:
 
 
 def outward_host(every: str) -> str | None:
-    """The address from which this machine reaches others, for `0.0.0.0` in IPv4 and for `::` in IPv6; None where it
-    reaches nobody. Nothing is sent."""
+    """Return the source IP address that this machine uses to reach other hosts, or None if it has no route.
+
+    every: the wildcard of the address family, `0.0.0.0` or `::`.
+    """
     family, somewhere = (socket.AF_INET6, "2001:db8::1") if every == _IPV6_ANY else (socket.AF_INET, "192.0.2.1")
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            # Connecting a UDP socket only selects a route. No packet is sent.
             probe.connect((somewhere, 9))
             return str(probe.getsockname()[0])
     except OSError:
@@ -42,6 +46,7 @@ def outward_host(every: str) -> str | None:
 
 
 def _bind_each(hosts: Sequence[str], port: int) -> list[socket.socket]:
+    """Bind every host to the same port. If one fails, close the others and raise its OSError."""
     bound: list[socket.socket] = []
     try:
         for host in hosts:
@@ -57,6 +62,7 @@ def _bind_each(hosts: Sequence[str], port: int) -> list[socket.socket]:
 
 
 def _bind(host: str, port: int) -> socket.socket:
+    """Return a non-blocking listening socket. Raises OSError with a message for the operator."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
         listener = socket.create_server((host, port), family=family, backlog=BACKLOG)
@@ -64,13 +70,14 @@ def _bind(host: str, port: int) -> socket.socket:
         code = error.errno if isinstance(error, OSError) else None
         where = f"[{host}]:{port}" if family == socket.AF_INET6 else f"{host}:{port}"
         why = os.strerror(code).lower() if code is not None and code > 0 else "this is not a host name or address"
-        hint = ". If that is another node, take other ports: 0 is any free one" if code == errno.EADDRINUSE else ""
+        hint = ". If that is another node, choose other ports (0 picks a free one)" if code == errno.EADDRINUSE else ""
         raise OSError(code or errno.EINVAL, f"cannot listen on {where}: {why}{hint}") from None
     listener.setblocking(False)
     return listener
 
 
 def _has_ipv6() -> bool:
+    """Return True if a socket can be bound to the IPv6 loopback address."""
     if not socket.has_ipv6:
         return False
     try:

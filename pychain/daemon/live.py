@@ -1,4 +1,4 @@
-"""The live view: one node at a glance in a terminal, redrawn in place twice a second, while the log goes to a file."""
+"""The live view: a terminal dashboard of one node, redrawn twice a second while the log goes to a file."""
 
 from __future__ import annotations
 
@@ -36,19 +36,23 @@ PERIOD_S = 0.5
 RECENT_LINES = 6
 BRANCHES = 3
 MAX_DRAWN_BLOCKS = 200
-"""Blocks of a branch that are drawn: more than a line has room for."""
+"""The most blocks drawn per branch, which is more than fit on a line."""
 TIPS_PERIOD_S = 2.0
-"""How often the branches are compared; a long-lived network has many."""
+"""Seconds between refreshes of the fork list. An old network has many forks, so this is not done on every redraw."""
 TALL_ROWS = 40
-"""From here on, all funded accounts are shown."""
+"""The terminal height from which all funded accounts are shown."""
 ACTIVE, COMPETING = Block("■", "green"), Block("□", "yellow")
 
 Fact = tuple[str, str | Text]
 
 
 class LiveView:
-    """Shown from `__aenter__` to `__aexit__`. ready: where the node listens; log: the file that has its log;
-    interval_s: the mean time between its blocks if proof of work does not set it, else 0."""
+    """An async context manager that shows the dashboard while it is open.
+
+    ready: the node's addresses.
+    log: the path of the log file.
+    interval_s: the mean block interval if blocks are mined on a timer, else 0.
+    """
 
     def __init__(
         self, context: Context, ready: Ready, log: Path, interval_s: float, external: tuple[NetAddress, ...] = ()
@@ -91,6 +95,7 @@ class LiveView:
             await asyncio.sleep(PERIOD_S)
 
     def _note(self, event: Event) -> None:
+        """Update the reorganisation counters and the list of recent log lines from an event."""
         if isinstance(event, NewTip) and event.disconnected:
             self._reorganisations += 1
             self._deepest = max(self._deepest, len(event.disconnected))
@@ -100,7 +105,7 @@ class LiveView:
             self._recent.append(f"{moment} {printable(text)}")
 
     def sections(self, columns: int, rows: int) -> list[Section]:
-        """The current picture."""
+        """Build the dashboard's sections for a terminal of this size."""
         spec = self._context.spec
         up = format_span(self._context.uptime_ns() // NS)
         funded = self._funded if rows >= TALL_ROWS else self._funded[:1]
@@ -116,6 +121,7 @@ class LiveView:
         ]
 
     def _places(self) -> list[Fact]:
+        """Return the dashboard rows with the explorer, Stratum and P2P addresses and the log file."""
         machine = self._context.machine
         places: list[Fact] = [("explorer", self._ready.api)]
         if machine.stratum is not None:
@@ -126,6 +132,7 @@ class LiveView:
         return [*places, ("log", str(self._log))]
 
     def _chain(self) -> list[Fact]:
+        """Return the dashboard rows with the height, the tip and the sync progress."""
         queries = self._context.queries
         tip = queries.tip
         age = max(0, self._context.clock.now().wall_s - tip.header.time)
@@ -138,7 +145,7 @@ class LiveView:
         return known
 
     def _tree(self, columns: int) -> Text:
-        """The last blocks, and the branches beside them that the node knows."""
+        """Draw the end of the active chain and the known forks next to it."""
         tip = self._context.queries.tip
         if time.monotonic() >= self._tips_due:
             self._tips_due = time.monotonic() + TIPS_PERIOD_S
@@ -155,6 +162,7 @@ class LiveView:
         )
 
     def _work(self) -> list[Fact]:
+        """Return the dashboard rows about mining, peers, the mempool and reorganisations."""
         mempool = self._context.queries.mempool
         peers = [peer for peer in self._context.queries.peers() if peer.hello is not None]
         inbound = sum(peer.inbound for peer in peers)
@@ -166,11 +174,13 @@ class LiveView:
         ]
 
     def _forks(self) -> str:
+        """Describe the reorganisations since the node started."""
         if not self._reorganisations:
             return "none since the start"
         return f"{self._reorganisations}, the deepest of {self._deepest} blocks"
 
     def _mining(self) -> str:
+        """Describe what the miner is doing, in one line."""
         miner = self._context.machine.miner
         if self._context.queries.mining_to is not None and self._interval_s:
             return f"a block every {self._interval_s:g} s on average"
@@ -184,6 +194,7 @@ class LiveView:
 
 
 def _row(top: int, length: int, block: Block, label: str) -> Row:
+    """Return the fork tree row of a branch that has `length` blocks and ends at height `top`."""
     drawn = min(length, MAX_DRAWN_BLOCKS)
     return Row(top - drawn + 1, [block] * drawn, label)
 

@@ -1,7 +1,7 @@
-"""The log: lines for people or JSON for machines, and the texts of the node's events.
+"""Logging: the text and JSON formats, the log file, and the message for each of the node's events.
 
-Text from outside (a peer's agent, a goodbye) cannot forge a line or control a terminal: unprintable characters are
-escaped when the line is written.
+Unprintable characters are escaped, so text from a peer (its agent or goodbye reason) cannot forge a log line or control
+a terminal.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ LOG_FILE = "node.log"
 """Name of the log in a data directory."""
 LOG_FILE_BYTES = 10_000_000
 LOG_FILES_KEPT = 3
-"""Old log files kept: at most 40 MB of log in all."""
+"""The number of rotated log files that are kept, which limits the log to 40 MB in total."""
 
 _log = logging.getLogger("pychain.node")
 
 
 class _Formatter(logging.Formatter):
-    """The common part of both formats: UTC, and tracebacks line by line."""
+    """The base of both log formats: UTC timestamps, and escaped messages and tracebacks."""
 
     def message(self, record: logging.LogRecord) -> str:
         return printable(record.getMessage())
@@ -86,7 +86,7 @@ class JsonFormatter(_Formatter):
 
 
 class LogFile(logging.handlers.RotatingFileHandler):
-    """A log in the data directory, which never follows a link. Where somebody moves or deletes it, a new one begins."""
+    """A rotating log file that never follows a symlink, and starts anew if the current file is moved or deleted."""
 
     def _open(self) -> TextIOWrapper:
         descriptor = open_own(Path(self.baseFilename), os.O_WRONLY | os.O_APPEND)
@@ -97,24 +97,25 @@ class LogFile(logging.handlers.RotatingFileHandler):
         super().emit(record)
 
     def reopen(self) -> None:
-        """Go on in the file that is at the log's path now, and in the old one while none can be opened there."""
+        """Reopen the log's path if the open file was moved or deleted. Keeps the old file if that fails."""
         with suppress(OSError), self.lock or nullcontext():
             if self.stream is not None and not _is_at(self.stream, self.baseFilename):
                 old, self.stream = self.stream, self._open()
                 old.close()
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802 - the library's name
-        if not isinstance(sys.exc_info()[1], OSError):  # a disk without room: nobody needs a traceback for each line
+        if not isinstance(sys.exc_info()[1], OSError):  # on a full disk, do not print a traceback for every line
             super().handleError(record)
 
 
 def set_up_log(
     level: str, log_format: LogFormat, file: Path | None = None
 ) -> logging.StreamHandler[TextIO] | logging.StreamHandler[TextIOWrapper]:
-    """Send the project's log and its libraries' warnings to `file`, rotated, or to standard error.
+    """Add a log handler that writes to `file` with rotation, or to standard error if `file` is None.
 
-    Replaces the handler of an earlier call. Returns the handler, for `take_down_log`. OSError if the file cannot be
-    opened."""
+    pychain logs at `level`, and libraries log only warnings and errors. Returns the handler, to be passed to
+    `take_down_log`. Raises OSError if the file cannot be opened.
+    """
     handler: logging.StreamHandler[TextIO] | logging.StreamHandler[TextIOWrapper]
     if file is None:
         handler = logging.StreamHandler(cast(TextIO, Outlet(sys.stderr)))
@@ -131,7 +132,7 @@ def set_up_log(
 
 
 def take_down_log(handler: logging.Handler) -> None:
-    """Undo `set_up_log`."""
+    """Remove and close a handler that `set_up_log` added."""
     logging.getLogger().removeHandler(handler)
     handler.close()
     if isinstance(handler, logging.StreamHandler) and isinstance(handler.stream, Outlet):
@@ -139,13 +140,14 @@ def take_down_log(handler: logging.Handler) -> None:
 
 
 def reopen_log() -> None:
-    """After the log's file was moved: begin a new one at once, and not with the next line."""
+    """Reopen every log file that was moved or deleted, without waiting for the next line."""
     for handler in logging.getLogger().handlers:
         if isinstance(handler, LogFile):
             handler.reopen()
 
 
 def _is_at(stream: TextIO, path: str) -> bool:
+    """Return True if `path` still names the file that `stream` has open."""
     try:
         return os.path.samestat(os.fstat(stream.fileno()), os.lstat(path))
     except FileNotFoundError:
@@ -155,13 +157,13 @@ def _is_at(stream: TextIO, path: str) -> bool:
 def log_event(event: Event) -> None:
     """Log an event. Its fields are added for the JSON format."""
     if isinstance(event, (TransferAccepted, TransferDropped)) and not _log.isEnabledFor(logging.DEBUG):
-        return  # thousands per second, which nobody reads
+        return  # there can be thousands per second, so skip the formatting
     level, text, fields = describe(event)
     _log.log(level, "%s", text, extra={"fields": {"event": type(event).__name__, **fields}})
 
 
 def describe(event: Event) -> tuple[int, str, Fields]:
-    """Level, one line and the fields of an event; hashes in display order."""
+    """Return the log level, the message and the JSON fields for an event. Hashes are in display order."""
     match event:
         case NewTip():
             return _describe_tip(event)
@@ -188,6 +190,7 @@ def describe(event: Event) -> tuple[int, str, Fields]:
 
 
 def _describe_tip(event: NewTip) -> tuple[int, str, Fields]:
+    """Return the log level, the message and the JSON fields for a new tip or reorganisation."""
     tip = hash_hex(event.header.hash)
     fields: Fields = {
         "hash": tip,

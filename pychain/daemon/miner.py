@@ -1,4 +1,4 @@
-"""The node's own miner: its templates as jobs for the search threads, one block per template."""
+"""The built-in CPU miner: turns block templates into jobs for the search threads."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pychain.system.entropy import SystemEntropy
 
 VERSIONS = rolled_versions(BLOCK_VERSION, ROLLABLE_BITS, native.MAX_VERSIONS)
 SALT_BYTES = 24
-"""Random bytes at the start of each extra, so that two nodes mining to one key hash different headers."""
+"""Random bytes at the start of the coinbase's extra data, so that nodes mining to the same key never duplicate work."""
 
 
 class Miner:
@@ -45,7 +45,7 @@ class Miner:
         self._search.stop()
 
     def close(self) -> None:
-        """End the threads, and wait for them."""
+        """Stop the mining threads, and wait for them to exit."""
         self.template = None
         self._search.close()
 
@@ -59,12 +59,15 @@ class Miner:
 
     @property
     def hashes(self) -> int:
-        """Headers tried so far."""
+        """The number of hashes computed so far."""
         return self._search.hashes
 
 
 class _TemplateJob:
-    """A template: each unit of work is a coinbase with the next number. The first block found ends the job."""
+    """The mining job for one template.
+
+    Each unit of work has its own extranonce, and the first solution ends the job.
+    """
 
     versions = VERSIONS
 
@@ -80,6 +83,7 @@ class _TemplateJob:
         self._lock = threading.Lock()
 
     def work(self) -> _CoinbaseWork:
+        """Return a new unit of work, with a coinbase that has the next extranonce."""
         return _CoinbaseWork(self, self._recipient, self._salt + u64(next(self._numbers)))
 
     def solved(self, block: Block) -> None:
@@ -92,7 +96,7 @@ class _TemplateJob:
 
 
 class _CoinbaseWork:
-    """One coinbase of a template."""
+    """A unit of mining work: a template with one particular coinbase."""
 
     def __init__(self, job: _TemplateJob, recipient: bytes, extra: bytes) -> None:
         self._job = job
@@ -100,9 +104,11 @@ class _CoinbaseWork:
         self._time = 0
 
     def header(self) -> bytes:
+        """Return the header prefix to hash, with its timestamp updated to now."""
         template = self._job.template
         self._time = template.time_at(self._job.clock.wall_s())
         return template.header_prefix(self._coinbase, self._time)
 
     def found(self, header: bytes, nonce: int, version: int) -> None:
+        """Build the block for a winning nonce and version, and report it to the job."""
         self._job.solved(self._job.template.block(self._coinbase, self._time, nonce, version))

@@ -1,5 +1,4 @@
-"""The operator's commands for new tips, and for transactions of the accounts that are watched: Bitcoin Core's
-`blocknotify` and `walletnotify`."""
+"""Runs the operator's `blocknotify` and `walletnotify` shell commands, as Bitcoin Core does."""
 
 from __future__ import annotations
 
@@ -19,19 +18,20 @@ from pychain.node.events import Event, NewTip, TransferAccepted
 from pychain.system.shell import start_command, stop_command, wait_for_exit
 
 NAME = "%s"
-"""Stands in a command for the hash of the block, or the id of the transaction."""
+"""The placeholder in a command for the block hash or txid."""
 MAX_RUNNING = 4
-"""Commands that run at the same time."""
+"""The most commands that run at a time, not counting slow ones."""
 SLOW_S = 60.0
-"""After a minute a command is reported, and the others no longer wait for it."""
+"""Seconds after which a command counts as slow. It is then logged, and no longer blocks the queue."""
 MAX_SLOW = 64
-"""Such commands; more would use up the machine's processes."""
+"""The most slow commands that may run outside the `MAX_RUNNING` limit, so that they cannot exhaust the processes."""
 MAX_WAITING = 400_000
-"""More than the largest block of any chain spec has transactions; a hundred bytes each."""
+"""The most queued commands, at about 100 bytes each. No chain spec allows that many transactions in a block."""
 MAX_ABSENCE_S = 14 * 86_400
-"""A node whose last block is older begins from scratch, or was broken off when it did: it does not tell of the past."""
+"""If the tip is older than this at startup, the node is in its initial sync, and does not notify of past transactions.
+"""
 RETRY_S = 1.0
-"""Pause where the system has no room for another process."""
+"""Seconds to wait before retrying a command that could not be started."""
 
 _log = logging.getLogger(__name__)
 
@@ -47,7 +47,11 @@ class _Command(NamedTuple):
 
 
 class Notifier:
-    """Runs the commands. During a sync there are none for blocks, and for transactions only if the node was away."""
+    """Runs the notification commands for new tips and for transactions of watched accounts.
+
+    `blocknotify` does not run while the node is syncing. `walletnotify` does run for the blocks that a node missed
+    while it was offline, but not for those of the initial sync.
+    """
 
     def __init__(
         self,
@@ -57,29 +61,34 @@ class Notifier:
         watched: Collection[bytes],
         timeout_s: float,
     ) -> None:
-        """block, transaction: shell commands, None for none; they are ended after `timeout_s`. watched: public keys."""
+        """Start listening to the node's events.
+
+        block, transaction: the shell commands, or None to disable one.
+        watched: the public keys of the watched accounts.
+        timeout_s: seconds after which a command is killed.
+        """
         self._backend = backend
         self._block = None if block is None else _Command("blocknotify", block)
         self._transaction = None if transaction is None else _Command("walletnotify", transaction)
         self._watched = frozenset(watched)
         self._timeout_s = timeout_s
         self._waiting: deque[tuple[_Command, bytes]] = deque()
-        """Commands, and what each is run for."""
+        """The queued commands, each with its block hash or txid."""
         self._running = 0
         self._slow = 0
         tip = backend.queries.tip
         self._was_here = tip.height > 0 and backend.clock.now().wall_s - tip.header.time < MAX_ABSENCE_S
-        """Whether a sync brings what happened while the node was away, and not the whole past."""
+        """True once the initial sync is over, so that transactions in new blocks are notified."""
         self._blocks: deque[bytes] = deque()
-        """Blocks whose transactions are still to be told."""
+        """The hashes of blocks that have not been scanned for watched transactions yet."""
         self._is_reading = False
         backend.listen(self._note)
 
     def close(self) -> None:
-        """Say what will not be told any more. Commands that run go on without the node."""
+        """Drop the queued notifications, and log how many there were. Running commands are not stopped."""
         if self._waiting or self._blocks:
             _log.warning(
-                "%d commands were not run, and %d blocks not searched for transactions of the watched accounts",
+                "stopping: %d commands were not run, and %d blocks were not scanned for watched accounts",
                 len(self._waiting),
                 len(self._blocks),
             )
@@ -87,6 +96,7 @@ class Notifier:
         self._blocks.clear()
 
     def _note(self, event: Event) -> None:
+        """Queue the commands that a new tip or an accepted transfer calls for."""
         is_syncing = self._backend.queries.sync().behind
         self._was_here = self._was_here or not is_syncing
         if isinstance(event, NewTip):
@@ -101,7 +111,7 @@ class Notifier:
             self._start(self._transaction, event.transfer.txid)
 
     async def _read(self) -> None:
-        """Tell of the transactions in new blocks."""
+        """Scan the queued blocks, and queue `walletnotify` for each transaction of a watched account."""
         while self._blocks:
             block_hash = self._blocks.popleft()
             try:
@@ -114,11 +124,15 @@ class Notifier:
         self._is_reading = False
 
     def _found(self, raw: bytes) -> list[bytes]:
-        """The ids of a block's transactions that concern watched accounts."""
+        """Return the txids in a raw block that involve a watched account."""
         transactions = decode_block(raw).transactions
         return [each.txid for each in transactions if not self._watched.isdisjoint(_accounts(each))]
 
     def _start(self, command: _Command | None, name: bytes) -> None:
+        """Queue a command for a block hash or txid.
+
+        Does nothing if the command is None, and warns if the queue is full.
+        """
         if command is None:
             return
         if len(self._waiting) >= MAX_WAITING:
@@ -128,13 +142,14 @@ class Notifier:
         self._go_on()
 
     def _go_on(self) -> None:
+        """Start queued commands until `MAX_RUNNING` are running."""
         while self._waiting and self._running < MAX_RUNNING:
             command, name = self._waiting.popleft()
             self._running += 1
             self._backend.spawn(self._run(_Command(command.setting, command.line.replace(NAME, hash_hex(name)))))
 
     async def _run(self, command: _Command) -> None:
-        """Run one command. The next one begins when it has ended, or has run for a minute."""
+        """Run one command, killing it at the timeout. Its slot is freed when it exits or becomes slow."""
         process = await _begun(command)
         code = await wait_for_exit(process, min(SLOW_S, self._timeout_s))
         is_slow = code is None and self._timeout_s > SLOW_S and self._slow < MAX_SLOW
@@ -145,22 +160,23 @@ class Notifier:
         if code is None:
             code = await wait_for_exit(process, max(0, self._timeout_s - SLOW_S))
         if code is None:
-            _log.warning("%s is ended after %g s (notify_timeout_s)", command, self._timeout_s)
+            _log.warning("%s timed out after %g s (notify_timeout_s) and is being stopped", command, self._timeout_s)
             await stop_command(process)
         elif code:
-            _log.warning("%s ended with %d", command, code)
+            _log.warning("%s failed with exit code %d", command, code)
         if is_slow:
             self._slow -= 1
         else:
             self._leave()
 
     def _leave(self) -> None:
+        """Free a command's slot, and start the next queued command."""
         self._running -= 1
         self._go_on()
 
 
 async def _begun(command: _Command) -> Process:
-    """Start a command, as soon as the system has room for another process."""
+    """Start a shell command, retrying until the system can create the process."""
     while True:
         try:
             return await start_command(command.line)
@@ -170,6 +186,7 @@ async def _begun(command: _Command) -> Process:
 
 
 def _accounts(transaction: Transaction) -> tuple[bytes, ...]:
+    """Return the public keys that a transaction involves: the sender, if it has one, and the recipient."""
     if isinstance(transaction, Transfer):
         return transaction.sender, transaction.recipient
     return (transaction.recipient,)

@@ -1,4 +1,4 @@
-"""Keeps a node's block files within their bound as the chain grows, on a thread."""
+"""Automatic pruning: keeps the block files within their size limit as the chain grows."""
 
 from __future__ import annotations
 
@@ -8,26 +8,28 @@ import logging
 from pychain.ledger.store import WritableStore
 
 KEPT_BLOCKS = 288
-"""The newest blocks that are never pruned (Bitcoin Core's MIN_BLOCKS_TO_KEEP): a pruned node cannot follow a deeper
-reorganisation."""
+"""The number of recent blocks that are never pruned, like Bitcoin Core's MIN_BLOCKS_TO_KEEP.
+
+A pruned node may be unable to follow a deeper reorganisation.
+"""
 EVERY_BLOCKS = 16
-"""New tips between two checks of the files."""
+"""The number of blocks between two automatic prunes."""
 
 _log = logging.getLogger(__name__)
 
 
 class Pruner:
-    """Prunes at intervals of new tips. Loop thread only."""
+    """Prunes the store on a background thread every `EVERY_BLOCKS` blocks. Use it only on the event loop's thread."""
 
     def __init__(self, store: WritableStore, keep_bytes: int) -> None:
-        """keep_bytes: the bound on block files, 0 for no limit."""
+        """Create a pruner that limits the block files to `keep_bytes`. 0 disables automatic pruning."""
         self._store = store
         self._keep_bytes = keep_bytes
         self._next_height = 0
         self._under_way: asyncio.Future[int] | None = None
 
     def tip_moved(self, height: int) -> None:
-        """The durable tip is now at `height`."""
+        """Start pruning in the background if it is due, now that the durable tip is at `height`."""
         below = height - KEPT_BLOCKS
         if not self._keep_bytes or below <= 0 or height < self._next_height or self._under_way is not None:
             return
@@ -37,12 +39,13 @@ class Pruner:
         self._under_way.add_done_callback(self._done)
 
     async def prune(self, below: int) -> None:
-        """Remove all files whose blocks are below a height, however few they are."""
+        """Delete the block files that hold only blocks below height `below`, regardless of the size limit."""
         await self.close()
         if below > 0:
             await asyncio.get_running_loop().run_in_executor(None, self._store.prune, below, 0)
 
     def _done(self, pruning: asyncio.Future[int]) -> None:
+        """Log the result of a background prune."""
         self._under_way = None
         error = None if pruning.cancelled() else pruning.exception()
         if error is not None:

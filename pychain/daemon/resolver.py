@@ -1,4 +1,4 @@
-"""Host names to addresses, by the operating system's resolver."""
+"""DNS lookups through the operating system's resolver."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from pychain.p2p.netaddress import AddressError, NetAddress
 _log = logging.getLogger(__name__)
 
 RESOLVE_TIMEOUT_S = 10.0
-"""Two rounds of the resolver's usual five seconds."""
+"""The timeout of a lookup. It allows two attempts with the resolver's usual five seconds."""
 MAX_ADDRESSES = 256
-"""Addresses used of one answer: a DNS seed's answer has tens."""
+"""The most addresses accepted from one lookup. A DNS seed returns a few dozen."""
 
 
 async def resolve(name: str, port: int) -> NameResolved:
-    """The addresses behind `name`, in the resolver's order, each once; none if it fails, which is logged."""
+    """Resolve a host name to its distinct addresses. If the lookup fails, logs that and returns no addresses."""
     try:
         async with asyncio.timeout(RESOLVE_TIMEOUT_S):
             found = await asyncio.get_running_loop().getaddrinfo(name, port, type=socket.SOCK_STREAM)

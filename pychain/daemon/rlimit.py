@@ -1,11 +1,14 @@
-"""File descriptors: each connection takes one, and the usual soft limit of 1,024 (macOS: 256) is soon used up."""
+"""Raises the file descriptor limit.
+
+Each connection needs one, and the usual soft limit is only 1,024 (256 on macOS).
+"""
 
 from __future__ import annotations
 
 import resource
 
 WANTED_DESCRIPTORS = 65_536
-"""Far more than the connection limits allow; beyond it the kernel's tables would only grow."""
+"""The limit to ask for, which is far more than the connection limits allow."""
 _MACOS_CEILING = 10_240
 """OPEN_MAX: the most that macOS accepts, even without a hard limit."""
 

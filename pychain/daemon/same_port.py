@@ -1,7 +1,7 @@
-"""Outgoing connections from the port where this machine listens.
+"""Outbound connections from the node's listening port, for hole punching.
 
-A router that translates addresses then shows the same outer port for both: whoever sees such a connection can tell
-others where to reach us, once we have sent them a packet too.
+A NAT then tends to use one external port for both. So the address that a peer observes on such a connection is also the
+address at which other peers can reach us, once we have sent them a packet.
 """
 
 from __future__ import annotations
@@ -13,11 +13,7 @@ from pychain.p2p.netaddress import NetAddress
 
 
 def socket_beside(listeners: Iterable[socket.socket], target: NetAddress) -> socket.socket | None:
-    """A socket to connect with `target`, bound to the port of a listener; None where the system does not allow it.
-
-    The listeners were bound without sharing their port, so that a second node finds it taken. Only now they allow it,
-    and only to sockets of the same user that ask for it.
-    """
+    """Return an unconnected socket for dialling `target`, bound to a listener's port. None if that is not possible."""
     family = socket.AF_INET if target.ip is None or target.ip.version == 4 else socket.AF_INET6
     for listener in listeners:
         host, port = listener.getsockname()[:2]
@@ -25,6 +21,8 @@ def socket_beside(listeners: Iterable[socket.socket], target: NetAddress) -> soc
             continue
         outgoing = socket.socket(family, socket.SOCK_STREAM)
         try:
+            # SO_REUSEPORT is set on the listener only now. Had it been set before binding, a second node could have
+            # bound the same port without an error.
             for each in (listener, outgoing):
                 each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
             outgoing.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -1,6 +1,6 @@
-"""Settings: the operator's choices, from flags, the environment, `pychain.toml` and defaults, in this order.
+"""A node's settings. Flags take precedence over environment variables, then `pychain.toml`, then the defaults.
 
-`load_settings` is the entry point. Any mistake raises `ConfigError` with one line that names the source of the value.
+`load_settings` is the entry point. An invalid value raises ConfigError with one line that says where it came from.
 """
 
 from __future__ import annotations
@@ -38,129 +38,186 @@ MAX_CONFIG_BYTES = 1_000_000
 """A larger file is refused before it is parsed."""
 ENVIRONMENT_PREFIX = "PYCHAIN_"
 OTHER_VARIABLES = frozenset({"PYCHAIN_CONFIG", "PYCHAIN_KERNEL", "PYCHAIN_PASSWORD"})
-"""Variables of the project that are not settings of a node."""
+"""PYCHAIN_ variables that are valid, although they are not node settings."""
 LOOPBACK = ("127.0.0.1",)
 EVERYWHERE = ("0.0.0.0", "::")
 """All interfaces, in both families."""
 NOWHERE = ()
-"""Behind a proxy: who connects to the machine's own address learns that a node is there (as Core)."""
+"""The default behind a proxy, as in Bitcoin Core. Listening would reveal that this machine runs a node."""
 MAX_THREADS = 1024
 COOKIE_USER = "__cookie__"
-"""The user of the data directory's `.cookie`, as in Core."""
+"""The user name in the data directory's `.cookie`, as in Bitcoin Core."""
 
 Port = Annotated[int, msgspec.Meta(ge=0, le=65535)]
 Text = Annotated[str, msgspec.Meta(min_length=1, max_length=4096)]
 Texts = Annotated[list[Text], msgspec.Meta(max_length=256)]
 Accounts = Annotated[list[Text], msgspec.Meta(max_length=10_000)]
-"""As many as ten wallets can have."""
+"""A list of addresses, long enough for all accounts of ten wallets."""
 Threads = Annotated[int, msgspec.Meta(ge=1, le=MAX_THREADS)]
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The options as written, under their names in `pychain.toml`; in the environment they are in capitals after
-    `PYCHAIN_`, with lists separated by commas, and on the command line they have hyphens."""
+    """The settings as the operator wrote them, named as in `pychain.toml`.
+
+    An environment variable has the name in capitals after `PYCHAIN_`, and separates list items with commas. A flag has
+    hyphens for underscores. The field docstrings are published in docs/settings.md.
+    """
 
     network: Text = "main"
-    """A packaged network's name, or the path of a chain spec."""
+    """The network to join: `main`, `test`, `race`, `dev`, or the path of a chain spec file."""
     plugins: Texts = []
-    """Files with rules that the network's spec names, `FILE.py` or `FILE.py:NAME`. They are executed."""
-    datadir: Text | None = None
-    """Default: the user's data directory (platformdirs), and in it one for each network."""
-    listen: Texts | None = None
-    """Hosts to listen on for peers; an empty list for none. Default: all interfaces, on dev networks only loopback."""
-    p2p_port: Port | None = None
-    """0 is any free port. Default: the network's."""
-    api_host: Text = "127.0.0.1"
-    """Address that the API listens on."""
-    api_port: Port | None = None
-    """0 is any free port. Default: the network's."""
-    api_allowed_hosts: Texts = []
-    """Names, besides loopback's, that are allowed in the Host header of requests to the API."""
-    api_users: Texts = []
-    """`name:salt$hmac` of users of the API besides the cookie; `pychain rpc-auth NAME` writes such lines."""
-    api_open_reads: bool = True
-    """Whether reads by GET (REST, events, metrics, explorer) need no password; calls always need one."""
-    api_rate_limit: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 200
-    """Requests per second allowed per remote address, 0 for no limit; loopback is not counted."""
-    api_allowed_origins: Texts = []
-    """On dev networks: origins whose web pages may use the API, such as `http://localhost:5173`. Calls need a password
-    from them, too."""
-    api_faults: Text = ""
-    """On dev networks: faults of the API, to test client programs, such as `rpc_errors=0.1,latency_ms=50`."""
-    stratum_port: Port | None = None
-    """Port for miners; 0 is any free port. Default: no Stratum server."""
-    stratum_host: Text = "127.0.0.1"
-    """Host that the Stratum server listens on."""
-    connect: Texts = []
-    """Manual peers, `host:port` or multiaddr, which may lead through a relay."""
-    connect_only: bool = False
-    """Dial only the peers in `connect` and those that `addnode` adds later."""
-    proxy: Text | None = None
-    """`socks5://[user:password@]host:port`: dial peers and seeds only through this proxy, which also resolves their
-    names. The node then listens on no public interface unless `listen` says so."""
-    external: Texts = []
-    """Where others reach this node, `host` or `host:port`: its address at a router or in a cloud, or its onion service.
-    Default: what the router and several peers say; behind a proxy nothing."""
-    map_port: bool = False
-    """Ask the router to forward the port for peers, by PCP, NAT-PMP or UPnP."""
-    mdns: bool = False
-    """Find other nodes in the local network, and be found there, by multicast DNS. Needs the extra `discovery`."""
-    plain: bool = False
-    """Dial peers without encryption. Only where the network's spec allows it (`plain = true` under `[node]`)."""
-    libp2p: bool = True
-    """Speak libp2p too, on the same port. Off also where the network's spec says so (`libp2p = false` under `[node]`).
+    """Python files that define custom rules named in the chain spec, as `FILE.py` or `FILE.py:NAME`.
+
+    The node executes them, so use only files that you trust.
     """
+    datadir: Text | None = None
+    """The directory for the chain, the log and the node's key.
+
+    Default: a directory named after the network, in your user data directory.
+    """
+    listen: Texts | None = None
+    """The local addresses on which to accept peers.
+
+    An empty list disables inbound connections. Default: all interfaces, but only loopback on dev networks and none
+    behind a proxy.
+    """
+    p2p_port: Port | None = None
+    """The port for peer connections. 0 picks a free port. Default: the port in the chain spec."""
+    api_host: Text = "127.0.0.1"
+    """The local address on which the API and the explorer listen."""
+    api_port: Port | None = None
+    """The port of the API and the explorer. 0 picks a free port. Default: the port in the chain spec."""
+    api_allowed_hosts: Texts = []
+    """Host names or IP addresses, in addition to loopback, that API requests may have in their Host header.
+
+    Set this to use the API from another machine.
+    """
+    api_users: Texts = []
+    """API users in addition to the cookie file, each as `name:salt$hmac`.
+
+    Generate an entry with `pychain rpc-auth NAME`.
+    """
+    api_open_reads: bool = True
+    """Allow GET requests (REST, events, metrics and the explorer) without a password. RPC calls always need one."""
+    api_rate_limit: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 200
+    """The most API requests per second from one remote address. 0 means no limit. Loopback is never limited."""
+    api_allowed_origins: Texts = []
+    """Dev networks only.
+
+    Origins whose web pages may use the API (CORS), such as `http://localhost:5173`. Their RPC calls still need a
+    password.
+    """
+    api_faults: Text = ""
+    """Dev networks only. Faults to inject into the API for testing clients, such as `rpc_errors=0.1,latency_ms=50`."""
+    stratum_port: Port | None = None
+    """Run a Stratum server for miners on this port. 0 picks a free port. Default: no Stratum server."""
+    stratum_host: Text = "127.0.0.1"
+    """The local address on which the Stratum server listens."""
+    connect: Texts = []
+    """Peers to stay connected to, each as `host:port` or a multiaddr. A multiaddr may go through a relay."""
+    connect_only: bool = False
+    """Dial only the peers in `connect` and those added later with `addnode`."""
+    proxy: Text | None = None
+    """Make all outbound peer connections and DNS lookups through this proxy, given as
+    `socks5://[user:password@]host:port`.
+
+    The node then does not listen on a public interface unless you set `listen`.
+    """
+    external: Texts = []
+    """The public addresses of this node, as `host` or `host:port`, for example its router's address or its onion
+    service.
+
+    Default: detected from the router and from peers, and none behind a proxy.
+    """
+    map_port: bool = False
+    """Ask the router to forward the peer port, using PCP, NAT-PMP or UPnP."""
+    mdns: bool = False
+    """Discover nodes in the local network, and announce this one, with multicast DNS.
+
+    Needs `pychain-node[discovery]`.
+    """
+    plain: bool = False
+    """Dial peers without encryption. The chain spec must allow this with `plain = true` under `[node]`."""
+    libp2p: bool = True
+    """Also support libp2p on the peer port. A chain spec can disable it with `libp2p = false` under `[node]`."""
     bootstrap: Texts = []
-    """libp2p programs to stay connected with, as multiaddrs: for gossipsub, and to search for nodes in their DHT."""
+    """Multiaddrs of libp2p peers to stay connected to. They are used for gossipsub and for finding nodes in the DHT."""
     relay: Texts = []
-    """libp2p relays through which this node is reached, as multiaddrs: for nodes that nobody can dial."""
+    """Multiaddrs of libp2p relays through which others can reach this node.
+
+    Use this if it cannot accept inbound connections.
+    """
     relay_server: bool = False
-    """Be such a relay for others, within bounds."""
+    """Act as a libp2p relay for other nodes, with limits on what they can use."""
     ping_interval_s: Annotated[float, msgspec.Meta(ge=1, le=3600)] = PING_INTERVAL_NS / NS
-    """Mean seconds of silence before a peer is pinged."""
+    """The average number of seconds that a peer may be silent before the node pings it."""
     mine: Text | None = None
-    """The address to mine to; without one the node does not mine."""
+    """Mine, and pay the rewards to this address. Default: no mining."""
     mine_interval_s: Annotated[float, msgspec.Meta(ge=0, le=1e6)] | None = None
-    """On dev networks: mean seconds between blocks mined here, also by external miners; 0: as they are found. Default:
-    1 where the difficulty is fixed, else 0."""
+    """Dev networks only.
+
+    The average number of seconds between blocks mined through this node, including by external miners. 0 means no
+    delay. Default: 1 if the difficulty is fixed, otherwise 0.
+    """
     threads: Annotated[int, msgspec.Meta(ge=0, le=MAX_THREADS)] = 1
-    """Mining threads; with 0, external programs that request templates mine to `mine`."""
+    """The number of mining threads.
+
+    With 0, the node only serves work to external miners, which pay to the `mine` address.
+    """
     verify_threads: Threads | None = None
-    """Threads that verify blocks and signatures. Default: one fewer than there are cores."""
+    """The number of threads that verify blocks and signatures. Default: the number of cores minus one."""
     cache_mb: Annotated[int, msgspec.Meta(ge=1, le=2**20)] = 256
-    """Megabytes (2^20 bytes) for state changes not yet flushed to the disk's tables, and for cached accounts. More
-    makes a sync with millions of accounts faster."""
+    """Memory in MiB for cached accounts and for state changes that are not yet in the database's tables.
+
+    A larger cache speeds up syncing a chain with millions of accounts.
+    """
     prune_mb: Annotated[int, msgspec.Meta(ge=0, le=2**30)] = 0
-    """Megabytes of block files to keep, and always the last 288 blocks; 0 for all. Pruned blocks cannot be served,
-    shown or disconnected."""
+    """Delete old blocks to keep the block files within this many MiB.
+
+    The last 288 blocks always stay. 0 disables pruning. Pruned blocks cannot be served to peers, shown in the explorer,
+    or undone in a reorganisation.
+    """
     blocknotify: Text | None = None
-    """A shell command for each new tip; `%s` in it is the block's hash."""
+    """A shell command to run for each new tip. `%s` is replaced by the block hash."""
     walletnotify: Text | None = None
-    """A shell command for each transaction of the accounts in `watch`, when it enters the mempool and when it is mined;
-    `%s` in it is the txid."""
+    """A shell command to run when a transaction of an address in `watch` enters the mempool, and again when it is
+    mined.
+
+    `%s` is replaced by the txid.
+    """
     watch: Accounts = []
-    """Addresses of accounts for `walletnotify`."""
+    """The addresses whose transactions trigger `walletnotify`."""
     notify_timeout_s: Annotated[float, msgspec.Meta(ge=1, le=1e7)] = 3600
-    """Seconds after which a command of `blocknotify` or `walletnotify` is ended."""
+    """Seconds after which a `blocknotify` or `walletnotify` command is killed."""
     max_mempool_bytes: Annotated[int, msgspec.Meta(ge=1_000_000, le=2**40)] = DEFAULT_MAX_BYTES
-    """Bytes of pending transfers; those that pay least per byte leave first."""
+    """The size limit of the mempool in bytes.
+
+    When it is full, the transfers with the lowest fee rate are evicted first.
+    """
     min_relay_fee: Annotated[int, msgspec.Meta(ge=0, le=10**12)] | None = None
-    """Base units per 1,000 bytes. Default: 1,000, on dev networks 0."""
+    """The lowest fee rate that the mempool accepts, in base units per 1,000 bytes.
+
+    Default: 1,000, but 0 on dev networks.
+    """
     log_level: Literal["debug", "info", "warning", "error"] = "info"
-    """`debug`, `info`, `warning` or `error`."""
+    """The least severe level that is logged: `debug`, `info`, `warning` or `error`."""
     log_format: Literal["text", "json"] = "text"
-    """`text` or `json`."""
+    """The log format: `text`, or `json` for one object per line."""
     allow_slow: bool = False
-    """Run without the C core, which only dev networks do by themselves: signatures made to be slow cost it 10 ms
-    each."""
+    """Allow running without the C core, which by default only dev networks do.
+
+    This is unsafe on a public network, because a crafted signature then takes 10 ms to check.
+    """
     live: bool = True
-    """On a terminal, show the live view and write the log to the data directory; otherwise print the log."""
+    """On a terminal, show a live dashboard in place of the log. The log is always written to the data directory too."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The options, checked and resolved for one network. `listen`, `connect` and `proxy` are in the transport's form;
-    `mine_to` and `watched` are public keys."""
+    """The options after validation, with addresses parsed and the network's defaults filled in.
+
+    `mine_to` and `watched` hold public keys.
+    """
 
     options: Options
     spec: ChainSpec
@@ -174,7 +231,7 @@ class Settings:
     relays: tuple[Endpoint, ...]
     seeds: tuple[NetAddress, ...]
     external: tuple[NetAddress, ...]
-    """Port 0 is that of `listen`."""
+    """The configured public addresses. Port 0 stands for the port on which the node listens."""
     proxy: Proxy | None
     mine_to: bytes | None
     watched: tuple[bytes, ...]
@@ -186,8 +243,10 @@ class Settings:
         return self.spec.libp2p and self.options.libp2p
 
     def load_rulebook(self) -> Rulebook:
-        """The network's rules. ConfigError if one is not built in, installed or in a file of `plugins`, or if such a
-        file is broken. The files are executed here, so that this happens only if the rules are needed."""
+        """Load the network's consensus rules, executing the plug-in files if there are any.
+
+        Raises ConfigError if the chain spec names an unknown rule, or if a plug-in is broken.
+        """
         if not self.options.plugins:
             return Rulebook(self.spec)
         from pychain.system.plugins import load_plugins  # few nodes have any: the others start faster without it
@@ -201,8 +260,13 @@ _TYPES: dict[str, Any] = {field.name: field.type for field in msgspec.structs.fi
 def load_settings(
     flags: Mapping[str, object] | None = None, environ: Mapping[str, str] = os.environ, config: Path | None = None
 ) -> Settings:
-    """The settings of one node. `flags` are values from the command line by option name, None for not given;
-    `config` is the file to read, else PYCHAIN_CONFIG's, else `pychain.toml` in the data directory if there is one."""
+    """Combine flags, environment variables and the configuration file into a node's settings.
+
+    flags: command-line values by option name. None means that the flag was not given.
+    config: the file to read. Default: PYCHAIN_CONFIG, or else `pychain.toml` in the data directory if it exists.
+
+    Raises ConfigError if a value is invalid.
+    """
     given = _from_flags(flags or {})
     variables = {name: value for name, value in _from_environment(environ).items() if name not in given}
     chosen = {**variables, **given}
@@ -211,30 +275,35 @@ def load_settings(
     with _naming_variables(variables):
         if config is not None:
             return resolve(Options(**{**_from_file(config, required=True), **chosen}))
+        # The file is in the data directory, which itself depends on the settings. So resolve once without the file to
+        # find the directory, and again with it.
         settings = resolve(Options(**chosen))
         place = settings.datadir
         if written := _from_file(place / CONFIG_FILE, required=False):
             settings = resolve(Options(**{**written, **chosen}))
     if settings.datadir != place:
         raise ConfigError(
-            f"{place / CONFIG_FILE} sets another data directory, {settings.datadir}: use the flag for that"
+            f"{place / CONFIG_FILE} sets another data directory, {settings.datadir}: use --datadir to select it"
         )
     return settings
 
 
 def unknown_variables(environ: Mapping[str, str] = os.environ) -> list[str]:
-    """Variables that look like settings but are not: probably mistyped."""
+    """Return the PYCHAIN_ environment variables that are not known, and so are probably typos."""
     known = OTHER_VARIABLES.union(_variable(name) for name in _TYPES)
     return sorted(name for name in environ if name.startswith(ENVIRONMENT_PREFIX) and name not in known)
 
 
 def resolve(options: Options) -> Settings:
-    """Look the network up and check each option against it and the others."""
+    """Load the chain spec, validate the options against it and each other, and fill in its defaults.
+
+    Raises ConfigError for the first invalid option.
+    """
     spec = load_spec(options.network)
     if options.mine_interval_s and not spec.dev:
         raise ConfigError(f"mine_interval_s is only for dev networks, and '{spec.name}' is not one")
     if (options.walletnotify is None) is not (not options.watch):
-        raise ConfigError("walletnotify and watch belong together: the command, and the accounts that it is for")
+        raise ConfigError("set both walletnotify (the command) and watch (the addresses), or neither")
     if options.plain and not spec.plain:
         raise ConfigError(f"plain: the chain spec of '{spec.name}' allows encrypted connections only")
     if options.api_faults:
@@ -263,7 +332,7 @@ def resolve(options: Options) -> Settings:
             raise ConfigError(f"{name}: this node accepts no connections; set listen too")
     for host in options.api_allowed_hosts:
         if len(host.replace(",", " ").replace(";", " ").split()) > 1:
-            raise ConfigError(f'api_allowed_hosts: \'{host}\' is not one host; list each by itself, as in ["a", "b"]')
+            raise ConfigError(f'api_allowed_hosts: \'{host}\' is not one host; list them separately, as in ["a", "b"]')
     relay_fee = options.min_relay_fee
     if relay_fee is None:
         relay_fee = 0 if spec.dev else DEFAULT_RELAY_FEE
@@ -289,7 +358,8 @@ def resolve(options: Options) -> Settings:
 
 
 def _check_faults(faults: str, spec: ChainSpec) -> None:
-    from pychain.api.dev.faults import parse_misbehaviour  # few nodes misbehave
+    """Raise ConfigError if `api_faults` is malformed, or this is not a dev network."""
+    from pychain.api.dev.faults import parse_misbehaviour  # imported late, because few nodes need it
 
     if not spec.dev:
         raise ConfigError(f"api_faults is only for dev networks, and '{spec.name}' is not one")
@@ -300,6 +370,7 @@ def _check_faults(faults: str, spec: ChainSpec) -> None:
 
 
 def _check_origins(origins: Iterable[str], spec: ChainSpec) -> None:
+    """Raise ConfigError if an entry of `api_allowed_origins` is malformed, or this is not a dev network."""
     from pychain.api.http.origins import parse_origin
 
     if not spec.dev:
@@ -310,7 +381,7 @@ def _check_origins(origins: Iterable[str], spec: ChainSpec) -> None:
 
 
 def load_spec(network: str) -> ChainSpec:
-    """The chain spec of a packaged network, or of a file if `network` looks like a path."""
+    """Load the chain spec of a packaged network, or from a file if `network` looks like a path."""
     if network in PACKAGED_NETWORKS or not ("/" in network or network.endswith(".toml")):
         return packaged_spec(network)
     text = read_text(Path(network), MAX_SPEC_BYTES)
@@ -322,6 +393,7 @@ def load_spec(network: str) -> ChainSpec:
 
 
 def _from_flags(flags: Mapping[str, object]) -> dict[str, Any]:
+    """Type-check the flags that were given, and return them by option name."""
     return {
         name: _convert(name, value, "--" + name.replace("_", "-"), strict=True)
         for name, value in flags.items()
@@ -330,7 +402,7 @@ def _from_flags(flags: Mapping[str, object]) -> dict[str, Any]:
 
 
 def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
-    """The settings in variables that are not empty; text is converted to the option's type."""
+    """Return the options that are set in non-empty environment variables, converted to their types."""
     values = {}
     for name in _TYPES:
         variable = _variable(name)
@@ -343,7 +415,7 @@ def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
 
 @contextmanager
 def _naming_variables(names: Container[str]) -> Iterator[None]:
-    """An error about one of these settings names its variable."""
+    """Rewrite a ConfigError about one of the options in `names`, so that it names the environment variable."""
     try:
         yield
     except ConfigError as error:
@@ -354,6 +426,7 @@ def _naming_variables(names: Container[str]) -> Iterator[None]:
 
 
 def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
+    """Read and type-check the options in a TOML file. A missing file is an error only if it is `required`."""
     try:
         table = toml_of(read_text(path, MAX_CONFIG_BYTES))
     except NoFileError:
@@ -371,14 +444,21 @@ def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
 
 
 def _beside(config: Path, named: str) -> str:
-    """`FILE` or `FILE:NAME` in a settings file: from the working directory, or else from where the settings are, since
-    a node may be started elsewhere."""
+    """Resolve a `FILE` or `FILE:NAME` value from the configuration file `config`.
+
+    If the file is not in the working directory but is next to `config`, returns that path. Otherwise returns the value
+    unchanged.
+    """
     file = named.partition(":")[0]
     is_there = "." in file and not os.path.exists(file) and (config.parent / file).is_file()
     return str(config.parent / named) if is_there else named
 
 
 def _convert(name: str, value: object, label: str, *, strict: bool) -> Any:
+    """Convert a value to the type of option `name`. Raises ConfigError, starting with `label`, if that fails.
+
+    strict: if False, text is also parsed into numbers and booleans.
+    """
     if name not in _TYPES:
         raise ConfigError(f"{label} is not a setting")
     try:
@@ -388,13 +468,15 @@ def _convert(name: str, value: object, label: str, *, strict: bool) -> Any:
 
 
 def _variable(name: str) -> str:
+    """Return the name of the environment variable for an option."""
     return ENVIRONMENT_PREFIX + name.upper()
 
 
-# --- meanings of values
+# --- parsers of single values
 
 
 def _datadir(chosen: str | None, network: str) -> Path:
+    """Return the absolute path of the chosen data directory, or the network's default one."""
     if chosen is None:
         return user_directory(APP_NAME, "--datadir") / network
     try:
@@ -404,11 +486,12 @@ def _datadir(chosen: str | None, network: str) -> Path:
 
 
 def _users(lines: list[str]) -> dict[str, Credential]:
+    """Parse `api_users` entries (`name:salt$hmac`) into credentials by user name."""
     users = {}
     for text in lines:
-        name, colon, kept = text.strip().removeprefix("rpcauth=").partition(":")  # a line of bitcoin.conf
+        name, colon, kept = text.strip().removeprefix("rpcauth=").partition(":")  # as in bitcoin.conf
         if not colon or not name or name == COOKIE_USER:
-            raise ConfigError(f"api_users: a user is name:salt$hmac, and the name is not {COOKIE_USER}")
+            raise ConfigError(f"api_users: expected name:salt$hmac, with a name other than {COOKIE_USER}")
         try:
             users[name] = parse_credential(kept)
         except ConfigError as error:
@@ -417,6 +500,7 @@ def _users(lines: list[str]) -> dict[str, Credential]:
 
 
 def _endpoint(label: str, text: str, spec: ChainSpec) -> Endpoint:
+    """Parse a peer address, defaulting to the network's port. Raises ConfigError starting with `label`."""
     try:
         return Endpoint.parse(visible(text).strip(), spec.p2p_port or None)
     except AddressError as error:
@@ -424,6 +508,7 @@ def _endpoint(label: str, text: str, spec: ChainSpec) -> Endpoint:
 
 
 def _external(text: str) -> NetAddress:
+    """Parse an `external` address, with port 0 if it has none. Raises ConfigError if peers could not dial it."""
     try:
         address = NetAddress.parse(visible(text).strip(), 0)
     except AddressError as error:
@@ -450,6 +535,7 @@ def _proxy(url: str) -> Proxy:
 
 
 def _account(name: str, spec: ChainSpec, address: str) -> bytes:
+    """Decode the address in option `name` to a public key. Raises ConfigError if it is invalid."""
     try:
         return decode_address(spec.hrp, pasted(address))
     except DecodeError as error:

@@ -1,6 +1,6 @@
-"""The service manager that started the node, such as systemd, hears when it is ready and when it stops: sd_notify(3).
+"""Reports readiness and shutdown to a service manager such as systemd (see sd_notify(3)).
 
-It also is asked for more time, since a long chain on a slow disk takes longer to open than services usually do.
+It also extends the start timeout, because opening a long chain on a slow disk can exceed the default.
 """
 
 from __future__ import annotations
@@ -15,19 +15,21 @@ from typing import Any
 
 VARIABLE = "NOTIFY_SOCKET"
 EXTEND_EVERY_S = 20.0
-"""While it starts, the node asks this often for three times as long."""
+"""During startup, the timeout is extended this often, each time by three times this interval."""
 MAX_START_S = 3600.0
-"""A node that has not started after an hour never will."""
+"""After this long the timeout is no longer extended, because the start must be stuck."""
 MAX_STOP_S = 90
-"""A node ends within this time, in whatever its threads may hang: what it has announced is on the disk."""
+"""A stopping process exits after this many seconds even if a thread hangs. What it has announced is already durable."""
 
 
 class Supervisor:
-    """As a context manager it lasts as long as the node. Where nobody supervises, it only sees to the node's end."""
+    """A context manager for the node's lifetime. Without a service manager, it only enforces `MAX_STOP_S`."""
 
     def __init__(self, log: StreamHandler[Any]) -> None:
-        """Takes the variable out of the environment, so that commands which the node runs do not speak for it. log:
-        where it says what hung."""
+        """Read NOTIFY_SOCKET and remove it from the environment, so that child processes cannot report for the node.
+
+        log: the handler whose file receives the thread dump if the shutdown hangs.
+        """
         self._log = log
         self._output: int | None = None
         address = os.environ.pop(VARIABLE, "")
@@ -36,7 +38,7 @@ class Supervisor:
 
     def __enter__(self) -> Supervisor:
         if self._address:
-            with suppress(RuntimeError):  # no more threads: the node will say so
+            with suppress(RuntimeError):  # the thread limit is reached, which the node will report itself
                 threading.Thread(target=self._extend, name="supervisor", daemon=True).start()
         return self
 
@@ -47,12 +49,12 @@ class Supervisor:
             os.close(self._output)
 
     def ready(self) -> None:
-        """The node answers."""
+        """Report that the node is ready to serve."""
         self._is_ready.set()
         self._tell("READY=1")
 
     def stopping(self) -> None:
-        """The node stops: after `MAX_STOP_S` the process ends, and the log shows what each thread was doing."""
+        """Report that the node is stopping. If it hangs for `MAX_STOP_S`, dump all threads to the log and exit."""
         stream = self._log.stream  # None after a rotation that failed
         self._output = os.dup(stream.fileno()) if stream else os.open(os.devnull, os.O_WRONLY)
         with suppress(RuntimeError):  # no thread is left
@@ -60,13 +62,15 @@ class Supervisor:
         self._tell(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={MAX_STOP_S * 1_000_000}")
 
     def _extend(self) -> None:
+        """Keep extending the service manager's start timeout until the node is ready or `MAX_START_S` has passed."""
         for _ in range(int(MAX_START_S / EXTEND_EVERY_S)):
             if self._is_ready.wait(EXTEND_EVERY_S):
                 return
             self._tell(f"EXTEND_TIMEOUT_USEC={3 * EXTEND_EVERY_S * 1e6:.0f}")
 
     def _tell(self, state: str) -> None:
-        if not self._address.startswith(("/", "\0")):  # none, or one outside of this virtual machine
+        """Send an sd_notify message to the service manager, if there is one. Errors are ignored."""
+        if not self._address.startswith(("/", "\0")):  # unset, or not a Unix socket
             return
         with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
             connection.setblocking(False)

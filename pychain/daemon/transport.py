@@ -1,4 +1,4 @@
-"""The transport: all TCP connections of a daemon. Listens, dials, and turns network events into inputs of the node."""
+"""The transport: owns all P2P connections of a daemon. It listens, dials, and feeds network events to the node."""
 
 from __future__ import annotations
 
@@ -21,20 +21,24 @@ from pychain.system.proxy import ProxyClient
 _log = logging.getLogger(__name__)
 
 _FAMILIES = {None: socket.AF_UNSPEC, 4: socket.AF_INET, 6: socket.AF_INET6}
-"""Results of a name resolution."""
+"""The socket address family for each IP version. None allows both."""
 
 RECEIVE_BYTES = 256 * 1024
-"""The one receive buffer: blocks come in long reads, and each costs a system call. How many small messages one turn
-can have is bounded by their rates (`limits.MESSAGE_RATE`)."""
+"""The size of the shared receive buffer.
+
+It is large, so that a block needs few system calls. The number of small messages per read is bounded by
+`limits.MESSAGE_RATE`.
+"""
 
 
 MAX_ENDING = 64
-"""Connections that may take their time to close; the oldest of more is cut off."""
+"""The most connections that may be closing gracefully. Beyond that, the oldest is aborted."""
 
 
 class Transport:
-    """Connections by peer id. `feed` takes the inputs. Inbound connections are bounded by themselves, so that they
-    never take the place of those that we dial, which the node bounds.
+    """The open connections by peer id. `feed` receives the inputs for the node.
+
+    `max_inbound` counts only inbound connections, so they can never crowd out outbound ones, which the node limits.
     """
 
     def __init__(self, feed: Callable[[Input], None], max_inbound: int, proxy: ProxyClient | None = None) -> None:
@@ -45,13 +49,13 @@ class Transport:
         """host:port of the proxy through which peers are dialled, if there is one."""
         self.buffer = memoryview(bytearray(RECEIVE_BYTES))
         self.refused = 0
-        """Inbound connections closed at once because there was no room."""
+        """The number of connections that were refused because all slots were taken or the node was stopping."""
         self._peer_ids = itertools.count(1)
         self._connections: dict[int, Connection] = {}
         self._inbound = 0
-        """Inbound connections that are not ending."""
+        """The number of inbound connections that are not closing."""
         self._ending: dict[Connection, None] = {}
-        """Those that wait for the other side to read our last bytes and close, the oldest first."""
+        """The connections that are closing gracefully, oldest first."""
         self._dials: dict[asyncio.Task[None], None] = {}
         self._servers: list[asyncio.Server] = []
         self._listeners: tuple[socket.socket, ...] = ()
@@ -78,17 +82,18 @@ class Transport:
             connection.send(data)
 
     def hang_up(self, peer: int, reason: str, at_once: bool = False) -> None:
-        """Close a connection, cleanly unless `at_once`; `PeerClosed` follows."""
+        """Close a peer's connection, gracefully unless `at_once` is set. `PeerClosed` is fed when it has closed."""
         if connection := self._connections.get(peer):
             connection.abort(reason) if at_once else connection.hang_up(reason)
 
     def dial(self, endpoint: Endpoint, *, from_listener: bool = False, as_listener: bool = False) -> None:
-        """Open a connection; `PeerOpened` or `DialFailed` follows. The options are those of `Dial`."""
+        """Dial in the background, and feed `PeerOpened` or `DialFailed`. The `Dial` effect documents the options."""
         task = asyncio.get_running_loop().create_task(self._dial(endpoint, from_listener, as_listener))
         self._dials[task] = None
         task.add_done_callback(self._dials.pop)
 
     async def _dial(self, endpoint: Endpoint, from_listener: bool, as_listener: bool) -> None:
+        """Connect to an endpoint, from the listening port if asked and possible. Feeds `DialFailed` on failure."""
         connection = Connection(self, dialled=endpoint, as_listener=as_listener)
         reason = "this node is stopping"
         try:
@@ -96,11 +101,11 @@ class Transport:
                 await self._connect(connection, endpoint.address)
         except (OSError, UnicodeError) as error:  # UnicodeError: a name that IDNA cannot encode
             reason = failure_text(error)
-        if connection.peer is None:  # one that opened and closed at once reports itself
+        if connection.peer is None:  # otherwise it opened, and reports its own close
             self.feed(DialFailed(endpoint, reason))
 
     async def _connect_beside(self, connection: Connection, address: NetAddress) -> bool:
-        """Connect from the port where this node listens; False where that cannot be done."""
+        """Connect from the node's listening port. Returns False if that port cannot be used for this address."""
         outgoing = None if self._proxy is not None or address.ip is None else socket_beside(self._listeners, address)
         if outgoing is None:
             return False
@@ -111,7 +116,7 @@ class Transport:
             await loop.create_connection(lambda: connection, sock=outgoing)
         except OSError as error:
             outgoing.close()
-            if error.errno in (errno.EADDRINUSE, errno.EADDRNOTAVAIL):  # there is, or just was, such a connection
+            if error.errno in (errno.EADDRINUSE, errno.EADDRNOTAVAIL):  # this address pair is in use, or just was
                 return False
             raise
         except BaseException:
@@ -120,7 +125,7 @@ class Transport:
         return True
 
     async def _connect(self, connection: Connection, address: NetAddress) -> None:
-        """Connect through the proxy where there is one, and nowhere else: a name is not looked up here then."""
+        """Connect to an address. If a proxy is configured, it is always used, and it also resolves the name."""
         loop = asyncio.get_running_loop()
         if self._proxy is not None:
             stream = await self._proxy.connect(address.host, address.port)
@@ -134,7 +139,7 @@ class Transport:
             )
 
     def hold_all(self, congested: bool) -> None:
-        """Pause reading while the node is congested; each connection stops at its next read."""
+        """Pause or resume reading from all peers. Each connection pauses after its next read."""
         self._congested = congested
         if not congested:
             held, self._held = self._held, []
@@ -144,6 +149,10 @@ class Transport:
     # --- called by connections
 
     def admit(self, connection: Connection) -> int | None:
+        """Register a new connection and return its peer id.
+
+        Returns None if inbound slots are full or we are closing.
+        """
         if self._closing or (connection.is_inbound and self._inbound >= self.max_inbound):
             self.refused += 1
             return None
@@ -153,17 +162,20 @@ class Transport:
         return peer
 
     def hold_reading(self, connection: Connection) -> bool:
+        """Return True if the connection must pause reading, and if so remember to resume it after the congestion."""
         if self._congested:
             self._held.append(connection)
         return self._congested
 
     def ending(self, connection: Connection) -> None:
+        """Free the slot of a connection that has started to close, and abort the oldest if too many are closing."""
         self._inbound -= connection.is_inbound
         self._ending[connection] = None
         if len(self._ending) > MAX_ENDING:
             next(iter(self._ending)).abort("other connections wait to be closed")
 
     def release(self, connection: Connection) -> None:
+        """Unregister a closed connection, and free its slot if `on_closing` has not."""
         assert connection.peer is not None
         del self._connections[connection.peer]
         if connection in self._ending:
@@ -175,7 +187,7 @@ class Transport:
     # --- closing
 
     async def close(self, reason: str) -> None:
-        """Stop listening and dialling, and close all connections; the grace of each bounds how long it takes."""
+        """Stop listening and dialling, close all connections gracefully, and wait until they are closed."""
         self._closing = True
         for server in self._servers:
             server.close()

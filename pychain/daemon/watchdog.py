@@ -1,4 +1,4 @@
-"""Loop watchdog: detects when the event loop is late, which nothing in the daemon may cause."""
+"""Measures event loop lag, to detect callbacks that block the loop."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from collections.abc import Callable
 from pychain.base.time import NS
 
 STALL_S = 0.020
-"""The daemon's bound: no callback blocks the loop for longer."""
+"""The lag that counts as a stall. No callback in the daemon should block for this long."""
 PERIOD_S = 0.010
-"""Between two checks of a busy loop. Half the bound, so a stall over one and a half times it is always seen."""
+"""Seconds between checks of a busy loop. At half of `STALL_S`, a block of 1.5 times `STALL_S` is always detected."""
 IDLE_PERIOD_S = 0.320
-"""Between two checks of an idle loop, where a hundred a second would be most of what the node does: 1 % of a core."""
+"""Seconds between checks of an idle loop. At `PERIOD_S`, the checks would be most of an idle node's CPU use."""
 BUSY_SHARE = 0.05
-"""A loop is busy from this share of a core on."""
+"""The loop counts as busy if it uses more than this fraction of a core."""
 
 
 class LoopWatchdog:
-    """A timer that measures its own lateness. All figures are since `start`."""
+    """A repeating timer that measures how late it fires. Its statistics count from `start`."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_look: Callable[[int], None] = lambda late_ns: None) -> None:
-        """`on_look` gets the lateness of each check."""
+        """Create a watchdog. The callback receives the lag of each check in nanoseconds."""
         self._loop = loop
         self._on_look = on_look
         self._timer: asyncio.TimerHandle | None = None
@@ -30,14 +30,14 @@ class LoopWatchdog:
         self._used_ns = 0
         """CPU time of the loop's thread until the latest check."""
         self.period_s = PERIOD_S
-        """Until the next check."""
+        """Seconds until the next check."""
         self.looks = 0
         self.stalls = 0
         """Checks that were late by more than `STALL_S`."""
         self.worst_s = 0.0
 
     def start(self) -> None:
-        """Look soon, and then as often as the loop is worth it. Call it on the loop's thread."""
+        """Start checking. Call this on the event loop's thread."""
         self._used_ns = time.thread_time_ns()
         self._plan(PERIOD_S)
 
@@ -47,11 +47,13 @@ class LoopWatchdog:
             self._timer = None
 
     def _plan(self, period_s: float) -> None:
+        """Schedule the next check, and record when it is due."""
         self.period_s = period_s
         self._due_ns = time.monotonic_ns() + int(period_s * NS)
         self._timer = self._loop.call_later(period_s, self._look)
 
     def _look(self) -> None:
+        """Record how late this check ran, and schedule the next one, backing off while the loop is idle."""
         late_ns = time.monotonic_ns() - self._due_ns
         late_s = late_ns / NS
         self._on_look(max(0, late_ns))

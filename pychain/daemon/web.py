@@ -1,4 +1,4 @@
-"""The API's port: an HTTP server, its access control, and the site."""
+"""The daemon's HTTP server: the API, its access control, and the explorer's static files."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ class ApiServer:
     """Serves one node's API."""
 
     def __init__(self, settings: Settings, context: Context, cookie: str, room: int) -> None:
-        """`room`: the connections that the descriptors allow."""
+        """Set up the routes and access control.
+
+        cookie: the password of the cookie user.
+        room: the most connections that the file descriptor limit allows.
+        """
         options = settings.options
         router = Router(
             HostGuard(options.api_allowed_hosts),
@@ -53,8 +57,7 @@ class ApiServer:
 
 
 def _directory(package: str) -> Path:
-    """Where a package is installed. `importlib.resources` says it too, but loads half a megabyte for packages in
-    archives."""
+    """Return the directory of an installed package. This avoids `importlib.resources`, which costs half a megabyte."""
     spec = find_spec(package)
     assert spec is not None
     assert spec.submodule_search_locations

@@ -1,9 +1,16 @@
-"""Workers: the threads that verify, read and commit beside the event loop, and return their results to it.
+"""Worker threads: they verify blocks and transfers, read blocks, and commit, so that the event loop never blocks.
 
-Verification is Python first and then, for the signatures, C without the interpreter's lock, which uses all cores. So of
-two threads one runs Python checks of the next blocks beside the other's signatures, and two never do that at once: they
-would wait for each other. Commits have a thread of their own, which keeps them in order; reads have theirs, so that
-serving a peer does not wait behind a queue of signatures.
+Each job ends in exactly one call on the event loop's thread: `deliver` with its result, or `fail` with an exception
+that is a bug. Only `close` drops jobs. Workers share only the store and the signature cache with the node. Verification and read results may arrive
+in any order, so each carries its job id.
+
+Each kind of job has its own pool:
+
+- Verification has a Python stage, which needs the GIL, and a signature stage in C, which releases the GIL and uses all
+  cores. A lock lets only one thread into the Python stage, so the stages of consecutive jobs overlap.
+- Commits run on a single thread, which keeps them in order (see `committer`).
+- Block reads have their own threads, so that serving a peer does not wait behind signature checks.
+- One thread prefetches the accounts that a block is about to need.
 """
 
 from __future__ import annotations
@@ -44,25 +51,30 @@ from pychain.system.threads import show_name
 _log = logging.getLogger(__name__)
 
 FEW = 16
-"""Signatures checked on the loop's own thread: 0.2 ms with IFMA, 0.5 ms without, twice that if they are bad. Using a
-worker costs more: two threads wake, and each waits for the interpreter's lock."""
+"""Up to this many transfers are verified directly on the event loop's thread.
+
+That takes 0.2 ms with AVX-512 IFMA, 0.5 ms without, and twice as long for bad signatures. Using a worker would cost
+more, because two threads must wake up and wait for the GIL.
+"""
 ALL_CORES = 0
-"""As `threads` of the C core. The loop waits for these few, so a helper in C, which needs no lock, takes its share."""
+"""The `threads` argument that lets the C core use every core. It is used while the event loop waits for the result."""
 LEAST_WITH_TRANSFER = HEADER_BYTES + 1 + MIN_TRANSACTION_BYTES + TRANSFER_BYTES
-"""Bytes of a block. Shorter ones have no signature: a job of them is a millisecond of Python, which a worker could not
-run beside the loop anyway."""
+"""The size in bytes of the smallest block with a transfer.
+
+Smaller blocks have no signatures, so their checks are pure Python and could not run in parallel with the event loop
+anyway.
+"""
 READERS = 2
-"""Threads for block bodies: one may wait for a slow disk while the other serves."""
+"""Threads that read block bodies. With two, one can serve while the other waits for a slow disk."""
 
 
 def default_verifiers() -> int:
-    """One thread fewer than the cores of this process: without a core of its own, the event loop would wait for the
-    system's scheduler."""
+    """Return the default number of verification threads: one per core, leaving one core for the event loop."""
     return max(1, usable_cpus() - 1)
 
 
 class Workers:
-    """Jobs by kind. On the loop's thread, `deliver` gets each result, and `fail` an exception that is a bug."""
+    """The thread pools of one node."""
 
     def __init__(
         self,
@@ -75,7 +87,13 @@ class Workers:
         sharing: Sharing,
         known: KnownSignatures,
     ) -> None:
-        """`known` gets the transfers whose signatures are found valid."""
+        """Create the pools. Call this on the event loop's thread.
+
+        deliver: called on the event loop's thread with the result of each job.
+        fail: called on the event loop's thread with an exception that is a bug.
+        verifiers: the number of verification threads.
+        known: the signature cache, which receives the txids of transfers with valid signatures.
+        """
         self._spec = spec
         self._store = store
         self._deliver = deliver
@@ -90,17 +108,21 @@ class Workers:
         self._committer = Committer(store, fail)
 
     def verify_blocks(self, effect: VerifyBlocks) -> None:
-        """`BlocksVerified` follows; if the blocks are empty, before this returns."""
+        """Verify raw blocks and deliver `BlocksVerified`. Blocks without transfers are verified before this returns."""
         if max(map(len, effect.raws), default=0) < LEAST_WITH_TRANSFER:
             self._done(*_timed(lambda: self._empty_verified(effect)), self._meters.block_checks)
         else:
             self._submit(self._verifiers, lambda: self._blocks_verified(effect), self._meters.block_checks)
 
     def _empty_verified(self, effect: VerifyBlocks) -> Input:
+        """Verify blocks that are too small to contain a transfer."""
         return BlocksVerified(effect.job, tuple(verify_blocks(self._spec, effect.raws, heights=effect.heights)))
 
     def verify_transfers(self, job: int, transfers: tuple[Transfer, ...]) -> None:
-        """`TransfersVerified` follows; if they are few, before this returns."""
+        """Check the signatures of transfers and deliver `TransfersVerified`.
+
+        A small job is done before this returns.
+        """
         durations = self._meters.transfer_checks
         if len(transfers) <= FEW:
             self._done(*_timed(lambda: self._transfers_verified(job, transfers, ALL_CORES)), durations)
@@ -108,23 +130,24 @@ class Workers:
             self._submit(self._verifiers, lambda: self._transfers_verified(job, transfers, 1), durations)
 
     def read_blocks(self, effect: ReadBlocks) -> None:
-        """`BlocksRead` follows."""
+        """Read blocks from disk on a reader thread, and deliver `BlocksRead`."""
         self._submit(self._readers, lambda: self._blocks_read(effect))
 
     def commit(self, job: int, batch: Batch) -> None:
-        """`CommitDone` or `CommitFailed` follows."""
+        """Queue a batch for the commit thread, which delivers `CommitDone` or `CommitFailed`."""
         self._committer.submit(lambda: self._run(lambda: self._committed(job, batch), self._meters.commits))
 
     async def body(self, block_hash: bytes) -> bytes | None:
-        """A raw block for the API; OSError from a damaged disk."""
+        """Read a raw block on a reader thread. Returns None if it is not stored. Raises OSError if it is damaged."""
         return await self._loop.run_in_executor(self._readers, self.read_body, block_hash)
 
     async def close(self) -> None:
-        """Drop the jobs that have not begun, and wait for those that have."""
+        """Cancel the jobs that have not started, and wait for the running ones."""
         for pool in (self._verifiers, self._readers):
             pool.shutdown(wait=False, cancel_futures=True)
         await self._committer.close()
-        for pool in (self._verifiers, self._readers, self._prefetcher):  # the verifiers wait for the last
+        # The prefetcher is shut down last, because a running verifier may still submit a job to it and wait.
+        for pool in (self._verifiers, self._readers, self._prefetcher):
             await asyncio.to_thread(pool.shutdown)
 
     # --- on the threads
@@ -135,6 +158,7 @@ class Workers:
         pool.submit(self._run, job, durations)
 
     def _run(self, job: Callable[[], Input], durations: Distribution | None) -> None:
+        """Run a job on the current worker thread, and pass its result or exception to the event loop."""
         try:
             result, took_ns = _timed(job)
         except Exception as error:
@@ -143,33 +167,42 @@ class Workers:
             self._loop.call_soon_threadsafe(self._done, result, took_ns, durations)
 
     def _done(self, result: Input, took_ns: int, durations: Distribution | None) -> None:
-        """On the loop's thread."""
+        """Record how long a job took, and deliver its result. Runs on the event loop's thread."""
         if durations is not None:
             durations.observe(took_ns)
         self._deliver(result)
 
     def _blocks_verified(self, effect: VerifyBlocks) -> Input:
+        """Parse raw blocks and run all checks that need no chain state. Returns `BlocksVerified`."""
+        # Two threads in this Python stage would only take turns on the GIL, and slow the event loop down.
         with self._examining:
             results = parsed_blocks(self._spec, effect.raws, effect.heights)
             prefetch = self._begin_prefetch(
                 [block for block in results if isinstance(block, Block) and block.count > 1]
             )
             results = sound_blocks(self._spec, results, effect.heights)
+        # Signatures are checked outside the lock, so that the next job's Python stage can run meanwhile.
         results = signed_blocks(self._spec, results, self._known)
+        # The node connects these blocks as soon as it gets the result, so their accounts must be in memory by then.
         if prefetch is not None:
             prefetch.result()
         return BlocksVerified(effect.job, tuple(results))
 
     def _begin_prefetch(self, blocks: Sequence[Block]) -> Future[None] | None:
-        """Read uncached accounts beside the checks: their page faults happen here, not on the loop."""
+        """Start loading the accounts that the blocks use, so that the disk reads happen off the event loop.
+
+        Returns the job's future, or None if there is nothing to load.
+        """
         keys: list[bytes] = []
         for block in blocks:
-            with suppress(ValueError):  # it has something other than transfers, which the checks report
+            with suppress(ValueError):  # a malformed block, which the checks will reject
                 keys.append(block.columns.keys)
         return self._prefetcher.submit(self._store.prefetch, keys) if keys else None
 
     def _transfers_verified(self, job: int, transfers: tuple[Transfer, ...], threads: int) -> Input:
+        """Check the signatures of transfers, and cache the valid ones. Returns `TransfersVerified`."""
         valid = check_strictly(self._spec, transfers, threads)
+        # When these transfers arrive in a block, their signatures need not be checked again.
         self._known.add(transfer.txid for transfer, holds in zip(transfers, valid, strict=True) if holds)
         return TransfersVerified(job, tuple(valid))
 
@@ -177,6 +210,7 @@ class Workers:
         return BlocksRead(effect.job, effect.blocks(self._block_read))
 
     def _block_read(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
+        """Read one block, decoded or raw. Returns None if it is missing, or if it is unreadable (which is logged)."""
         try:
             raw = self.read_body(block_hash)
             return decode_block(raw) if decoded and raw is not None else raw
@@ -185,7 +219,10 @@ class Workers:
             return None
 
     def read_body(self, block_hash: bytes) -> bytes | None:
-        """A raw block, on any thread; a damaged one is reported to the node."""
+        """Read a raw block, on any thread. Returns None if it is not stored.
+
+        Raises DamagedBlockError if it is damaged, after reporting `BodyDamaged` to the node.
+        """
         try:
             return self._store.body(block_hash)
         except DamagedBlockError:
@@ -193,6 +230,7 @@ class Workers:
             raise
 
     def _committed(self, job: int, batch: Batch) -> Input:
+        """Write a batch to the store. Returns `CommitDone`, or `CommitFailed` after a disk error."""
         try:
             self._store.commit(batch)
         except OSError as error:
@@ -201,7 +239,7 @@ class Workers:
 
 
 def _timed(job: Callable[[], Input]) -> tuple[Input, int]:
-    """A job's result, and the ns that it took."""
+    """Run a job. Returns its result and the nanoseconds that it took."""
     began_ns = time.monotonic_ns()
     result = job()
     return result, time.monotonic_ns() - began_ns

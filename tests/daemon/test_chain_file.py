@@ -42,7 +42,7 @@ def test_a_file_that_was_cut_says_so(blocks: list[bytes], data: st.DataObject) -
 
 
 def test_what_is_not_of_this_network_says_so() -> None:
-    with pytest.raises(ChainFileError, match="not a chain of this network: 00010203 is expected, not 706b6c21"):
+    with pytest.raises(ChainFileError, match="not a chain of this network: .*00010203.*706b6c21"):
         read(b"pkl!" + bytes(100))
     with pytest.raises(ChainFileError, match=r"record 2 \(at byte 11\) is damaged"):
         read(written([b"one"]) + bytes(8))
@@ -60,7 +60,7 @@ def test_a_chain_without_blocks_is_read_back() -> None:
 
 def test_a_length_is_judged_before_anything_is_allocated_for_it() -> None:
     def oversize() -> None:
-        with pytest.raises(ChainFileError, match=r"record 1 \(at byte 0\) has 4294967295 bytes, a block at most 1000"):
+        with pytest.raises(ChainFileError, match=r"record 1 \(at byte 0\) has 4294967295 bytes.* 1000"):
             read(GENESIS[:4] + b"\xff" * 4 + bytes(50))
 
     assert peak_of(oversize) < 100_000

@@ -130,7 +130,7 @@ def test_a_second_node_on_a_directory_is_refused_and_harms_nothing(tmp_path: Pat
             assert second.wait() == 1
         said = [line for line in first.log.splitlines()[line_count:] if line.startswith("pychain: ")]
         holder = f"another node (pid {first.process.pid}) is using {first.datadir}"
-        assert said == [f"pychain: {holder}; `pychain stop` stops it"]
+        assert said == [f"pychain: {holder}; stop it with `pychain stop`"]
         assert "Traceback" not in first.log
         assert (first.datadir / "ready.json").read_bytes() == ready
         assert first.height == 0

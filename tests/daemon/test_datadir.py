@@ -63,7 +63,9 @@ def test_a_second_node_is_refused_with_the_pid_of_the_first(tmp_path: Path) -> N
         for _ in range(2):
             with pytest.raises(DirectoryInUseError) as caught:
                 DataDirectory(tmp_path)
-            assert str(caught.value) == f"another node (pid {holder.pid}) is using {tmp_path}; `pychain stop` stops it"
+            assert (
+                str(caught.value) == f"another node (pid {holder.pid}) is using {tmp_path}; stop it with `pychain stop`"
+            )
         assert (tmp_path / "ready.json").exists(), "a refused node removed the file of the one that serves"
         assert (tmp_path / ".cookie").exists()
         holder.stdin.close()

@@ -20,7 +20,7 @@ def test_a_crowd_writes_a_bounded_number_of_lines(caplog: pytest.LogCaptureFixtu
     lines = [record.getMessage() for record in caplog.records]
     assert 100 < len(lines) < 200
     assert lines[-1] == "our own lines have no budget"
-    left_out = sum(int(line.split()[0]) for line in lines if "left out" in line)
+    left_out = sum(int(line.split()[0]) for line in lines if "suppressed" in line)
     assert 57_000 < left_out < 60_000
 
 

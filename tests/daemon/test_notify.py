@@ -55,7 +55,7 @@ def test_a_command_for_each_tip_and_each_transaction_of_the_watched_accounts(tmp
 def test_a_command_that_fails_is_told(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev", blocknotify="exit 3").wait_ready() as node:
         node.rpc("generatetoaddress", 1, MINER)
-        node.until(lambda: "blocknotify: the command `exit 3` ended with 3" in node.log)
+        node.until(lambda: "blocknotify: the command `exit 3` failed with exit code 3" in node.log)
         assert node.stop() == 0
 
 
@@ -66,7 +66,7 @@ def test_commands_that_hang_hold_up_no_others(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", impatient, network="dev", **hanging).wait_ready() as node:
         mined = node.rpc("generatetoaddress", 2 * MAX_RUNNING, MINER)
         node.until(lambda: sorted(lines(told)) == sorted(mined))
-        node.until(lambda: node.log.count("is ended after 1 s") == len(mined))
+        node.until(lambda: node.log.count("timed out after 1 s") == len(mined))
         assert node.log.count("is still running after 0.05 s") == len(mined)
         assert node.stop() == 0
 
@@ -75,8 +75,8 @@ def test_the_log_names_the_setting_of_a_command_that_hangs(tmp_path: Path) -> No
     hanging = {"blocknotify": "sleep 600", "walletnotify": "sleep 601", "watch": [MINER], "notify_timeout_s": 1}
     with Daemon(tmp_path / "node", network="dev", **hanging).wait_ready() as node:
         node.rpc("generatetoaddress", 1, MINER)
-        node.until(lambda: "blocknotify: the command `sleep 600` is ended after 1 s" in node.log)
-        node.until(lambda: "walletnotify: the command `sleep 601` is ended after 1 s" in node.log)
+        node.until(lambda: "blocknotify: the command `sleep 600` timed out after 1 s" in node.log)
+        node.until(lambda: "walletnotify: the command `sleep 601` timed out after 1 s" in node.log)
         assert "still running after" not in node.log
         assert node.stop() == 0
 
@@ -132,7 +132,7 @@ def test_a_whole_wallet_can_be_watched() -> None:
 
 def test_a_command_for_transactions_needs_accounts() -> None:
     for settings in ({"walletnotify": "true"}, {"watch": [PAYEE]}):
-        with pytest.raises(ConfigError, match="belong together"):
+        with pytest.raises(ConfigError, match="walletnotify.*watch"):
             load_settings({"network": "dev", **settings}, {})
     with pytest.raises(ConfigError, match=r"^watch: "):
         load_settings({"network": "dev", "walletnotify": "true", "watch": ["nobody"]}, {})

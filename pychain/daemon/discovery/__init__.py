@@ -1,4 +1,4 @@
-"""Help for nodes to be found, on request: a port that the router forwards, and other nodes of the local network.
+"""Optional ways to make a node reachable: port mapping on the router, and peer discovery by mDNS.
 
-Nothing here knows the peer protocol: ports, hosts and multiaddrs are plain numbers and text.
+Only `service` knows the node. The other modules treat ports, hosts and multiaddrs as plain numbers and text.
 """

@@ -1,4 +1,4 @@
-"""A port kept forwarded for the life of a node: asked for at the first way that works, renewed, and given back."""
+"""Keeps a port mapping alive while the node runs, using the first protocol that works, and removes it at the end."""
 
 from __future__ import annotations
 
@@ -13,23 +13,29 @@ from pychain.daemon.discovery.mapping import LIFETIME_S, Mapping, MappingError
 _log = logging.getLogger(__name__)
 
 RENEWAL_S: Final = 60.0
-"""Between two requests, whatever lifetime a router grants: one that was restarted has forgotten the mapping, and its
-answer brings a new address. Both RFCs let a client find that out by an epoch; asking again needs none."""
+"""Seconds between renewals, whatever lifetime the router grants.
+
+A restarted router has lost the mapping and may have a new address. Renewing often handles both cases without tracking
+the epoch field of the RFCs.
+"""
 MAX_FAILURES: Final = 2
-"""Requests in a row that fail before the mapping counts as lost: a router takes a minute to restart."""
+"""Consecutive failures after which the mapping counts as lost. One is tolerated, because a router may be restarting."""
 GIVE_BACK_S: Final = 2.0
-"""For the last request, when the node stops; the mapping ends by itself too."""
+"""The timeout for removing the mapping when the node stops."""
 
 
 class Way(Protocol):
-    """A router to which one port of this machine can be mapped."""
+    """A protocol client that can map one local port on the router."""
 
     async def map(self, external_port: int, lifetime_s: int) -> Mapping: ...
 
 
 class Forwarding:
-    """Keeps one port forwarded. `mapped` gets the external address and port when they are new, and no address with our
-    own port where they are lost."""
+    """Keeps one port mapped on the router.
+
+    `mapped` is called with the external host and port whenever they change. If the mapping is lost, it is called with
+    an empty host and the local port.
+    """
 
     def __init__(self, port: int, ways: Sequence[Way], mapped: Callable[[str, int], None]) -> None:
         self._port = port
@@ -37,17 +43,17 @@ class Forwarding:
         self._mapped = mapped
         self._way: Way | None = None
         self._mapping: Mapping | None = None
-        """The last one, which we want again."""
+        """The last mapping. Renewals ask for the same external port."""
         self._failures = 0
-        """In a row."""
+        """The number of consecutive failed requests."""
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin, on the running loop."""
+        """Start requesting and renewing the mapping on the running event loop."""
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def close(self) -> None:
-        """Stop, and have the router forward the port no longer."""
+        """Stop renewing, and ask the router to remove the mapping."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait((self._task,))
@@ -61,7 +67,10 @@ class Forwarding:
             await asyncio.sleep(RENEWAL_S)
 
     async def _renew(self) -> None:
-        """Ask all ways in turn, first the one that worked last."""
+        """Request the mapping with each protocol until one succeeds, starting with the one that worked last.
+
+        Reports a new, changed or lost mapping to the `mapped` callback.
+        """
         wanted = self._port if self._mapping is None else self._mapping.port
         reasons = []
         for way in sorted(self._ways, key=lambda way: way is not self._way):

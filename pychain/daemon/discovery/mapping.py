@@ -1,4 +1,4 @@
-"""A port that a router forwards, and the errors of asking for one."""
+"""The result and the errors of a port mapping request."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Final, NamedTuple
 from pychain.base.errors import DecodeError, PychainError
 
 LIFETIME_S: Final = 7200
-"""Asked for each time: what both RFCs recommend."""
+"""The lifetime that each request asks for, as RFC 6886 recommends."""
 
 
 class Mapping(NamedTuple):
-    """A forwarded port: where the router accepts connections for us, and for how long it will."""
+    """A port mapping: the router's external address and port, and the seconds until the mapping expires."""
 
     host: str
     port: int
@@ -19,12 +19,12 @@ class Mapping(NamedTuple):
 
 
 class MappingError(PychainError):
-    """No router forwards the port; one line says why."""
+    """The port could not be mapped."""
 
 
 class RefusedError(MappingError):
-    """A router understood the request and refuses it."""
+    """The router understood the request and refused it."""
 
 
 class OtherVersionError(DecodeError):
-    """The router answers in the older protocol."""
+    """The router answered a PCP request with NAT-PMP, the older protocol."""

@@ -1,7 +1,7 @@
-"""Other nodes of the local network by multicast DNS, with zeroconf, as libp2p does it.
+"""Peer discovery in the local network by multicast DNS, compatible with libp2p.
 
-https://github.com/libp2p/specs/blob/master/discovery/mdns.md: a peer announces its multiaddrs under a random name, in
-TXT entries `dnsaddr=/ip4/192.0.2.1/tcp/30700/p2p/12D3KooW...`.
+A peer announces its multiaddrs under a random name, in TXT entries such as `dnsaddr=/ip4/192.0.2.1/tcp/30700/p2p/...`.
+See https://github.com/libp2p/specs/blob/master/discovery/mdns.md.
 """
 
 from __future__ import annotations
@@ -25,19 +25,21 @@ _log = logging.getLogger(__name__)
 
 SERVICE: Final = "_p2p._udp.local."
 ANSWER_MS: Final = 3000
-"""For the TXT entries of a peer whose name came without them."""
+"""The timeout for fetching the TXT record of an announced name."""
 NAMES: Final = Rate(tokens=1, period_ns=10 * NS, burst=64)
-"""Names looked up: anyone in the local network can announce any number, and what is found displaces other addresses."""
+"""The rate limit on lookups.
+
+Anyone in the local network can announce names, and the results displace known addresses.
+"""
 MAX_ENTRIES: Final = 16
-"""Multiaddrs used of one peer."""
+"""The most multiaddrs accepted from one peer."""
 EVERY_HOST: Final = "0.0.0.0"
 _KEY: Final = b"dnsaddr="
 _MAX_ENTRY_BYTES: Final = 255
 
 
 def own_hosts(listening: Sequence[str]) -> list[str]:
-    """The IPv4 addresses at which others reach listeners on these hosts: for 0.0.0.0 one of each interface, without
-    loopback. Multicast goes out on these interfaces."""
+    """Return the IPv4 hosts among `listening`, expanding 0.0.0.0 to every non-loopback address of this machine."""
     hosts = [host for host in listening if ":" not in host]
     if EVERY_HOST not in hosts:
         return hosts
@@ -49,8 +51,11 @@ class LocalPeers:
     """Announces this node's multiaddrs, and passes those of others to `found`."""
 
     def __init__(self, hosts: Sequence[str], multiaddrs: Sequence[str], found: Callable[[list[str]], None]) -> None:
-        """`hosts`: addresses of the interfaces to speak on. `multiaddrs`: where this node accepts connections;
-        if nowhere, it only looks for others."""
+        """Prepare the announcement. Nothing is sent before `start`.
+
+        hosts: the addresses of the interfaces to use.
+        multiaddrs: where this node accepts connections. If there are none, it only searches.
+        """
         self._hosts = list(hosts)
         self._text = _entries(multiaddrs)
         self._found = found
@@ -59,7 +64,7 @@ class LocalPeers:
         self._names = TokenBucket(NAMES, time.monotonic_ns())
 
     async def start(self) -> None:
-        """OSError if multicast does not work here."""
+        """Announce this node and start browsing for others. Raises OSError if multicast is not available."""
         self._zeroconf = AsyncZeroconf(interfaces=self._hosts)
         if self._text:
             own = AsyncServiceInfo(
@@ -69,7 +74,7 @@ class LocalPeers:
         self._browser = AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._changed])
 
     async def close(self) -> None:
-        """Say goodbye, and stop."""
+        """Withdraw the announcement and stop browsing."""
         for lookup in list(self._lookups):
             lookup.cancel()
         await self._browser.async_cancel()
@@ -77,6 +82,7 @@ class LocalPeers:
         await self._zeroconf.async_close()
 
     def _changed(self, zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange) -> None:
+        """Start a lookup when zeroconf reports a new peer, unless the rate limit is exceeded."""
         if state_change is not ServiceStateChange.Added or name == self._name:
             return
         if not self._names.take(1, time.monotonic_ns()):
@@ -86,8 +92,9 @@ class LocalPeers:
         task.add_done_callback(self._lookups.pop)
 
     async def _look_up(self, name: str) -> None:
+        """Fetch the TXT record of a peer, and pass its multiaddrs to `found`."""
         info = AsyncServiceInfo(SERVICE, name)
-        # Its answer is false for js-libp2p, which has no SRV records: the text is what counts.
+        # The result is ignored. It is False for js-libp2p, which sends no SRV record, but we only need the TXT record.
         await info.async_request(self._zeroconf.zeroconf, ANSWER_MS)
         addresses = list(_multiaddrs(info.text))[:MAX_ENTRIES]
         if addresses:
@@ -96,12 +103,13 @@ class LocalPeers:
 
 
 def _entries(multiaddrs: Sequence[str]) -> bytes:
-    """The data of a TXT record: strings behind their lengths, one byte each."""
+    """Encode multiaddrs as the data of a TXT record. Entries over 255 bytes are left out."""
     entries = [_KEY + address.encode("ascii") for address in multiaddrs]
     return b"".join(bytes((len(entry),)) + entry for entry in entries if len(entry) <= _MAX_ENTRY_BYTES)
 
 
 def _multiaddrs(text: bytes) -> Iterator[str]:
+    """Yield the multiaddrs in the data of a TXT record."""
     at = 0
     while at < len(text):
         entry = text[at + 1 : at + 1 + text[at]]

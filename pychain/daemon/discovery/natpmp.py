@@ -1,4 +1,4 @@
-"""NAT Port Mapping Protocol (RFC 6886): the bytes of its two requests and their answers."""
+"""The message encoding of the NAT Port Mapping Protocol (RFC 6886)."""
 
 from __future__ import annotations
 
@@ -16,28 +16,34 @@ _HEAD: Final = struct.Struct(">BBHI")
 _MAPPING: Final = struct.Struct(">HHI")
 _OTHER_VERSION: Final = 1
 _REASONS: Final = {
-    2: "it is not allowed",
+    2: "not authorised",
     3: "its network is down",
     4: "it has no resources left",
-    5: "it does not know this request",
+    5: "it does not support this request",
 }
 
 ADDRESS_REQUEST: Final = bytes((_VERSION, _ADDRESS))
-"""Ask for the router's external address."""
+"""The request for the router's external address."""
 
 
 def map_request(port: int, external_port: int, lifetime_s: int) -> bytes:
-    """Ask to forward a TCP port to whoever asks; with a lifetime of 0, which wants the external port 0, no longer."""
+    """Encode a request to map a TCP port. A lifetime of 0 removes the mapping, and needs external port 0."""
     return _REQUEST.pack(_VERSION, _TCP, 0, port, external_port if lifetime_s else 0, lifetime_s)
 
 
 def address_answer(data: bytes) -> str:
-    """The external address. RefusedError if the router has none, DecodeError if this is no answer."""
+    """Decode the router's external address from a response.
+
+    Raises RefusedError if the router reports an error, and DecodeError if this is not the response.
+    """
     return str(IPv4Address(_body(data, _ADDRESS, 4)))
 
 
 def map_answer(data: bytes, port: int) -> tuple[int, int]:
-    """External port and lifetime in seconds; errors as of `address_answer`."""
+    """Decode the external port and the lifetime in seconds from a mapping response.
+
+    Raises RefusedError if the router reports an error, and DecodeError if this is not the response for `port`.
+    """
     own_port, external_port, lifetime_s = _MAPPING.unpack(_body(data, _TCP, _MAPPING.size))
     if own_port != port:
         raise DecodeError("this answers another request")
@@ -45,11 +51,15 @@ def map_answer(data: bytes, port: int) -> tuple[int, int]:
 
 
 def _body(data: bytes, operation: int, size: int) -> bytes:
-    """The answer after its head, `size` bytes. A refusal may lack it."""
+    """Check the header of a response to `operation`, and return the `size` bytes after it.
+
+    Raises RefusedError for an error code, and DecodeError for a short or unrelated response.
+    """
     if len(data) < _HEAD.size:
         raise DecodeError("the answer is too short")
     version, answered, result, _ = _HEAD.unpack_from(data)
-    if (version, answered) != (_VERSION, operation | _ANSWER) or result == _OTHER_VERSION:  # to an earlier one by PCP
+    # "Unsupported version" is a late response to our earlier PCP request.
+    if (version, answered) != (_VERSION, operation | _ANSWER) or result == _OTHER_VERSION:
         raise DecodeError("this answers another request")
     if result:
         raise RefusedError(f"the router refuses: {_REASONS.get(result, f'code {result}')}")

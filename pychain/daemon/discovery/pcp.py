@@ -1,4 +1,4 @@
-"""Port Control Protocol (RFC 6887): the bytes of MAP requests and their answers."""
+"""The encoding of MAP requests and responses of the Port Control Protocol (RFC 6887)."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ _REQUEST: Final = struct.Struct(">BBHI16s")
 _RESPONSE: Final = struct.Struct(">BBBBII12x")
 _MAPPING: Final = struct.Struct(">12sB3xHH16s")
 _OLDER: Final = bytes((0, 0, 1))
-"""Version and result of a router that only speaks NAT-PMP and does not know ours (RFC 6887, appendix A)."""
+"""The version and result bytes with which a NAT-PMP router rejects a PCP request (RFC 6887, appendix A)."""
 _REASONS: Final = {
-    1: "it does not know this version",
-    2: "it is not allowed",
+    1: "it does not support this version",
+    2: "not authorised",
     3: "the request is malformed",
     4: "it cannot map ports",
     5: "an option is not supported",
@@ -35,16 +35,21 @@ _REASONS: Final = {
 
 
 def map_request(nonce: bytes, own_host: str, port: int, external_port: int, lifetime_s: int) -> bytes:
-    """Ask to forward a TCP port to `own_host`; a lifetime of 0 ends that. The nonce, 12 random bytes, is the same in
-    each request for a port: it shows that they have one author."""
+    """Encode a request to map a TCP port to `own_host`. A lifetime of 0 removes the mapping.
+
+    nonce: 12 random bytes. All requests for a port must use the same nonce, which proves that they own the mapping.
+    """
     any_host = IPv6Address("::ffff:0.0.0.0") if ip_address(own_host).version == 4 else IPv6Address("::")
     head = _REQUEST.pack(VERSION, _MAP, 0, lifetime_s, _in_16_bytes(own_host))
     return head + _MAPPING.pack(nonce, _TCP, port, external_port, any_host.packed)
 
 
 def map_answer(data: bytes, nonce: bytes, port: int) -> Mapping:
-    """The mapping in an answer to that request. RefusedError if it was refused, OtherVersionError if the router only
-    speaks NAT-PMP, DecodeError if this is no answer to it."""
+    """Decode the response to the MAP request with this nonce and local port.
+
+    Raises RefusedError if the router refused, OtherVersionError if it only supports NAT-PMP, and DecodeError if this is
+    not the response.
+    """
     if data[:1] + data[2:4] == _OLDER:
         raise OtherVersionError("the router speaks NAT-PMP")
     if len(data) < _RESPONSE.size + _MAPPING.size:
@@ -60,5 +65,6 @@ def map_answer(data: bytes, nonce: bytes, port: int) -> Mapping:
 
 
 def _in_16_bytes(host: str) -> bytes:
+    """Return an IP address as 16 bytes, using the IPv4-mapped form for IPv4."""
     address = ip_address(host)
     return (IPv6Address(f"::ffff:{address}") if address.version == 4 else address).packed

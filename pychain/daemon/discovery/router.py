@@ -1,4 +1,4 @@
-"""The router's side of this machine: who it is, and one port mapped there by PCP, or by NAT-PMP where it is older."""
+"""Finds the default gateway, and maps a port on it with PCP or, on older routers, NAT-PMP."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from pychain.daemon.discovery.mapping import Mapping, MappingError, OtherVersion
 PORT: Final = 5351
 FIRST_WAIT_S: Final = 0.25
 TRIES: Final = 5
-"""Each waits twice as long as the one before (RFC 6886, 3.1): 8 seconds in all, of its 64, as a router is close by."""
+"""Attempts per request. Each waits twice as long as the last (RFC 6886, 3.1), about 8 seconds in total."""
 MAX_WAITING: Final = 16
-"""Answers that are not read yet; more are dropped."""
+"""The most unread responses. Further ones are dropped."""
 ROUTES: Final = Path("/proc/net/route")
 _IS_GATEWAY: Final = 0x2
 """RTF_GATEWAY of <linux/route.h>."""
@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 def default_router(routes: Path = ROUTES) -> str:
-    """The IPv4 address of the default route's router. MappingError where Linux names none, and on other systems."""
+    """Return the IPv4 address of the default gateway. Raises MappingError if there is none, or this is not Linux."""
     try:
         rows = [line.split() for line in routes.read_text("ascii").splitlines()[1:]]
     except OSError:
@@ -40,11 +40,15 @@ def default_router(routes: Path = ROUTES) -> str:
 
 
 class Router:
-    """One TCP port at one router. Not for several tasks at once."""
+    """A PCP and NAT-PMP client for one TCP port. Only one task may use it at a time."""
 
     def __init__(self, port: int, host: str | None = None, service_port: int = PORT) -> None:
-        """`port`: ours. `host`: the router, None for that of the default route, whichever it is at the time.
-        `service_port`: where it listens for requests."""
+        """Create a client.
+
+        port: the local port to map.
+        host: the router's address. None means the default gateway at the time of each request.
+        service_port: the router's UDP port for requests.
+        """
         self._port = port
         self._host = host
         self._service_port = service_port
@@ -52,8 +56,10 @@ class Router:
         self._is_old = False
 
     async def map(self, external_port: int, lifetime_s: int) -> Mapping:
-        """Have the port forwarded, if possible from `external_port`; a lifetime of 0 ends that. MappingError if the
-        router refuses or does not answer."""
+        """Request a mapping, preferably from `external_port`. A lifetime of 0 removes the mapping.
+
+        Raises MappingError if the router refuses or does not answer.
+        """
         host = self._host or default_router()
         loop = asyncio.get_running_loop()
         try:
@@ -72,7 +78,7 @@ class Router:
             self._is_old = False  # perhaps there is another router now
             raise MappingError(f"the router {host} does not answer {protocol}") from None
         except OSError:  # its port is closed
-            raise MappingError(f"the router {host} does not speak PCP or NAT-PMP") from None
+            raise MappingError(f"the router {host} does not support PCP or NAT-PMP") from None
         finally:
             transport.close()
 
@@ -92,7 +98,7 @@ class _Exchange(asyncio.DatagramProtocol):
     def __init__(self) -> None:
         self._answers: asyncio.Queue[bytes | Exception] = asyncio.Queue(MAX_WAITING)
         self.own_host = ""
-        """Our address as the router sees it."""
+        """Our IP address on the interface that leads to the router."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.DatagramTransport, transport)
@@ -109,7 +115,10 @@ class _Exchange(asyncio.DatagramProtocol):
             self._answers.put_nowait(answer)
 
     async def ask(self, request: bytes, read: Callable[[bytes], T]) -> T:
-        """Send a request until an answer comes that `read` accepts. TimeoutError if none does."""
+        """Send a request, with retries, and return the first response that `read` can decode.
+
+        Raises TimeoutError if there is none.
+        """
         for attempt in range(TRIES):
             self._transport.sendto(request)
             try:
@@ -120,6 +129,7 @@ class _Exchange(asyncio.DatagramProtocol):
         raise TimeoutError
 
     async def _answer(self, read: Callable[[bytes], T]) -> T:
+        """Wait for a datagram that `read` can decode, and return the result. Raises a socket error if one arrives."""
         while True:
             answer = await self._answers.get()
             if isinstance(answer, Exception):
@@ -128,5 +138,5 @@ class _Exchange(asyncio.DatagramProtocol):
                 return read(answer)
             except OtherVersionError:
                 raise
-            except DecodeError:  # late, or not from the router's own service
+            except DecodeError:  # a late or unrelated datagram
                 continue

@@ -1,4 +1,4 @@
-"""Being found on request: a forwarded port, and other nodes of the local network, as inputs of the node."""
+"""Connects port mapping, mDNS and changes of this host's addresses to the node, as inputs."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from pychain.p2p.netaddress import AddressError, NetAddress
 _log = logging.getLogger(__name__)
 
 LOOK_S: Final = 10.0
-"""Time between two looks at this machine's addresses: some microseconds each."""
+"""Seconds between checks of this host's addresses. A check takes microseconds."""
 
 
 async def map_port(port: int, feed: Callable[[Input], None], stack: AsyncExitStack) -> None:
-    """Have the router forward a port to this node until the stack closes."""
+    """Keep `port` mapped on the router until `stack` closes, and feed `PortMapped` whenever the mapping changes."""
     from pychain.daemon.discovery.forwarding import Forwarding  # few nodes ask for it: the others start without it
     from pychain.daemon.discovery.router import Router
     from pychain.daemon.discovery.upnp import UpnpRouter
@@ -37,7 +37,7 @@ async def map_port(port: int, feed: Callable[[Input], None], stack: AsyncExitSta
 
 
 async def follow_addresses(bound: tuple[NetAddress, ...], feed: Callable[[Input], None], stack: AsyncExitStack) -> None:
-    """Tell the node when this machine gets other addresses, until the stack closes. Nothing is sent for that."""
+    """Poll this host's addresses until `stack` closes, and feed `Moved` when they change. No packets are sent."""
 
     async def follow() -> None:
         known = own(bound)
@@ -54,19 +54,22 @@ async def follow_addresses(bound: tuple[NetAddress, ...], feed: Callable[[Input]
 async def find_local_peers(
     listening: Sequence[NetAddress], peer_id: PeerId, feed: Callable[[Input], None], stack: AsyncExitStack
 ) -> None:
-    """Announce this node in the local network, and learn of others there, until the stack closes. ConfigError if the
-    extra is not installed."""
+    """Announce this node by mDNS and feed the addresses of other local nodes, until `stack` closes.
+
+    Raises ConfigError if the `discovery` extra is not installed.
+    """
     try:
         from pychain.daemon.discovery.mdns import EVERY_HOST, LocalPeers, own_hosts
     except ImportError:
         raise ConfigError("mdns needs another package: install pychain-node[discovery]") from None
 
     def found(multiaddrs: list[str]) -> None:
+        """Feed the IP addresses among a peer's multiaddrs to the node, skipping our own."""
         addresses = []
         for text in multiaddrs:
             try:
                 endpoint = Endpoint.parse(text)
-            except AddressError:  # of another transport
+            except AddressError:  # a transport that we do not support
                 continue
             if endpoint.peer_id != peer_id and endpoint.address.ip is not None:
                 addresses.append(endpoint.address)
@@ -78,6 +81,6 @@ async def find_local_peers(
         peers = LocalPeers(hosts or own_hosts([EVERY_HOST]), own, found)
         await peers.start()
     except OSError as error:
-        _log.warning("no nodes are searched in the local network: %s", printable(str(error)))
+        _log.warning("mDNS discovery in the local network could not start: %s", printable(str(error)))
         return
     stack.push_async_callback(peers.close)

@@ -1,4 +1,4 @@
-"""A port mapped by UPnP, with miniupnpc: for routers that speak neither PCP nor NAT-PMP."""
+"""Port mapping by UPnP, using miniupnpc, for routers that support neither PCP nor NAT-PMP."""
 
 from __future__ import annotations
 
@@ -11,33 +11,33 @@ from pychain.daemon.discovery.mapping import Mapping, MappingError
 DISCOVER_MS: Final = 1000
 """How long to wait for routers to answer the search."""
 NAME: Final = "pychain"
-"""How the mapping is called in the router's own list."""
+"""The description of the mapping in the router's list."""
 OTHER_PORTS: Final = 3
-"""External ports that are tried where the wanted one is taken."""
+"""How many random external ports are tried if the wanted one is taken."""
 LEAST_PORT: Final = 10_000
-"""The least of them: below are those of other services."""
+"""The lowest random port. Lower ones are left to other services."""
 _TAKEN: Final = "ConflictInMappingEntry"
-"""Error 718 in the words of miniupnpc."""
+"""miniupnpc's text for UPnP error 718."""
 _PERMANENT: Final = "OnlyPermanentLeasesSupported"
-"""Error 725, of routers after version 1 of the specification."""
+"""miniupnpc's text for UPnP error 725, which routers of specification version 1 may return."""
 
 
 class UpnpRouter:
-    """One TCP port at the router that answers a search, or whose description is at `url`."""
+    """A UPnP client for one TCP port. `url` is the router's description; without it the router is discovered."""
 
     def __init__(self, port: int, url: str | None = None) -> None:
         self._port = port
         self._url = url
         self._router: Any = None
         self._only_permanent = False
-        """The router knows no mappings that end by themselves."""
+        """True if the router supports only mappings that never expire."""
 
     async def map(self, external_port: int, lifetime_s: int) -> Mapping:
-        """As `Router.map`."""
+        """Request a mapping, or remove it with a lifetime of 0. Raises MappingError if that fails."""
         return await asyncio.to_thread(self._map, external_port, lifetime_s)
 
     def _map(self, external_port: int, lifetime_s: int) -> Mapping:
-        """On a thread: the library waits for the network."""
+        """Add or remove the mapping, discovering the router first if needed. This blocks, so it runs on a thread."""
         try:
             if self._router is None:
                 self._router = self._find()
@@ -53,11 +53,12 @@ class UpnpRouter:
             raise MappingError(f"no router maps the port by UPnP: {error}") from None
 
     def _add(self, wanted: int, lifetime_s: int) -> int:
-        """Have a port forwarded, and return it: another one where the wanted one is taken, as by a second node."""
+        """Map the external port `wanted`, or a random one if it is taken. Returns the port that was mapped."""
         others = [LEAST_PORT + secrets.randbelow(1 + 65535 - LEAST_PORT) for _ in range(OTHER_PORTS)]
         for port in (wanted, *others):
             entry = self._router.getspecificportmapping(port, "TCP")
-            if entry is not None and entry[:2] != (self._router.lanaddr, self._port):  # some routers would replace it
+            # Skip a port that belongs to someone else, because some routers would silently replace the mapping.
+            if entry is not None and entry[:2] != (self._router.lanaddr, self._port):
                 continue
             try:
                 self._forward(port, lifetime_s)
@@ -69,6 +70,7 @@ class UpnpRouter:
         raise MappingError(f"port {wanted} and {OTHER_PORTS} others are taken")
 
     def _forward(self, port: int, lifetime_s: int) -> None:
+        """Add a mapping from external `port`. Falls back to a permanent one if the router supports no other kind."""
         arguments = port, "TCP", self._router.lanaddr, self._port, NAME, ""
         if not self._only_permanent:
             try:
@@ -81,6 +83,10 @@ class UpnpRouter:
         self._router.addportmapping(*arguments, 0)
 
     def _find(self) -> Any:
+        """Return a miniupnpc client for the router.
+
+        Raises MappingError if miniupnpc is missing or no router answers.
+        """
         try:
             import miniupnpc  # an extra, and only for this
         except ImportError:

@@ -1,4 +1,4 @@
-"""The store on disk: `LmdbStore`, a `WritableStore` in a directory, and the error if it refuses a directory."""
+"""The on-disk store. Start with `lmdb_store`, which explains what is durable when."""
 
 from pychain.daemon.store.errors import StoreRefusedError
 from pychain.daemon.store.lmdb_store import LmdbStore

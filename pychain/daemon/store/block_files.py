@@ -1,12 +1,11 @@
-"""Raw blocks in append-only files `blk00000.dat`, `blk00001.dat`, ...: written once, synced, read by position.
+"""Raw blocks in the append-only files `blk00000.dat`, `blk00001.dat` and so on.
 
-A record is `4 magic | u32 length | u32 crc32 of the body | body`. The checksum detects what disks and crashes do to
-files: torn writes, flipped and zeroed bytes, a record in another's place. It does not protect against forgery; the
-block's own hash and merkle root do. A body starts with its header, so the blocks of a file can be identified without
-the index.
+A record is `4 magic | u32 length | u32 CRC-32 of the body | body`. The checksum detects torn writes, flipped or zeroed
+bytes, and misplaced records. It does not detect forgery, which the block's hash and merkle root do. A body starts with
+its header, so the blocks in a file can be identified without the index.
 
-Block files are independent of commits. The caller keeps the `Position` after the last record in its index; the next
-append starts there and overwrites what an interrupted append may have left.
+The files do not record what is committed. The caller stores the `Position` after the last record in its index. The next
+append starts there, and overwrites whatever an interrupted append left behind.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from pychain.ledger.store import DamagedBlockError, StoreError, StoreFullError
 from pychain.system.files import sync_directory, sync_file
 
 ROLL_BYTES = 128 << 20
-"""A new file starts when the next record would exceed this: few files for a whole chain, small steps in pruning."""
+"""The default size limit of a block file. It keeps the number of files low, and the steps of pruning small."""
 
 _WRITE_BUFFER_BYTES = 1 << 20
 """Small records are buffered up to this size before a system call."""
@@ -34,7 +33,7 @@ _RECORD = struct.Struct("<4sII")
 
 
 class Position(NamedTuple):
-    """A place between records: file number and byte offset."""
+    """A boundary between records: a file number and a byte offset."""
 
     file: int
     offset: int
@@ -44,7 +43,7 @@ START = Position(0, 0)
 
 
 class Place(NamedTuple):
-    """Where one body is: file number, offset of its record, bytes and crc32 of the body."""
+    """The location of one body: its file number, the offset of its record, and its length and CRC-32."""
 
     file: int
     offset: int
@@ -53,7 +52,7 @@ class Place(NamedTuple):
 
 
 class Appended(NamedTuple):
-    """The result of an append: the place of each body, and the position after the last one."""
+    """The result of an append: the location of each body by block hash, and the position after the last one."""
 
     places: dict[bytes, Place]
     end: Position
@@ -74,16 +73,16 @@ class BlockFiles:
         return self._directory / _name(file)
 
     def exist(self) -> bool:
-        """Whether there is any block file."""
+        """Return True if there is at least one block file."""
         return any(self._directory.glob("blk*.dat"))
 
     def numbers(self) -> list[int]:
-        """The numbers of the existing files, in order."""
+        """Return the numbers of the existing files in ascending order."""
         stems = [path.stem.removeprefix("blk") for path in self._directory.glob("blk*.dat")]
         return sorted([int(stem) for stem in stems if stem.isdecimal()])
 
     def total_bytes(self) -> int:
-        """The size of all files together."""
+        """Return the total size of the block files."""
         total = 0
         for number in self.numbers():
             with suppress(FileNotFoundError):  # another thread has just pruned it
@@ -91,14 +90,14 @@ class BlockFiles:
         return total
 
     def remove(self, number: int) -> int:
-        """Delete a file; returns its size."""
+        """Delete a block file, and return the size that it had."""
         path = self.path(number)
         size = path.stat().st_size
         path.unlink()
         return size
 
     def heads(self, number: int, size: int) -> Iterator[bytes]:
-        """Up to `size` first bytes of each body in a file, in order, up to its end or the first invalid record."""
+        """Yield the first `size` bytes of each body in a file. Stops at the first record with a wrong magic."""
         with self.path(number).open("rb") as file:
             while len(head := file.read(_RECORD.size)) == _RECORD.size:
                 magic, length, _ = _RECORD.unpack(head)
@@ -109,7 +108,7 @@ class BlockFiles:
                 file.seek(length - len(body), os.SEEK_CUR)
 
     def cut(self, end: Position) -> None:
-        """Remove everything after `end`: the remains of an append without a commit."""
+        """Delete everything after `end`, which is what an append leaves if its commit never completed."""
         for path in self._directory.glob("blk*.dat"):
             number = path.stem.removeprefix("blk")
             if number.isdecimal() and int(number) > end.file:
@@ -119,13 +118,13 @@ class BlockFiles:
             os.truncate(path, end.offset)
 
     def append(self, end: Position, bodies: Mapping[bytes, bytes]) -> Appended:
-        """Write bodies (block hash -> raw block) after `end`; they are durable on return.
+        """Write bodies (raw blocks by hash) starting at `end`, and sync them to disk.
 
-        StoreFullError if there is no room, StoreError if writing fails otherwise.
+        Raises StoreFullError if there is no space, and StoreError if writing fails for another reason.
         """
         places: dict[bytes, Place] = {}
         records: list[bytes] = []
-        """Record headers and bodies in turn, from `start` in `file` on."""
+        """Alternating record headers and bodies, to be written to `file` at offset `start`."""
         file, start = end
         offset = start
         try:
@@ -144,7 +143,7 @@ class BlockFiles:
         return Appended(places, Position(file, offset))
 
     def read(self, block_hash: bytes, place: Place) -> bytes:
-        """The body at `place`; DamagedBlockError unless magic, length and checksum match."""
+        """Read the body at `place`. Raises DamagedBlockError if it is unreadable or fails its checksum."""
 
         def damaged(fault: str) -> DamagedBlockError:
             return DamagedBlockError(block_hash, fault, f" in {self.path(place.file)} at offset {place.offset}")
@@ -154,7 +153,7 @@ class BlockFiles:
             descriptor = os.open(f"{self._directory}/{_name(place.file)}", os.O_RDONLY)
             try:
                 if os.pread(descriptor, _RECORD.size, place.offset) != _RECORD.pack(_MAGIC, place.length, place.crc):
-                    raise damaged("no record with its length and checksum is there")
+                    raise damaged("the record header does not match the index")
                 body = os.pread(descriptor, place.length, place.offset + _RECORD.size)
             finally:
                 os.close(descriptor)
@@ -163,11 +162,11 @@ class BlockFiles:
         except OSError as error:
             raise damaged(f"it cannot be read ({error.strerror})") from error
         if zlib.crc32(body) != place.crc:
-            raise damaged("its bytes do not give its checksum")
+            raise damaged("its checksum does not match")
         return body
 
     def _write(self, file: int, start: int, records: list[bytes]) -> None:
-        """Write consecutive records to one file and sync it; a new file's name is synced too."""
+        """Write records to a block file at offset `start`, and sync the file."""
         if not records:
             return
         descriptor = os.open(self.path(file), os.O_WRONLY | os.O_CREAT, 0o600)
@@ -176,5 +175,6 @@ class BlockFiles:
             out.writelines(records)
             out.flush()
             sync_file(out.fileno())
+        # A new file survives a power failure only if its directory entry is synced too.
         if start == 0:
             sync_directory(self._directory)

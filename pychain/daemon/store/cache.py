@@ -1,8 +1,8 @@
-"""A cache of the account table: accounts that were recently read, or just written to the table.
+"""The account cache: accounts that were recently read from the table or swept into it.
 
-It is read after the memtable, so it may lag behind the memtable but never behind the tables. It is bounded by two
-generations: when the young one is full it becomes the old one, and what was not read meanwhile is dropped with the
-previous old one.
+Reads check the memtable first, so the cache may be older than the memtable. It must never be older than the table once
+a layer is retired. Two generations bound its size: when the young one is full it replaces the old one, whose accounts
+are dropped.
 """
 
 from __future__ import annotations
@@ -12,45 +12,49 @@ from threading import Lock
 from pychain.consensus.accounts import ROW, AccountTable
 
 CACHED_BYTES = 112
-"""Memory of one account: its row and two slots, twice that when the table has just grown."""
+"""Estimated memory per account: its row and two hash slots, doubled because the hash table may just have grown."""
 _SLICE = 4_096 * ROW.size
-"""Rows added at a time, by which a generation may exceed its size."""
+"""Bytes of rows added per lock acquisition. A generation can exceed its limit by this much."""
 
 
 class AccountCache:
-    """Up to `limit` accounts. Any thread may read, and `put` what it has read from the table."""
+    """A cache of about `limit` accounts. Any thread may read it and call `put`."""
 
     def __init__(self, limit: int) -> None:
         self._half = limit // 2
         self._lock = Lock()
         self.generations = AccountTable(), AccountTable()
-        """The young and the old one, to be read in this order."""
+        """The young and the old generation. Search them in this order."""
         self.epoch = 0
-        """Counts the sweeps."""
+        """Incremented by every sweep and `clear`, so that `put` can recognise outdated rows."""
 
     def __len__(self) -> int:
         return sum(map(len, self.generations))
 
     def put(self, rows: bytes, epoch: int) -> None:
-        """Keep accounts read from the table, unless a sweep has ended since: `epoch` is that before the read."""
+        """Cache account rows that were read from the table.
+
+        epoch: the value of `self.epoch` before the read. If it has changed, the rows may be stale and are ignored.
+        """
         for start in range(0, len(rows), _SLICE):
             with self._lock:
                 if epoch == self.epoch:
                     self._keep(rows[start : start + _SLICE])
 
     def swept(self, rows: bytes) -> None:
-        """Update with the accounts that a sweep has written, once reads of the table see them."""
+        """Overwrite cached accounts with the rows that a sweep has just written to the table."""
         with self._lock:
             self.epoch += 1
         self.put(rows, self.epoch)
 
     def clear(self) -> None:
-        """Drop everything, and ignore what was read before."""
+        """Empty the cache, and invalidate reads that are still in progress."""
         with self._lock:
             self.epoch += 1
             self.generations = AccountTable(), AccountTable()
 
     def _keep(self, rows: bytes) -> None:
+        """Add rows to the young generation, and rotate the generations if it is full. The caller holds the lock."""
         young = self.generations[0]
         young.table.put(rows)
         if len(young) > self._half:

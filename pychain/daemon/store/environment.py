@@ -1,15 +1,14 @@
-"""One LMDB environment: pinned reads, one writer, a map that grows, and errors as StoreErrors.
+"""A wrapper around one LMDB environment: long-lived read snapshots, one writer, and a memory map that grows.
 
-The map is address space, not disk: LMDB writes only the pages it uses. So it starts huge and rarely grows; if there is
-a limit on address space, it starts small. A write that finds it full doubles it and runs again. LMDB allows no open
-transaction while the map moves, so all reads go through two `Snapshot`s: the writer locks and ends both, and begins
-them again on the new map.
+The map reserves address space and not disk space, so it starts huge and rarely grows. Under a limit on address space it
+starts small. A write that finds the map full doubles it and runs again. LMDB forbids open transactions while it remaps,
+so the writer first locks out all readers, ends both `Snapshot`s, and restarts them on the new map.
 
-A snapshot that begins again shows the newest commit, which may be ahead of the last `advance`. A node does not notice:
-it has one commit under way at a time, and reads through an overlay of it.
+A restarted snapshot shows the newest commit, which may be ahead of the last `advance`. This is harmless, because the
+node has at most one commit in progress and reads through an overlay that holds the same changes.
 
-Reads are not bound to a thread: py-lmdb opens with MDB_NOTLS, so a read transaction belongs to the holder of its lock.
-A write transaction must stay in the thread that began it, and does: it lives within one call.
+py-lmdb opens with MDB_NOTLS, so any thread that holds a snapshot's lock may use its transaction. A write transaction
+must stay on one thread, so it never outlives a call of `write`. LMDB's errors are converted to StoreError.
 """
 
 from __future__ import annotations
@@ -31,10 +30,10 @@ from pychain.daemon.store.errors import NO_ROOM
 from pychain.ledger.store import DamagedStoreError, StoreError, StoreFullError
 
 MAP_BYTES = 64 << 30
-"""The first map: room for a billion transactions, and 1,000 maps still fit in a process (47 bits)."""
+"""The initial map size. It holds a billion transactions, and 1,000 such maps still fit in a 47-bit address space."""
 
 SMALL_MAP_BYTES = 16 << 20
-"""The first map if `MAP_BYTES` of address space are not available."""
+"""The initial map size if `MAP_BYTES` of address space are not available."""
 
 _MAP_STEP = 1 << 20
 """Maps grow by multiples of this, which is a multiple of the page size on every system."""
@@ -48,11 +47,11 @@ _FULL_BELOW_BYTES = 1 << 20
 """LMDB reports a short write as an I/O error. With less free space than this, the disk was full."""
 
 _MAX_UNUSED_BYTES = 64 << 20
-"""More than a transaction leaves unused at the end of the file."""
+"""An upper bound on the unwritten pages that a transaction can leave at the end of the file."""
 
 _UNFIT = (errno.EINVAL, errno.ENODEV, errno.ENOLCK, errno.EOPNOTSUPP)
-"""What a file system answers that cannot lock files or share them in memory, as some network drives and shared folders
-of virtual machines."""
+"""The errors of file systems that lack locks or shared memory maps, such as some network drives and VM shared folders.
+"""
 
 _DAMAGE = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError, lmdb.VersionMismatchError)
 
@@ -60,10 +59,9 @@ T = TypeVar("T")
 
 
 class Snapshot:
-    """One read transaction, kept until it is renewed. Any thread may read, and the writer may move it between two
-    reads.
+    """A read transaction that stays open until it is renewed. Any thread may use it.
 
-    All reads raise StoreError if LMDB fails.
+    Every read raises StoreError if LMDB fails.
     """
 
     def __init__(self, environment: lmdb.Environment, directory: Path) -> None:
@@ -73,7 +71,7 @@ class Snapshot:
         self._transaction = environment.begin()
 
     def get(self, database: lmdb._Database, key: bytes) -> bytes | None:
-        """The row of `key`, None if there is none."""
+        """Return the value of `key`, or None if it is missing."""
         try:
             with self.lock:
                 return self._transaction.get(key, db=database)
@@ -81,7 +79,7 @@ class Snapshot:
             raise fault(error, self._directory) from error
 
     def get_many(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
-        """`get` of each key. Sorted keys are faster."""
+        """Return the value of each key, with None for a missing one. Sorted keys are faster."""
         try:
             with self.lock:
                 return [self._transaction.get(key, db=database) for key in keys]
@@ -89,7 +87,7 @@ class Snapshot:
             raise fault(error, self._directory) from error
 
     def rows(self, database: lmdb._Database, start: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        """Up to `limit` rows (key, value) in order, with keys from `start` on."""
+        """Return up to `limit` rows (key, value) in ascending order, starting at the key `start`."""
         try:
             with self.lock, self._transaction.cursor(database) as cursor:
                 return list(islice(cursor, limit)) if cursor.set_range(start) else []
@@ -97,7 +95,7 @@ class Snapshot:
             raise fault(error, self._directory) from error
 
     def rows_before(self, database: lmdb._Database, key: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        """Up to `limit` rows (key, value) in descending order, with keys below `key`."""
+        """Return up to `limit` rows (key, value) with keys below `key`, in descending order."""
         try:
             with self.lock, self._transaction.cursor(database) as cursor:
                 found = cursor.prev() if cursor.set_range(key) else cursor.last()
@@ -106,22 +104,26 @@ class Snapshot:
             raise fault(error, self._directory) from error
 
     def renew(self) -> None:
-        """Show the newest commit."""
+        """Move the snapshot to the newest commit."""
         with self.lock:
             self.end()
             self.begin()
 
     def end(self) -> None:
-        """End the transaction. Called with the lock held."""
+        """End the transaction. The caller holds the lock."""
         self._transaction.abort()
 
     def begin(self) -> None:
-        """Begin again at the newest commit, after `end`. Called with the lock held."""
+        """Start a new transaction at the newest commit, after `end`. The caller holds the lock."""
         self._transaction = self._environment.begin()
 
 
 class Environment:
-    """An open LMDB directory. The node reads `pinned`, which `advance` renews; `newest` follows every commit."""
+    """An open LMDB directory with two snapshots.
+
+    pinned: what the node reads. It moves to the newest commit on `advance`.
+    newest: moves after every write.
+    """
 
     def __init__(self, directory: Path, *, read_only: bool, map_bytes: int) -> None:
         self._directory = directory
@@ -129,10 +131,10 @@ class Environment:
         try:
             try:
                 self._lmdb = self._open(map_bytes)
-            except (lmdb.MemoryError, OverflowError):  # the latter on systems of 32 bits
+            except (lmdb.MemoryError, OverflowError):  # OverflowError on 32-bit systems
                 self._lmdb = self._open(min(map_bytes, SMALL_MAP_BYTES))
             with ExitStack() as stack:
-                stack.callback(self._lmdb.close)  # after a failure: a process cannot open it twice
+                stack.callback(self._lmdb.close)  # on failure, or this process could not open it again
                 self._complete()
                 self._lmdb.reader_check()
                 self._beside = threading.Lock()
@@ -154,38 +156,45 @@ class Environment:
         )
 
     def _complete(self) -> None:
-        """Give the file all pages that its head names. LMDB writes none that are unused at the end; but if others are
-        missing, reading one would kill the process (SIGBUS), while in an empty one LMDB finds the damage."""
+        """Extend a short data file with zeros, so that it has every page that LMDB's header counts.
+
+        A healthy file can be short, because LMDB does not write unused pages at its end. A truncated file is dangerous:
+        reading a mapped page beyond its end kills the process with SIGBUS, whereas LMDB reports a zeroed page as
+        corruption. In read-only mode, raises DamagedStoreError if the file is clearly truncated.
+        """
         path = self._directory / "data.mdb"
         page = self._lmdb.stat()["psize"]
         size, whole = path.stat().st_size, (self._lmdb.info()["last_pgno"] + 1) * page
         if size >= whole:
             return
         if not self._read_only:
+            # Drop a partial last page first, so that it reads as zeros and not as a plausible page.
             os.truncate(path, size - size % page)
             os.truncate(path, whole)
         elif size % page or whole - size > _MAX_UNUSED_BYTES:
             raise DamagedStoreError(f"the index in {self._directory} ends after {size:,} of its {whole:,} bytes")
         else:
-            with suppress(PermissionError), path.open("ab") as file:  # behind what another process writes meanwhile
+            # Append mode cannot overwrite pages that the writing process adds meanwhile.
+            with suppress(PermissionError), path.open("ab") as file:
                 file.write(bytes(whole - size))
 
     def open_database(self, name: str, transaction: lmdb.Transaction[bytes] | None = None) -> lmdb._Database:
-        """The handle of a named database. If it is missing, a write transaction creates it; else lmdb.NotFoundError."""
+        """Open a named database. A missing one is created in `transaction`, or else lmdb.NotFoundError is raised."""
         try:
             return self._lmdb.open_db(name.encode(), txn=transaction, create=transaction is not None)
         except _DAMAGE as error:
             raise fault(error, self._directory) from error
 
     def write(self, apply: Callable[[lmdb.Transaction[bytes]], T]) -> T:
-        """Apply changes as one durable transaction, or none of them.
+        """Call `apply` in one durable write transaction, and return its result.
 
-        `apply` runs again if the map has to grow. Any exception leaves everything unchanged; StoreFullError if there is
-        no room.
+        `apply` is called again if the map has to grow. If it raises, nothing is written. Raises StoreFullError if there
+        is no space, and StoreError if LMDB fails for another reason.
         """
         while True:
             try:
-                self._lmdb.reader_check()  # forgets killed processes, for whose snapshots the file would grow
+                # Clear the snapshots of killed processes. They prevent page reuse, so the file would grow.
+                self._lmdb.reader_check()
                 with self._lmdb.begin(write=True) as transaction:
                     result = apply(transaction)
                 self.newest.renew()
@@ -197,25 +206,28 @@ class Environment:
                 return result
 
     def advance(self) -> None:
-        """Let `pinned` show the newest commit; with `read_only`, where another process commits, `newest` too."""
+        """Move `pinned` to the newest commit. In read-only mode `newest` moves too, because no write here renews it."""
         try:
             self.pinned.renew()
             if self._read_only:
                 self.newest.renew()
         except lmdb.MapResizedError:
+            # Another process has grown the file beyond our map.
             self._grow()
         except lmdb.Error as error:
             raise fault(error, self._directory) from error
 
     def remap(self) -> None:
-        """Map the file again, which removes its pages from this process' memory, though not from the system's cache.
-        `pinned` then shows the newest commit.
+        """Map the file again, which drops its pages from this process's resident memory but not from the OS cache.
+
+        As a side effect, `pinned` moves to the newest commit.
         """
         self._move_map(self.map_bytes())
 
     def read_beside(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
-        """As `Snapshot.get_many` of the newest commit, without blocking other readers while this one waits for the
-        disk.
+        """Return the newest value of each key, with None for a missing one.
+
+        This uses a transaction of its own, so readers of the snapshots are not blocked while it waits for the disk.
         """
         try:
             with self._beside, self._lmdb.begin(db=database) as transaction:
@@ -230,14 +242,14 @@ class Environment:
             raise fault(error, self._directory) from error
 
     def close(self) -> None:
-        """End all reads. No write may be under way."""
+        """End the snapshots and close the environment. No write may be in progress."""
         with self.pinned.lock, self.newest.lock, self._beside:
             self.pinned.end()
             self.newest.end()
             self._lmdb.close()
 
     def _grow(self) -> None:
-        """Double the map; if address space is short, grow it by as much as possible."""
+        """Double the map, or grow it by less if address space is short. Raises StoreFullError if none is left."""
         size = self.map_bytes()
         extra = max(size, _MAP_STEP)
         while not _address_space(extra + _SPARE_BYTES):
@@ -248,9 +260,9 @@ class Environment:
         self._move_map(-(-(size + extra) // _MAP_STEP) * _MAP_STEP)
 
     def _move_map(self, size: int) -> None:
-        """Map `size` bytes, or as many as the file has, while no read transaction is open.
+        """Remap with `size` bytes, or the file's size if that is larger, and restart both snapshots.
 
-        The size is never 0: LMDB takes that for the largest map of any process, for which there may be no room here.
+        Never pass 0. LMDB would then use the largest map size of any process, which may not fit in this one.
         """
         try:
             with self.pinned.lock, self.newest.lock, self._beside:
@@ -264,7 +276,10 @@ class Environment:
 
 
 def _address_space(count: int) -> bool:
-    """Whether `count` more bytes can be mapped. Checked in advance, since a failed move leaves LMDB without a map."""
+    """Return True if `count` more bytes can be mapped.
+
+    Check this first, because a failed remap leaves LMDB unusable.
+    """
     try:
         mmap.mmap(-1, count, flags=mmap.MAP_PRIVATE, prot=mmap.PROT_READ).close()
     except (OSError, OverflowError):
@@ -273,22 +288,22 @@ def _address_space(count: int) -> bool:
 
 
 def fault(error: lmdb.Error, directory: Path) -> StoreError:
-    """The StoreError for an error of LMDB, with a message of one line."""
+    """Convert an LMDB error to the matching StoreError, with a one-line message for the operator."""
     line = f"the index in {directory} failed: {error}"
     if isinstance(error, _DAMAGE):
-        return DamagedStoreError(f"{line}; move it and the blocks beside it away, and the node syncs again")
+        return DamagedStoreError(f"{line}; move it and the blocks directory away to sync again")
     code = next((code for code in (*NO_ROOM, errno.EIO) if os.strerror(code) in str(error)), None)
     if code == errno.EIO and _out_of_room(directory):
         code = errno.ENOSPC
     if code in NO_ROOM:
         return StoreFullError(f"cannot write the index in {directory}: {os.strerror(code)}", code)
     if any(os.strerror(unfit) in str(error) for unfit in _UNFIT):
-        line += "; its file system may be unfit for LMDB: choose a local disk"
+        line += "; its file system may not support LMDB: choose a local disk"
     return StoreError(line, code)
 
 
 def _out_of_room(directory: Path) -> bool:
-    """Whether the disk is full, or a file is at the system's size limit."""
+    """Return True if the disk is nearly full, or a file in `directory` is near the process's file size limit."""
     disk = os.statvfs(directory)
     limit, _ = resource.getrlimit(resource.RLIMIT_FSIZE)
     largest = max((path.stat().st_size for path in directory.iterdir()), default=0)

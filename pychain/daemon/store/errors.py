@@ -7,8 +7,8 @@ import errno
 from pychain.base.errors import ConfigError
 
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
-"""The system's codes for a write that found no room: disk, quota, file size limit."""
+"""The errno values of a write that ran out of space: full disk, quota and file size limit."""
 
 
 class StoreRefusedError(ConfigError):
-    """The directory has another chain, another format, or only a part of a store."""
+    """The directory holds another chain, an unsupported format, or an incomplete store."""

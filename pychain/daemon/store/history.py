@@ -1,8 +1,10 @@
-"""The history of accounts: the transactions of the chain that name them.
+"""The address index: for each account, the transactions that it sent or received.
 
-An *entry* is the place of a transaction as one number (see `entry_of`). A row has up to `ROW_ENTRIES` entries of an
-account; the first is part of the key. Rows are only added: entries of a block that left the chain name a connection
-that no longer exists, and readers skip them.
+An *entry* is a transaction's location as one number (see `entry_of`). A *touch* is a record of an account key followed
+by an entry, for an account that the transaction touches.
+
+A table row holds up to `ROW_ENTRIES` entries of one account, and its key is the first touch. Rows are never deleted.
+The entries of a disconnected block have a connection number that no longer exists, so readers skip them.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from pychain.ledger.store import TransactionPlace
 ENTRY_BYTES = 8
 TOUCH_BYTES = KEY_BYTES + ENTRY_BYTES
 ROW_ENTRIES = 128
-"""Entries in a row: a kilobyte, so a few rows fit in a page, and reading the newest entries is cheap."""
+"""The most entries in a row. At one kilobyte, several rows fit in a page and reading the newest entries is cheap."""
 
 MAX_ENTRY = 2**64 - 1
 
@@ -27,10 +29,10 @@ _READ_ROWS = 16
 
 
 def history_rows(touches: bytes | memoryview) -> Iterator[tuple[bytes, bytes]]:
-    """Sorted rows (key, value) from sorted touches: an account's key and an entry each, as in a row's key,
-    concatenated.
+    """Group sorted, concatenated touches into sorted rows (key, value) of the history table.
 
-    More touches after the same first one of an account give the same keys.
+    Adding later touches does not change the keys of the earlier rows. So a sweep that is repeated after a crash
+    overwrites its rows and does not duplicate them.
     """
     whole = memoryview(touches)
     entries = whole.cast("Q")[KEY_BYTES // ENTRY_BYTES :: TOUCH_BYTES // ENTRY_BYTES]
@@ -43,9 +45,9 @@ def history_rows(touches: bytes | memoryview) -> Iterator[tuple[bytes, bytes]]:
 def stored_entries(
     rows_before: Callable[[bytes, int], Sequence[tuple[bytes, bytes]]], key: bytes, before: int
 ) -> Iterator[int]:
-    """An account's entries in the table below `before`, newest first.
+    """Yield the entries of account `key` in the history table that are below `before`, newest first.
 
-    rows_before: reads up to a number of rows below a key, in descending order.
+    rows_before: called with a key and a limit. Returns the rows below that key in descending order.
     """
     start = history_key(key, before)
     while rows := rows_before(start, _READ_ROWS):
@@ -59,7 +61,10 @@ def stored_entries(
 
 
 def places(entries: Iterable[int], limit: int, block_of: Callable[[int], bytes | None]) -> Iterator[TransactionPlace]:
-    """The first `limit` entries whose block is still connected. block_of: the block connected under a number."""
+    """Yield the block hash and position of the first `limit` entries whose block is still in the active chain.
+
+    block_of: returns the block hash for a connection number, or None if that block was disconnected.
+    """
     blocks: dict[int, bytes | None] = {}
     for entry in entries:
         if not limit:

@@ -1,14 +1,22 @@
-"""The journal: the changes of commits to the large tables, as a few long rows instead of thousands of short ones.
+"""The journal: a log of committed changes that have not reached the large tables yet.
 
-`accounts`, `transactions` and `history` have random keys, so each row of a commit is in a page of its own, and each
-such page is copied and written. A commit therefore appends to the journal, whose cost is only the size of the data.
-Between commits the rows of many commits are written to the tables together, sorted (see `sweep`).
+The tables `accounts`, `transactions` and `history` have random keys. Each changed row lands in a different page, and
+LMDB copies and writes every such page. So a commit appends a few long rows to the journal instead, at a cost
+proportional to the data. Later the changes of many commits are written to the tables together (see `sweep`).
 
-Rows are numbered (u64, big-endian) and sealed. Each begins with its kind:
-    1 | u32 accounts | their keys | for each u64 balance, u64 sequence           (0, 0: it is gone)
-    2 | blocks that connected, each: u32 connection number | u32 transactions | u32 accounts
-        | txids | keys of the accounts | for each transaction u32 sender | for each u32 recipient (see `Members`)
-Numbers are little-endian. A commit is one LMDB transaction, so its rows are all there or none.
+Invariants:
+
+- The committed state is the tables with the journal's rows applied in order.
+- The journal is an LMDB table, written in the commit's own transaction. After a crash, all rows of a commit are there
+  or none is. So a bad or missing row means corruption, and never an interrupted write.
+- Row numbers are consecutive. Commits append at the end, and a finished sweep deletes from the start.
+- Rows hold final values and not differences, so applying a row twice is harmless.
+
+The key is the row number (u64, big-endian). The value is a CRC-32, then one of these, with little-endian numbers:
+
+    1 | u32 accounts | their keys | for each: u64 balance, u64 sequence     (0, 0 means deleted)
+    2 | connected blocks, each: u32 connection number | u32 transactions | u32 accounts
+        | txids | account keys | a u32 sender index per transaction | a u32 recipient index per transaction
 """
 
 from __future__ import annotations
@@ -29,7 +37,10 @@ from pychain.daemon.store.records import little_endian, numbers, seal, unseal
 from pychain.ledger.store import DamagedStoreError
 
 ROW_BYTES = 128 << 10
-"""About the longest a row gets: LMDB needs contiguous free pages for it, and reuses those of deleted rows."""
+"""The target size of a row.
+
+LMDB needs contiguous free pages for a row, and similar sizes let it reuse those of deleted rows.
+"""
 
 _ACCOUNTS, _BLOCKS = 1, 2
 _ACCOUNT_BYTES = KEY_BYTES + 16
@@ -40,11 +51,12 @@ _KEY = struct.Struct(">Q")
 
 
 def row_key(number: int) -> bytes:
+    """Encode a row number as a key. It is big-endian, so that keys sort by number."""
     return _KEY.pack(number)
 
 
 def account_rows(accounts: Mapping[bytes, Account]) -> Iterator[bytes]:
-    """Changed accounts as rows."""
+    """Encode changed accounts as journal rows of at most about `ROW_BYTES`."""
     whole, step = as_rows(accounts), ROW_BYTES - ROW_BYTES % _ACCOUNT_BYTES
     for start in range(0, len(whole), step):
         piece = whole[start : start + step]
@@ -53,7 +65,10 @@ def account_rows(accounts: Mapping[bytes, Account]) -> Iterator[bytes]:
 
 
 def block_rows(blocks: Iterable[tuple[Members, bytes]]) -> Iterator[bytes]:
-    """Connected blocks, each with its txids concatenated, as rows."""
+    """Encode connected blocks as journal rows. Each block is given as its accounts and its concatenated txids.
+
+    A block is never split, so a row can exceed `ROW_BYTES`.
+    """
     parts, size = [bytes((_BLOCKS,))], 0
     for members, txids in blocks:
         head = _BLOCK.pack(members.number, len(txids) // HASH_BYTES, len(members.keys) // KEY_BYTES)
@@ -67,12 +82,16 @@ def block_rows(blocks: Iterable[tuple[Members, bytes]]) -> Iterator[bytes]:
 
 
 def replay(rows: Iterable[tuple[bytes, bytes]]) -> Layer:
-    """The layer that the journal's rows (key, value) contain. DamagedStoreError if one is damaged or missing."""
+    """Rebuild a memtable layer from the journal's rows (key, value).
+
+    Raises DamagedStoreError if a row is damaged or missing.
+    """
     layer = Layer()
     expected: int | None = None
     for key, row in rows:
         number = int.from_bytes(key, "big")
         what = f"row {number} of the journal"
+        # The first row may have any number, because earlier rows were swept. A gap after it means lost changes.
         if len(key) != _KEY.size or expected not in (None, number):
             raise DamagedStoreError(f"the journal is damaged: found {what} instead of row {expected}")
         try:
@@ -84,6 +103,7 @@ def replay(rows: Iterable[tuple[bytes, bytes]]) -> Layer:
 
 
 def _read(layer: Layer, reader: Reader) -> None:
+    """Decode one journal row, and apply it to `layer`. Raises DecodeError if it is malformed."""
     kind = reader.u8()
     if kind == _ACCOUNTS:
         count = reader.u32()
@@ -98,9 +118,10 @@ def _read(layer: Layer, reader: Reader) -> None:
             txids.append(reader.take(transactions * HASH_BYTES))
             joined = reader.take(accounts * KEY_BYTES)
             senders, recipients = (numbers("I", reader.take(transactions * 4)) for _ in range(2))
+            # These indexes are later used to look up keys, so reject bad ones now, while the row can still be named.
             if any(max(indexes, default=0) >= accounts for indexes in (senders, recipients)):
-                raise DecodeError("it names accounts that it does not have")
+                raise DecodeError("an account index is out of range")
             blocks.append(Members(number, joined, senders, recipients))
         layer.connect(blocks, txids)
     else:
-        raise DecodeError(f"its kind is {kind}")
+        raise DecodeError(f"unknown row kind {kind}")

@@ -1,15 +1,29 @@
-"""The daemon's store: LMDB for data that is looked up and changes, block files for data that is written once.
+"""The daemon's store: append-only files for block bodies, and LMDB for the index and the chain state.
 
-A commit has three steps, each durable before the next: the bodies, the names of new block files, and the LMDB
-transaction with the places of the bodies and everything else. A crash in between leaves bodies without an index entry,
-and the next opening removes them. So the store is always in the state after some commit: the last one that returned, or
-the one that was under way.
+**Commits.** A commit has three steps. Each is durable before the next begins.
 
-Accounts, places of transactions and histories are first written to a journal and kept in memory (`memtable`); between
-commits `tend` sweeps them into their tables. The next opening reads what is left in the journal.
+1. The new bodies are appended to the block files, and the files are synced.
+2. If a block file was created, its directory is synced.
+3. One LMDB transaction writes everything else: the tip, headers, undo records, the journal rows, the locations of the
+   bodies, and the new end of the block files. This is the commit point.
 
-Any thread may read. `commit`, `tend` and `close` exclude each other. `advance`, and reads that must not change in
-between, belong to one thread: the event loop's.
+A crash before the commit point leaves bytes after the recorded end of the block files. Nothing refers to them, and the
+next open truncates them. A crash after it loses nothing. So the store always holds the state after a whole commit: the
+last one that returned, or the one that was in progress. The index never points to an unsynced body.
+
+**The journal.** Accounts, transaction locations and account histories have random keys, so writing them to their tables
+is slow. A commit only appends them to the `journal`, and keeps a copy in the `memtable`. Between commits, `tend` moves
+them to their tables (see `sweep`). The state is always the tables with the journal applied on top. Opening the store
+replays the journal into the memtable, so a crash during a sweep loses nothing.
+
+**Visibility.** The node's reads see a commit only after `advance`, so that the state does not change in the middle of a
+turn. Bodies are visible as soon as they are committed. `environment` describes one harmless exception.
+
+**Failures.** After a failed commit or sweep, nothing more is written until the store is reopened, because only
+reopening shows what reached the disk.
+
+**Threads.** Any thread may read. `commit`, `tend`, `prune` and `close` share one lock. `advance`, and reads that must
+be consistent with each other, belong to the event loop's thread.
 """
 
 from __future__ import annotations
@@ -46,22 +60,22 @@ from pychain.ledger.store import Batch, DamagedBlockError, IndexSlice, StoreErro
 from pychain.system.files import make_directory, sync_directory
 
 CACHE_BYTES = 256 << 20
-"""Memory for changes that wait to be swept, and for the cache of accounts: half for each."""
+"""The default memory budget. Half is for the memtable, and half for the account cache."""
 
 CLOSE_S = 15.0
-"""Time for the last sweep, since somebody waits for the end of the node; the next start reads the rest."""
+"""Seconds that `close` may spend sweeping. What is left stays in the journal, and the next start replays it."""
 
 _INDEX_SLICE = 512
-"""Headers read at a time and hashed in one call. The objects of a larger slice leave megabytes resident."""
+"""Headers that are read and hashed at a time. Larger slices leave megabytes of memory resident."""
 
 _JOURNAL_SLICE = 32
-"""Rows of the journal read at a time: a few megabytes."""
+"""Journal rows that are read at a time, which is a few megabytes."""
 
 _ENDED = object()
 
 
 class LmdbStore:
-    """A `WritableStore` in a directory."""
+    """The `WritableStore` of a data directory. That protocol documents the methods in full."""
 
     def __init__(
         self,
@@ -73,11 +87,14 @@ class LmdbStore:
         map_bytes: int = MAP_BYTES,
         roll_bytes: int = ROLL_BYTES,
     ) -> None:
-        """Open the store in `directory`, and create it if it is missing; `read_only`: while another process writes it.
+        """Open the store in `directory`, creating it if needed. The caller must ensure that only one process writes.
 
-        cache_bytes: about how much memory it uses, apart from a commit under way and the system's page cache. The
-        caller makes sure that only one process writes. StoreRefusedError if the directory is of another chain or
-        version, StoreError if it cannot be used.
+        read_only: open an existing store, which another process may be writing.
+        cache_bytes: the approximate memory budget, not counting a commit in progress or the OS page cache.
+        map_bytes: the initial size of LMDB's memory map.
+        roll_bytes: the size at which a new block file is started.
+
+        Raises StoreRefusedError if the directory holds another chain or format, and StoreError if it cannot be used.
         """
         with _named(f"cannot open the store in {directory}"):
             self._open(directory, genesis_hash, read_only, cache_bytes, map_bytes, roll_bytes)
@@ -97,11 +114,12 @@ class LmdbStore:
         map_bytes: int,
         roll_bytes: int,
     ) -> None:
+        """Open the files, and recover from a crash by truncating uncommitted blocks and replaying the journal."""
         state, blocks = directory / "state", directory / "blocks"
         self._files = BlockFiles(blocks, roll_bytes)
         self.transfer_log = FileLog(state)
         if read_only and not (state / "data.mdb").exists():
-            raise StoreRefusedError(f"{directory} holds no store")
+            raise StoreRefusedError(f"{directory} holds no store: no node has used it as its data directory")
         if not read_only:
             make_directory(state)
             make_directory(blocks)
@@ -112,10 +130,13 @@ class LmdbStore:
             else:
                 orphans = self._files.exist()
                 self._databases = open_databases(self._environment, directory, genesis_hash, orphans=orphans)
+                # The snapshot was taken before the transaction that opened, and perhaps created, the databases.
                 self._environment.advance()
             self._end, newest = self._stored_end()
             if not read_only:
+                # LMDB syncs the contents of its file, but not the directory entry of a new file.
                 sync_directory(state)
+                # Anything after the committed end was appended by a commit that never reached its commit point.
                 self._files.cut(self._end)
             recovered = replay(self._journal())
             self._state = State(self._environment, self._databases, recovered, cache_bytes // 2 // CACHED_BYTES)
@@ -129,10 +150,11 @@ class LmdbStore:
     # --- reads of the pinned snapshot
 
     def tip(self) -> bytes | None:
+        """Return the hash of the committed tip, or None if nothing has been committed."""
         return self._environment.pinned.get(self._databases.meta, TIP)
 
     def index(self) -> Iterator[IndexSlice]:
-        """As in `Store`. An `advance` during the iteration affects the rows that follow."""
+        """Yield all stored headers in slices, ordered by height. An `advance` meanwhile affects the later slices."""
         start = b"\0"
         while rows := self._environment.pinned.rows(self._databases.headers, start, _INDEX_SLICE):
             yield decode_index(rows)
@@ -148,13 +170,16 @@ class LmdbStore:
         return self._state.account_rows(keys)
 
     def scan_accounts(self, prefix: bytes = b"") -> Iterator[Mapping[bytes, Account]]:
+        """Yield, in batches, all accounts whose key starts with `prefix`."""
         return self._state.scan(prefix)
 
     def undo(self, block_hash: bytes) -> bytes | None:
+        """Return the undo record of a block, or None if none is stored."""
         row = self._environment.pinned.get(self._databases.undo, block_hash)
         return None if row is None else unseal(row, "an undo record")
 
     def reward(self, block_hash: bytes) -> Reward | None:
+        """Return the recipient and amount of a block's reward, or None if none is stored."""
         row = self._environment.pinned.get(self._databases.rewards, block_hash)
         return None if row is None else decode_reward(row)
 
@@ -165,12 +190,15 @@ class LmdbStore:
         return self._state.history(key, limit, before)
 
     def table(self, name: str) -> bytes | None:
+        """Return the bytes that the node saved under `name`, such as its address table, or None."""
         row = self._environment.pinned.get(self._databases.tables, name.encode())
         return None if row is None else unseal(row, f"table '{name}'")
 
     def advance(self) -> None:
+        """Make all commits so far visible to reads."""
         self._environment.advance()
         if self._read_only:
+            # The writer is another process, so its journal is the only way to learn of its latest changes.
             self._state.memtable.replace(replay(self._journal()))
         else:
             self._state.memtable.advance()
@@ -182,6 +210,7 @@ class LmdbStore:
         return pruned_below(self._files, self._environment.newest, self._databases)
 
     def body(self, block_hash: bytes) -> bytes | None:
+        """Return a raw block, or None if it is not stored. Raises DamagedBlockError if it cannot be read intact."""
         row = self._environment.newest.get(self._databases.bodies, block_hash)
         return None if row is None else self._files.read(block_hash, decode_place(row))
 
@@ -192,10 +221,12 @@ class LmdbStore:
         self._state.prefetch(keys)
 
     def commit(self, batch: Batch) -> None:
+        """Write a batch atomically and durably. Raises StoreError if this write fails, or if an earlier one did."""
         with self._writing:
             if self._failure is not None:
                 raise self._failure
             try:
+                # During a sync, commits can arrive faster than `tend` sweeps. Making the commit wait bounds the memory.
                 if self._state.memtable.size > self._waiting_limit:
                     self._sweep_all()
                 self._commit(batch)
@@ -204,17 +235,27 @@ class LmdbStore:
                 raise
 
     def tend(self, quiet: bool) -> bool:
+        """Run one step of sweeping the journal into the tables. Returns True if there is more to do.
+
+        quiet: the node is idle, so sweep even a small journal.
+
+        A StoreError is not raised here. The next commit raises it.
+        """
         with self._writing:
             if self._failure is not None:
                 return False
             try:
+                # Starting at half the limit leaves the other half for the commits that arrive during the sweep.
                 return self._tend(1 if quiet else self._waiting_limit // 2)
             except StoreError as error:
                 self._failure = error
                 return False
 
     def prune(self, below: int, keep_bytes: int) -> int:
-        """As in `WritableStore`, by whole block files; the current one stays."""
+        """Delete the oldest block files until the rest fit in `keep_bytes`. Returns how many were deleted.
+
+        The file being appended to stays, and so does every file from the first with a block at height `below` or above.
+        """
         with self._writing:
             if self._failure is not None:
                 return 0
@@ -222,12 +263,14 @@ class LmdbStore:
                 return prune(self._files, self._environment, self._databases, self._end.file, below, keep_bytes)
 
     def release_memory(self) -> None:
+        """Drop LMDB's pages from this process's resident memory. Reads then see the newest commit."""
         self._environment.remap()
 
     def close(self) -> None:
-        """As in `WritableStore`. Sweeps what waits; if that fails or takes long, the rest stays in the journal."""
+        """Sweep the journal for up to `CLOSE_S`, and close the store. What is not swept stays in the journal."""
         with self._writing:
             if self._failure is None:
+                # Only visible layers are swept, and the node may have stopped before it advanced to the last commit.
                 self._state.memtable.advance()
                 with suppress(StoreError):
                     self._sweep_all(CLOSE_S)
@@ -239,16 +282,23 @@ class LmdbStore:
     # --- internals, called with the write lock held
 
     def _commit(self, batch: Batch) -> None:
+        """Write one batch: first the bodies, then the LMDB transaction, then the memtable."""
         changes = journalled(batch, self._counters)
+        # The bodies are synced first, so that no crash can leave an index entry without its body.
         appended = self._files.append(self._end, batch.bodies)
         databases = self._databases
+        # The commit point. The callback runs again if the map has to grow, so it changes nothing outside LMDB.
         self._environment.write(lambda transaction: write_batch(transaction, databases, batch, appended, changes))
+        # Memory is updated only after the transaction, so that it never holds anything that the disk does not.
         self._end, self._counters = appended.end, changes.next
         if changes.rows:
             self._state.memtable.add(changes.layer)
 
     def _tend(self, enough: int) -> bool:
-        """One step of a sweep; begins one if at least `enough` visible bytes wait. Returns whether there is more."""
+        """Run one step of the current sweep, or start one if at least `enough` visible bytes are waiting.
+
+        Returns True if there is more to do.
+        """
         memtable = self._state.memtable
         memtable.absorb()
         if self._sweep is None:
@@ -258,29 +308,34 @@ class LmdbStore:
         if next(self._sweep, _ENDED) is not _ENDED:
             return True
         self._sweep = None
+        # The tables now hold the whole frozen layer, so reads no longer need it.
         self._state.swept()
         return memtable.active_size >= enough
 
     def _sweep_all(self, within_s: float = inf) -> None:
+        """Sweep all visible changes with the largest steps, stopping early after `within_s` seconds."""
         self._pace.hurried = True
         until = time.monotonic() + within_s
         while self._tend(1) and time.monotonic() < until:
             pass
         self._pace.hurried = False
 
-    # --- inside
+    # --- helpers for opening
 
     def _journal(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the journal's rows (key, value) in order."""
         start = b"\0"
         while rows := self._environment.pinned.rows(self._databases.journal, start, _JOURNAL_SLICE):
             yield from rows
             start = rows[-1][0] + b"\0"
 
     def _stored_end(self) -> tuple[Position, list[bytes]]:
+        """Return the committed end of the block files, and the hashes of the bodies written last."""
         row = self._environment.pinned.get(self._databases.meta, END)
         return (START, []) if row is None else decode_end(row)
 
     def _check(self, newest: list[bytes]) -> Iterator[DamagedBlockError]:
+        """Read the given blocks, and yield an error for each one that is damaged."""
         for block_hash in newest:
             try:
                 self.body(block_hash)
@@ -290,7 +345,7 @@ class LmdbStore:
 
 @contextmanager
 def _named(what: str) -> Iterator[None]:
-    """Turn an OSError into a StoreError that says what failed."""
+    """Convert an OSError raised in the block to a StoreError whose message starts with `what`."""
     try:
         yield
     except StoreError:

@@ -1,4 +1,4 @@
-"""The accounts that the transactions of a connected block name, packed: a few hundred kilobytes per block."""
+"""The senders and recipients of a connected block, packed into at most a few hundred kilobytes."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ _COINBASE_ALONE = array("I", (0,))
 
 
 class Members(Struct, frozen=True, gc=False):
-    """The accounts of a block, with the number of its connection.
+    """The accounts that a connected block touches.
 
-    keys: the accounts named, each once, concatenated. senders, recipients: for each transaction, by position, an index
-    into them; the coinbase has its recipient as both.
+    number: the block's connection number.
+    keys: the distinct public keys, concatenated.
+    senders, recipients: an index into `keys` for each transaction. The coinbase has its recipient in both.
     """
 
     number: int
@@ -37,21 +38,19 @@ class Members(Struct, frozen=True, gc=False):
         return len(self.keys) + 8 * len(self.senders)
 
     def positions(self, key: bytes) -> list[int]:
-        """The positions of the transactions that name an account, in descending order."""
+        """Return the positions in the block of the transactions that an account sent or received, last first."""
         index = index_in(self.keys, key)
         if index < 0:
             return []
         return sorted({*_positions(self.senders, index), *_positions(self.recipients, index)}, reverse=True)
 
     def places(self, txids: bytes) -> bytes:
-        """Each of the block's txids with its entry, concatenated."""
+        """Return a (txid, entry) record for each of the block's concatenated `txids`, also concatenated."""
         first = entry_of(self.number, 0)
         return txids + first.to_bytes(8, "big") if len(self.senders) == 1 else native.numbered(txids, first)
 
     def touches(self) -> bytes:
-        """For each transaction and account that it names: the account's key and the entry, concatenated (see
-        `history`).
-        """
+        """Return an (account key, entry) record for each account that each transaction touches, concatenated."""
         first = entry_of(self.number, 0)
         if len(self.senders) == 1:
             return self.keys + first.to_bytes(8, "big")
@@ -59,6 +58,7 @@ class Members(Struct, frozen=True, gc=False):
 
 
 def _positions(indexes: array[int], wanted: int) -> list[int]:
+    """Return every position at which `wanted` occurs in `indexes`."""
     found: list[int] = []
     try:
         while True:
@@ -68,7 +68,7 @@ def _positions(indexes: array[int], wanted: int) -> list[int]:
 
 
 def members_of(number: int, block: Block) -> Members:
-    """The accounts of a block that connects as `number`."""
+    """Collect the senders and recipients of a block whose connection number is `number`."""
     assert block.coinbase is not None
     paid = block.coinbase.recipient
     if block.count == 1:

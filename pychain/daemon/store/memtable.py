@@ -1,12 +1,17 @@
-"""The memtable: the journal's content in memory, committed and not in the tables yet. Reads look here first.
+"""The memtable: an in-memory copy of the journal. Reads check it before the tables.
 
-Each commit adds one `Layer`. It is durable at once and visible from the next `advance`. Visible layers are merged into
-the *active* one; when that is large enough it is *frozen*, written to the tables in one sweep, and retired.
+Each commit adds one `Layer`, which passes through these stages:
 
-Three kinds of threads use it. The node's thread calls `advance`; the committing thread calls the rest; any thread may
-read. A reader takes `layers` once, and then reads the tables for what these lack. This is always correct:
-- a layer is merged while it is still above the active one, so both give the same answer;
-- a frozen layer is retired after the tables show all of it, so a reader that still sees it finds the same there.
+1. *Pending*: durable in the journal, but hidden from reads until the next `advance`.
+2. *Visible*: reads see it. The commit thread soon merges it into the *active* layer.
+3. *Frozen*: once the active layer is large enough, it stops changing and a sweep writes it to the tables.
+4. *Retired*: dropped, after the sweep has finished.
+
+The node's thread calls `advance`, the commit thread makes all other changes, and any thread may read without a lock. A
+reader fetches the tuple `layers` once, searches it newest first, and falls back to the tables. This is safe because:
+
+- A layer stays in `layers`, ahead of the active layer, until it is fully merged. So a half-done merge is never seen.
+- A frozen layer is retired only after the tables hold all of it. So a reader finds the same value in either.
 """
 
 from __future__ import annotations
@@ -21,16 +26,18 @@ from pychain.daemon.store.members import Members
 from pychain.daemon.store.records import PLACE_RECORD_BYTES
 
 ACCOUNT_BYTES = 240
-"""Memory of one account in a layer: up to 112 in its table, and 128 while a sweep sorts it."""
+"""Estimated memory per account in a layer: up to 112 bytes in its hash table, and 128 while a sweep sorts it."""
 PLACE_BYTES = 300
-"""Memory of one transaction: up to 96 in its table, the rest while a sweep sorts the histories of its two accounts."""
+"""Estimated memory per transaction: up to 96 bytes in its hash table, and the rest while a sweep sorts histories."""
 
 
 class Layer:
-    """The changes of one commit, or of several consecutive ones.
+    """The changes of one commit, or of several consecutive commits.
 
-    accounts: key -> account, `ABSENT` if it was removed. places: txids and their last entries. blocks: connected
-    blocks, in order of number. end: the journal's rows below this belong to this layer or older ones.
+    accounts: the new state of each changed account, `ABSENT` if it was deleted.
+    places: the latest location (an entry, see `entry_of`) of each txid.
+    blocks: the connected blocks, ordered by connection number.
+    end: the number of the first journal row that is newer than this layer.
     """
 
     __slots__ = ("_block_size", "accounts", "blocks", "end", "places")
@@ -48,7 +55,7 @@ class Layer:
         return len(self.accounts) * ACCOUNT_BYTES + self.places.count * PLACE_BYTES + self._block_size
 
     def connect(self, blocks: Sequence[Members], txids: Sequence[bytes]) -> None:
-        """Add connected blocks. txids: those of each block, concatenated."""
+        """Add connected blocks. `txids` has one item per block, with that block's txids concatenated."""
         self.places.put(b"".join(map(Members.places, blocks, txids)))
         self.blocks += blocks
         self._block_size += sum([members.size for members in blocks])
@@ -63,10 +70,10 @@ class Layer:
 
 
 class Memtable:
-    """The layers of a store. `layers` are those that reads see, newest first."""
+    """The layers of a store. `layers` holds the ones that reads see, newest first."""
 
     def __init__(self, recovered: Layer) -> None:
-        """recovered: the journal's content on opening."""
+        """Start with the layer that was replayed from the journal."""
         self._lock = Lock()
         self._pending: deque[Layer] = deque()
         self._active = recovered
@@ -90,23 +97,23 @@ class Memtable:
                 self._pending.clear()
 
     def replace(self, recovered: Layer) -> None:
-        """Show the present journal of another process."""
+        """Replace all visible layers, for example with the replayed journal of another process."""
         self._active = recovered
         self.layers = (recovered,)
 
     def blocks(self) -> Iterator[Members]:
-        """The connected blocks that reads see, newest first."""
+        """Yield the connected blocks of the visible layers, newest first."""
         below = None
         for layer in self.layers:
             for members in reversed(layer.blocks):
-                if below is None or members.number < below:  # a block may be in two layers at once
+                if below is None or members.number < below:  # during a merge, a block is in two layers
                     below = members.number
                     yield members
 
     # --- called by the thread that commits
 
     def add(self, layer: Layer) -> None:
-        """Add the layer of a commit, which is durable."""
+        """Add the layer of a durable commit. It stays hidden until the next `advance`."""
         with self._lock:
             self._pending.append(layer)
 
@@ -118,6 +125,8 @@ class Memtable:
         for layer in reversed(recent):
             self._active.absorb(layer)
         with self._lock:
+            # The merge ran without the lock, so `advance` may have put new layers in front. Keep those, and drop only
+            # the merged ones.
             self.layers = self.layers[: len(self.layers) - len(layers)] + layers[len(recent) :]
 
     @property
@@ -125,7 +134,7 @@ class Memtable:
         return self._active.size
 
     def freeze(self) -> Layer:
-        """Freeze the active layer so that it can be written; none may be frozen already."""
+        """Freeze the active layer for a sweep and return it, and start an empty one. No layer may be frozen already."""
         assert self._frozen is None
         self._frozen = self._active
         self._active = Layer()
@@ -134,7 +143,7 @@ class Memtable:
         return self._frozen
 
     def retire(self) -> None:
-        """Drop the frozen layer, as the tables show all of it."""
+        """Drop the frozen layer. The tables must hold all of it by now."""
         assert self._frozen is not None
         self._frozen = None
         with self._lock:

@@ -1,7 +1,8 @@
-"""Pruning: whole block files are removed, oldest first, if all their blocks are deep enough.
+"""Pruning: deletes whole block files, oldest first, if all their blocks are deep enough.
 
-The index rows of their bodies and the undo records are deleted first, in one transaction, and then the file. A crash
-between the two leaves a file without index rows, which the next pruning removes.
+One transaction first deletes the body locations and undo records of a file's blocks, and only then is the file deleted.
+So the index never points to a missing file. A crash in between leaves an unreferenced file, which the next pruning
+deletes.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from pychain.daemon.store.schema import PRUNED, Databases
 
 
 class _Held(NamedTuple):
-    """A block in a file."""
+    """The hash and height of a block that was found in a block file."""
 
     block_hash: bytes
     height: int
@@ -32,8 +33,12 @@ class _Held(NamedTuple):
 def prune(
     files: BlockFiles, environment: Environment, databases: Databases, current: int, below: int, keep_bytes: int
 ) -> int:
-    """Remove files older than number `current` until all fit in `keep_bytes`; a file with a block at height `below` or
-    above stays, and so do all after it. Returns how many were removed. StoreError if the index cannot be written.
+    """Delete the oldest block files until the rest fit in `keep_bytes`. Returns how many were deleted.
+
+    current: the number of the file being appended to, which always stays.
+    below: pruning stops at the first file with a block at this height or above.
+
+    Raises StoreError if the index cannot be written.
     """
     total, removed = files.total_bytes(), 0
     for number in files.numbers():
@@ -49,16 +54,17 @@ def prune(
 
 
 def pruned_below(files: BlockFiles, newest: Snapshot, databases: Databases) -> int:
-    """As in `BodyStore`. Earlier versions did not record it; then the first block that is left tells it."""
+    """Return the height below which bodies may have been pruned, or 0 if nothing was pruned."""
     recorded = newest.get(databases.meta, PRUNED)
     if recorded is not None:
         return decode_number_key(recorded)
+    # Older versions did not store the height, so derive it from the first block of the oldest remaining file.
     first = next(iter(files.numbers()), 0)
     return next((block.height for block in _held(files, first)), 0) if first else 0
 
 
 def _held(files: BlockFiles, number: int) -> Iterator[_Held]:
-    """The blocks of a file whose headers can be read; damaged ones are removed with the file."""
+    """Yield the hash and height of each block in a file, skipping blocks that cannot be decoded."""
     for head in files.heads(number, HEAD_BYTES):
         try:
             yield _Held(native.sha256d(head[:HEADER_BYTES]), named_height(head))
@@ -67,11 +73,12 @@ def _held(files: BlockFiles, number: int) -> Iterator[_Held]:
 
 
 def _forget(databases: Databases, number: int, held: list[_Held], transaction: lmdb.Transaction[bytes]) -> None:
-    """Delete the rows of blocks that are in this file, except blocks that were written again to a later file."""
+    """Delete the body locations and undo records of the blocks in file `number`, and update the prune height."""
     recorded = transaction.get(PRUNED, db=databases.meta)
     below = 0 if recorded is None else decode_number_key(recorded)
     for block_hash, height in held:
         row = transaction.get(block_hash, db=databases.bodies)
+        # A block that was stored again, to repair a damaged copy, now lives in a later file and must stay.
         if row is not None and decode_place(row).file == number:
             transaction.delete(block_hash, db=databases.bodies)
             transaction.delete(block_hash, db=databases.undo)

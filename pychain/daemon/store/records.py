@@ -1,22 +1,22 @@
-"""Rows of the store as bytes: fixed-width structs, little-endian except for keys that must sort.
+"""The encoding of the store's rows. Numbers are little-endian, except in keys that must sort.
 
 | table | key | row |
 |---|---|---|
 | headers | u32 height, big-endian; 32 hash | 80 header, u8 status |
 | accounts | 32 public key | u64 balance, u64 sequence |
-| undo | 32 block hash | sealed undo record |
+| undo | 32 block hash | checksummed undo record |
 | rewards | 32 block hash | 32 recipient, u64 amount |
-| connections | u32 number, big-endian | 32 block hash: the active chain, each block under the number it connected as |
+| connections | u32 number, big-endian | 32 block hash: the active chain, by connection number (see `writing`) |
 | transactions | 32 txid | u64 entry, big-endian (see `entry_of`) |
-| history | 32 public key; u64 entry, big-endian | the entries after that one, likewise (see `history`) |
-| journal | u64 number, big-endian | sealed changes of the last commits (see `journal`) |
+| history | 32 public key; u64 entry, big-endian | the following entries, encoded the same way (see `history`) |
+| journal | u64 number, big-endian | checksummed changes of the last commits (see `journal`) |
 | bodies | 32 block hash | u32 file, u64 offset, u32 length, u32 crc32 |
-| tables | name, UTF-8 | sealed bytes |
+| tables | name, UTF-8 | checksummed bytes |
 
-A transaction's row names its block by a number of 4 bytes instead of a hash of 32, since these rows are the most
-numerous. Numbers are never reused, so rows of `transactions` and `history` that name a block which left the chain can
-stay: that connection no longer exists. `sealed` is a crc32 and the bytes, since LMDB's pages have no checksum.
-Decoders raise only DamagedStoreError. `sequence` is the account's nonce.
+A transaction's row names its block by a 4-byte connection number and not by its hash, because these rows are the most
+numerous. Numbers are never reused, so rows of `transactions` and `history` can stay when their block is disconnected.
+A checksummed row starts with a CRC-32, because LMDB's pages have no checksum. `sequence` is the account's nonce.
+Decoders raise only DamagedStoreError.
 """
 
 from __future__ import annotations
@@ -47,12 +47,12 @@ _END = struct.Struct("<IQ")
 _CRC = struct.Struct("<I")
 
 GONE = _ACCOUNT.pack(0, 0)
-"""The row of a removed account: no existing account is empty."""
+"""The row that marks a deleted account. It is unambiguous, because empty accounts are never stored."""
 PLACE_RECORD_BYTES = HASH_BYTES + _ENTRY.size
 
 _HEIGHT_BYTES = 4
 _INDEX_ROW_BYTES = _INDEX_KEY.size + HEADER_BYTES + 1
-"""Key and row of a header."""
+"""The size of a header's key and value together."""
 _HASH_FIELD = (_HEIGHT_BYTES, _INDEX_KEY.size)
 _HEADER_FIELD = (_INDEX_KEY.size, _INDEX_KEY.size + HEADER_BYTES)
 _STATUS_FIELD = (_INDEX_ROW_BYTES - 1, _INDEX_ROW_BYTES)
@@ -61,7 +61,7 @@ _STATUS_BYTES = tuple(bytes((status,)) for status in range(_STATUS_MAX + 1))
 
 
 def index_rows(records: Iterable[IndexRecord]) -> list[tuple[bytes, bytes]]:
-    """Rows (key, value) sorted by key."""
+    """Encode header records as rows (key, value) of the `headers` table, sorted by key."""
     return [
         (_INDEX_KEY.pack(height, block_hash), raw + _STATUS_BYTES[status])
         for height, block_hash, raw, status in sorted(records)
@@ -69,11 +69,15 @@ def index_rows(records: Iterable[IndexRecord]) -> list[tuple[bytes, bytes]]:
 
 
 def decode_index(rows: Sequence[tuple[bytes, bytes]]) -> IndexSlice:
-    """Decode many rows (key, value); their headers are hashed in one call and compared with the keys."""
+    """Decode rows (key, value) of the `headers` table.
+
+    Raises DamagedStoreError if a row is malformed, or if a header does not hash to its key.
+    """
     data = b"".join(chain.from_iterable(rows))
     if len(data) != _INDEX_ROW_BYTES * len(rows):
         raise DamagedStoreError("a row of the header index is damaged")
     statuses = native.record_fields(data, _INDEX_ROW_BYTES, _STATUS_FIELD)
+    # Deleting all valid status bytes leaves only the invalid ones.
     if statuses.translate(None, bytes(range(_STATUS_MAX + 1))):
         raise DamagedStoreError("a row of the header index is damaged")
     raw = native.record_fields(data, _INDEX_ROW_BYTES, _HEADER_FIELD)
@@ -82,7 +86,7 @@ def decode_index(rows: Sequence[tuple[bytes, bytes]]) -> IndexSlice:
         pairs = zip(rows, range(0, len(hashes), HASH_BYTES), strict=True)
         first = next(key for (key, _), at in pairs if key[_HEIGHT_BYTES:] != hashes[at : at + HASH_BYTES])
         height = int.from_bytes(first[:_HEIGHT_BYTES], "big")
-        raise DamagedStoreError(f"the header index is damaged at height {height}: a header and its hash differ")
+        raise DamagedStoreError(f"the header index is damaged at height {height}: the header does not match its hash")
     return IndexSlice(raw, hashes, statuses)
 
 
@@ -91,7 +95,7 @@ def decode_account(row: bytes) -> Account:
 
 
 def keyed_accounts(keys: Sequence[bytes], rows: Sequence[bytes | None]) -> bytes:
-    """Each key with its row, or `GONE` where there is none, concatenated."""
+    """Concatenate each key with its account row, using the all-zero row for a missing account."""
     present = [GONE if row is None else row for row in rows]
     if set(map(len, present)) - {_ACCOUNT.size}:
         decode_account(next(row for row in present if len(row) != _ACCOUNT.size))  # raises the error
@@ -107,6 +111,7 @@ def decode_reward(row: bytes) -> Reward:
 
 
 def number_key(number: int) -> bytes:
+    """Encode a connection number or height as four big-endian bytes, so that keys sort numerically."""
     return _NUMBER.pack(number)
 
 
@@ -116,12 +121,15 @@ def decode_number_key(key: bytes) -> int:
 
 
 def entry_of(number: int, position: int) -> int:
-    """A transaction's place as one number, increasing along the chain: connection number, position in the block."""
+    """Pack a transaction's location into an *entry*: the connection number of its block, then its position.
+
+    Entries increase along the chain.
+    """
     return number << 32 | position
 
 
 def decode_entry(row: bytes) -> int:
-    (entry,) = _unpack(_ENTRY, row, "a transaction's place")
+    (entry,) = _unpack(_ENTRY, row, "a transaction's location")
     return entry
 
 
@@ -130,7 +138,7 @@ def history_key(key: bytes, entry: int) -> bytes:
 
 
 def decode_history(key: bytes, row: bytes) -> list[int]:
-    """All entries of a row, including the one in its key."""
+    """Decode a history row into its entries, starting with the one in its key."""
     _, first = _unpack(_HISTORY_KEY, key, "an account's history")
     if len(row) % _ENTRY.size:
         raise DamagedStoreError(f"an account's history is damaged: its row has {len(row)} bytes")
@@ -142,7 +150,7 @@ def encode_place(place: Place) -> bytes:
 
 
 def decode_place(row: bytes) -> Place:
-    return Place._make(_unpack(_PLACE, row, "a body's place"))
+    return Place._make(_unpack(_PLACE, row, "a block's location"))
 
 
 def encode_end(end: Position, newest: Sequence[bytes]) -> bytes:
@@ -151,6 +159,7 @@ def encode_end(end: Position, newest: Sequence[bytes]) -> bytes:
 
 
 def decode_end(row: bytes) -> tuple[Position, list[bytes]]:
+    """Decode the result of `encode_end`: the end of the block files, and the hashes of the bodies written last."""
     if len(row) % HASH_BYTES != _END.size:
         raise DamagedStoreError("the end of the block files is damaged")
     newest = [row[start : start + HASH_BYTES] for start in range(_END.size, len(row), HASH_BYTES)]
@@ -158,19 +167,20 @@ def decode_end(row: bytes) -> tuple[Position, list[bytes]]:
 
 
 def seal(data: bytes) -> bytes:
+    """Return `data` prefixed with its CRC-32."""
     return _CRC.pack(zlib.crc32(data)) + data
 
 
 def unseal(row: bytes, what: str) -> bytes:
-    """The bytes that were sealed; `what` names them in the error."""
+    """Verify and remove a row's CRC-32 prefix. Raises DamagedStoreError, naming the row as `what`, if it is wrong."""
     data = row[_CRC.size :]
     if row[: _CRC.size] != _CRC.pack(zlib.crc32(data)):
-        raise DamagedStoreError(f"{what} is damaged: its checksum differs")
+        raise DamagedStoreError(f"{what} is damaged: its checksum does not match")
     return data
 
 
 def little_endian(values: array[int]) -> bytes:
-    """Numbers of fixed width as stored bytes."""
+    """Return an array of integers as little-endian bytes."""
     if sys.byteorder == "big":
         values = values[:]
         values.byteswap()
@@ -178,7 +188,7 @@ def little_endian(values: array[int]) -> bytes:
 
 
 def numbers(code: Literal["I", "Q"], data: bytes) -> array[int]:
-    """The inverse of `little_endian`, for u32 or u64."""
+    """Decode little-endian bytes into an array of u32 ("I") or u64 ("Q")."""
     values = array(code, data)
     if sys.byteorder == "big":
         values.byteswap()
@@ -186,6 +196,7 @@ def numbers(code: Literal["I", "Q"], data: bytes) -> array[int]:
 
 
 def _unpack(form: struct.Struct, row: bytes, what: str) -> tuple[int, ...]:
+    """Unpack a fixed-size row. Raises DamagedStoreError, naming the row as `what`, if its size is wrong."""
     try:
         return form.unpack(row)
     except struct.error:

@@ -1,4 +1,4 @@
-"""The databases of a store's LMDB directory, its format version and its genesis hash."""
+"""The named databases of a store, and the checks of its format version and genesis hash."""
 
 from __future__ import annotations
 
@@ -14,9 +14,12 @@ from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.errors import StoreRefusedError
 
 SCHEMA = 4
-"""The format that this code reads and writes; incremented with every change of a row or a file."""
+"""The format version of a new store. Every change to a row or file format needs a new version."""
 UPGRADED_SCHEMA = 5
-"""The same with a chain that has changed its rules: versions without upgrades would take its blocks for damage."""
+"""The same format, once the chain has a block under upgraded rules.
+
+The higher number keeps out versions that know no upgrades, which would treat such blocks as corruption.
+"""
 
 TIP = b"tip"
 END = b"end"
@@ -29,11 +32,16 @@ _VERSION = struct.Struct("<I")
 
 
 class Databases(Struct, frozen=True):
-    """Handles of the databases; fields are named like the databases. For the rows see `records`.
+    """The handles of the LMDB databases. `records` describes their rows.
 
-    `meta` has schema (u32), genesis (32 hash) and, after the first commit, tip (32 hash), end (see `encode_end`) and
-    next (the number of the next connection, as in `connections`). After the first pruning it has pruned: the height
-    below which bodies are missing, encoded like next.
+    `meta` has these keys, of which only the first two always exist:
+
+    schema: the format version (u32).
+    genesis: the genesis hash.
+    tip: the hash of the tip.
+    end: the end of the block files (see `encode_end`).
+    next: the next connection number.
+    pruned: the height below which bodies may have been pruned, encoded like `next`.
     """
 
     meta: lmdb._Database
@@ -53,9 +61,12 @@ _NAMES = Databases.__struct_fields__
 
 
 def open_databases(environment: Environment, directory: Path, genesis_hash: bytes, *, orphans: bool) -> Databases:
-    """Open the databases, or create them all if there are none. StoreRefusedError if they are not for this node.
+    """Open the databases for writing, and create them in a new store.
 
-    directory: the store's, for messages. orphans: there are block files, so a store without a schema lost its index.
+    directory: used in error messages.
+    orphans: True if block files exist. If the store then has no format version, it has lost its index.
+
+    Raises StoreRefusedError if the store has another chain or format, or has lost its index.
     """
 
     def open_all(transaction: lmdb.Transaction[bytes]) -> Databases:
@@ -64,6 +75,7 @@ def open_databases(environment: Environment, directory: Path, genesis_hash: byte
         if version is not None:
             _check(directory, version, transaction.get(_GENESIS, db=databases.meta), genesis_hash)
         elif orphans:
+            # Starting with an empty index would truncate the block files to nothing.
             raise StoreRefusedError(f"{directory} has block files without their index; move them away to start again")
         else:
             transaction.put(_SCHEMA, _VERSION.pack(SCHEMA), db=databases.meta)
@@ -74,11 +86,11 @@ def open_databases(environment: Environment, directory: Path, genesis_hash: byte
 
 
 def find_databases(environment: Environment, directory: Path, genesis_hash: bytes) -> Databases:
-    """Open the databases of a read-only environment. StoreRefusedError as above, or if there are none."""
+    """Open the databases read-only. Raises StoreRefusedError if they are missing, or have another chain or format."""
     try:
         databases = Databases(**{name: environment.open_database(name) for name in _NAMES})
     except lmdb.NotFoundError:
-        raise StoreRefusedError(f"{directory} holds no store") from None
+        raise StoreRefusedError(f"{directory} holds no store: no node has used it as its data directory") from None
     environment.advance()
     version, stored_genesis = (environment.pinned.get(databases.meta, key) for key in (_SCHEMA, _GENESIS))
     _check(directory, version, stored_genesis, genesis_hash)
@@ -86,11 +98,12 @@ def find_databases(environment: Environment, directory: Path, genesis_hash: byte
 
 
 def mark_upgraded(transaction: lmdb.Transaction[bytes], databases: Databases) -> None:
-    """A block with an upgrade's mark is in the store."""
+    """Raise the store's format version to `UPGRADED_SCHEMA`, because it now has a block under upgraded rules."""
     transaction.put(_SCHEMA, _VERSION.pack(UPGRADED_SCHEMA), db=databases.meta)
 
 
 def _check(directory: Path, version: bytes | None, stored_genesis: bytes | None, genesis_hash: bytes) -> None:
+    """Raise StoreRefusedError unless the stored format version is supported and the genesis hash is ours."""
     number = _VERSION.unpack(version)[0] if version and len(version) == _VERSION.size else None
     if number not in (SCHEMA, UPGRADED_SCHEMA):
         if number is not None and number > UPGRADED_SCHEMA:

@@ -1,7 +1,8 @@
-"""Reads of the journal and the large tables together: accounts, places of transactions, histories.
+"""Reads of accounts, transaction locations and histories, which combine the memtable with the large tables.
 
-Reads look in the memtable first, then in the cache of accounts, then in the newest state of the tables. That state is
-never ahead of the memtable, since a sweep writes only what reads see (`memtable` explains why the order is correct).
+A read checks the memtable, then the account cache, then the newest LMDB snapshot. Using the newest snapshot cannot
+reveal a commit too early, because a sweep only writes layers that are already visible. `memtable` explains why reads
+need no lock.
 """
 
 from __future__ import annotations
@@ -25,23 +26,28 @@ from pychain.ledger.store import TransactionPlace
 from pychain.native import look_up
 
 _PREFETCHED = 4_096 * KEY_BYTES
-"""Keys looked up at a time: those that miss hold the interpreter's lock for less than a millisecond."""
+"""Bytes of keys prefetched at a time, so that the cache misses hold the GIL for less than a millisecond."""
 
 _SCANNED = 2_048
-"""Accounts in a piece of a scan, about a millisecond."""
+"""Accounts in one batch of a scan, which takes about a millisecond."""
 
 
 class State:
-    """The large tables of one store, and the changes waiting to be written there."""
+    """The read side of the large tables, including the changes that have not been swept into them."""
 
     def __init__(self, environment: Environment, databases: Databases, recovered: Layer, cached_accounts: int) -> None:
-        """recovered: the journal's content. cached_accounts: how many the cache may keep."""
+        """Create the reader.
+
+        recovered: the layer that was replayed from the journal.
+        cached_accounts: the capacity of the account cache.
+        """
         self._environment = environment
         self._databases = databases
         self.memtable = Memtable(recovered)
         self.cache = AccountCache(cached_accounts)
 
     def account(self, key: bytes) -> Account:
+        """Return the account with this public key, or `ABSENT` if there is none."""
         for layer in self.memtable.layers:
             if layer.accounts.table.count and (account := layer.accounts.find(key)) is not None:
                 return account
@@ -52,14 +58,14 @@ class State:
         return ABSENT if row is None else decode_account(row)
 
     def account_rows(self, keys: bytes) -> bytes:
-        """As `rows_of`; accounts read from the table are cached."""
+        """Return the packed rows (key, balance, sequence) for concatenated keys. Caches the accounts read from disk."""
         return self._rows(keys, self._environment.newest.get_many)
 
     def scan(self, prefix: bytes) -> Iterator[Mapping[bytes, Account]]:
-        """As `scan_accounts` in `Store`: what is in memory first, then the table without it."""
+        """Yield, in batches, every account whose key starts with `prefix`: first from the memtable, then from disk."""
         seen: list[dict[bytes, Account]] = []
         for layer in self.memtable.layers:
-            waiting, accounts = layer.accounts.table.rows(), {}  # at once, while other threads change the layer
+            waiting, accounts = layer.accounts.table.rows(), {}  # a copy, because other threads change the layer
             for at in range(0, len(waiting), _SCANNED * ROW.size):
                 piece = dict(decode_rows(waiting[at : at + _SCANNED * ROW.size]))
                 accounts.update(piece)
@@ -74,16 +80,21 @@ class State:
             start = rows[-1][0] + b"\0"
 
     def prefetch(self, keys: Sequence[bytes]) -> None:
-        """As in `WritableStore`."""
+        """Load accounts into the cache without blocking other readers. Each item is one or more concatenated keys."""
         joined = b"".join(keys)
         for start in range(0, len(joined), _PREFETCHED):
             self._rows(joined[start : start + _PREFETCHED], self._environment.read_beside)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
+        """Return the block and position of a transaction, or None if it is not in the active chain."""
         entry = self._entry(txid)
         return None if entry is None else next(places((entry,), 1, self._block_of), None)
 
     def history(self, key: bytes, limit: int, before: bytes | None) -> list[TransactionPlace]:
+        """Return the locations of up to `limit` transactions of an account, newest first.
+
+        before: a txid. Only older transactions are returned, and none if it is not in the active chain.
+        """
         end = MAX_ENTRY
         if before is not None:
             entry = self._entry(before)
@@ -93,20 +104,23 @@ class State:
         return list(places(self._entries(key, end), limit, self._block_of))
 
     def swept(self) -> None:
-        """Retire the frozen layer, as its sweep has ended."""
+        """Update the cache and retire the frozen layer, after its sweep has finished."""
         layer = self.memtable.frozen
         assert layer is not None
+        # The cache comes first. Once the layer is gone, nothing would hide an outdated cached account.
         self.cache.swept(layer.accounts.table.rows())
         self.memtable.retire()
 
     def forget(self) -> None:
-        """Drop everything in memory, as the store is closed."""
+        """Drop the memtable and the cache. Called when the store closes."""
         self.memtable.replace(Layer())
         self.cache.clear()
 
-    # --- inside
+    # --- helpers
 
     def _rows(self, keys: bytes, read: Callable[[lmdb._Database, Sequence[bytes]], list[bytes | None]]) -> bytes:
+        """Look up concatenated account keys in memory, and fetch the rest with `read` and cache them."""
+        # Fetched before the read, so that the cache can reject our rows if a sweep finishes in between.
         epoch = self.cache.epoch
 
         def stored(missing: bytes) -> bytes:
@@ -119,7 +133,7 @@ class State:
         return look_up(keys, [accounts.table for accounts in in_memory], stored)
 
     def _entry(self, txid: bytes) -> int | None:
-        """The last place of a transaction, whether or not its block is still connected."""
+        """Return the latest entry of a transaction, even if its block was disconnected since. None if it is unknown."""
         for layer in self.memtable.layers:
             place = layer.places.get(txid)
             if place is not None:
@@ -128,24 +142,25 @@ class State:
         return None if row is None else decode_entry(row)
 
     def _entries(self, key: bytes, before: int) -> Iterator[int]:
-        """The entries of an account's history below one, newest first."""
+        """Yield an account's history entries below `before`, newest first."""
         for members in self.memtable.blocks():
             if members.number <= before >> 32:
                 first = entry_of(members.number, 0)
                 yield from (entry for entry in (first + p for p in members.positions(key)) if entry < before)
+            # A sweep may already have written this block to the table. Lowering the bound avoids duplicates.
             before = min(before, entry_of(members.number, 0))
         rows_before = partial(self._environment.newest.rows_before, self._databases.history)
         yield from stored_entries(rows_before, key, before)
 
     def _block_of(self, number: int) -> bytes | None:
-        """The block connected under a number, as of the last `advance`."""
+        """Return the hash of the block with this connection number, or None if the block was disconnected."""
         return self._environment.pinned.get(self._databases.connections, number_key(number))
 
 
 def _selected(
     piece: Mapping[bytes, Account], prefix: bytes, newer: Sequence[Mapping[bytes, Account]]
 ) -> dict[bytes, Account]:
-    """The accounts of a piece under a prefix, without those that are gone or have a newer state elsewhere."""
+    """Filter accounts by key prefix, leaving out deleted accounts and those that a `newer` layer overrides."""
     return {
         key: account
         for key, account in piece.items()

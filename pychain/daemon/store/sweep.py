@@ -1,8 +1,16 @@
-"""The sweep: writes one frozen layer to the large tables, sorted by key, in steps of some milliseconds.
+"""The sweep: flushes one frozen memtable layer to the large tables, and then removes it from the journal.
 
-Rows in the same page share its cost, so the more commits a layer has, the less each costs. Every step is a durable
-transaction; the last one deletes the layer's rows from the journal. After a crash between two steps, the next opening
-finds all rows in the journal, and they are written again, which changes nothing.
+Rows are written in key order. Rows in the same page share the cost of writing that page, so the more commits a layer
+holds, the cheaper each one gets. The work is split into steps of a few milliseconds, so that commits can run in
+between. The steps write accounts, then transaction locations, then histories, and finally delete the journal rows.
+
+Each step that writes is a durable transaction of its own, so the tables alone can be inconsistent. That is safe:
+
+- While the sweep runs, reads find the frozen layer before the tables, so they never see a partial result.
+- The journal rows are deleted only in the last step. After a crash before it, the next open replays them all, and the
+  next sweep writes them again. Accounts and locations are overwritten with the same or newer values, and history rows
+  get the same keys again (see `history_rows`).
+- After a crash that follows the last step, the tables are complete and the rows are gone.
 """
 
 from __future__ import annotations
@@ -27,23 +35,26 @@ from pychain.daemon.store.schema import Databases
 from pychain.native import Table, sort_records
 
 STEP_NS = 8_000_000
-"""Target time of writing in a step, without syncing: a commit that comes meanwhile waits this long."""
+"""The target write time of one step, not counting the sync. A commit that arrives meanwhile waits this long."""
 SYNC_SHARE = 2
-"""On a slow disk writing may take this many times as long as syncing, or most of the time would be spent on syncing."""
+"""On a slow disk a step may write for this many times the sync time, so that syncing does not dominate."""
 MIN_ROWS, MAX_ROWS = 256, 32_768
-"""Rows per step. More would keep too many dirty pages in memory."""
+"""The bounds on the rows of one step. Larger steps would keep too many dirty pages in memory."""
 
 _START_ROWS = 1_024
 _TOUCHES_PER_STEP = 1 << 18
-"""Bytes of touches collected at a time, in a millisecond or two."""
+"""Bytes of history records collected in one step, which takes a millisecond or two."""
 _FORGET = 1.02
-"""Growth per step of the shortest syncing time seen, so that an outlier is forgotten."""
+"""The factor by which the estimated sync time grows with each step, so that one unusually fast step is forgotten."""
 
 Rows = Sequence[tuple[bytes, bytes]]
 
 
 class Pace:
-    """The number of rows per step, learned from how long past steps took; in a hurry, the maximum."""
+    """Chooses the number of rows per step from the duration of earlier steps.
+
+    While `hurried`, it chooses the maximum.
+    """
 
     def __init__(self) -> None:
         self.hurried = False
@@ -55,16 +66,18 @@ class Pace:
         return MAX_ROWS if self.hurried else self._rows
 
     def took(self, rows: int, elapsed_ns: int) -> None:
-        """Learn from a step's rows and time; the shortest step's time is taken as that of syncing."""
+        """Adjust the step size after a step that wrote `rows` rows in `elapsed_ns`."""
+        # LMDB does not report its sync time. Every step includes one sync, so the fastest step is an estimate of it.
         self._sync_ns = min(self._sync_ns * _FORGET, elapsed_ns)
-        if rows * 2 > self._rows:  # a smaller step says little
+        if rows * 2 > self._rows:  # a short step, such as a table's last, is a poor sample
             wanted_ns = max(STEP_NS, SYNC_SHARE * self._sync_ns)
             fitting = int(rows * wanted_ns / max(elapsed_ns - self._sync_ns, 1))
+            # The size changes by a factor of two at most, so that one outlier cannot derail it.
             self._rows = max(MIN_ROWS, self._rows // 2, min(fitting, self._rows * 2, MAX_ROWS))
 
 
 def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pace) -> Iterator[None]:
-    """Write a frozen layer to the tables; yields after each step. StoreError if one fails."""
+    """Write a frozen layer to the tables, yielding after each step. Raises StoreError if a write fails."""
 
     def write(database: lmdb._Database, rows: Rows, gone: Sequence[bytes] = ()) -> None:
         start_ns = time.monotonic_ns()
@@ -78,6 +91,7 @@ def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pa
     for rows in _in_order(layer.places, pace):
         write(databases.transactions, rows)
         yield
+    # A history row groups the entries of one account across blocks, so all of them are collected and sorted first.
     touches: list[bytes] = []
     for part in _touches(layer.blocks):
         touches.append(part)
@@ -85,11 +99,12 @@ def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pa
     for rows in _chunks(history_rows(sort_records(touches, TOUCH_BYTES)), pace):
         write(databases.history, rows)
         yield
+    # This must come last. Until now the journal is the only complete durable copy of the layer.
     environment.write(lambda transaction: _forget(transaction, databases.journal, layer.end))
 
 
 def _touches(blocks: Iterable[Members]) -> Iterator[bytes]:
-    """The touches of all blocks, about `_TOUCHES_PER_STEP` bytes at a time."""
+    """Yield the (account key, entry) records of the blocks, about `_TOUCHES_PER_STEP` bytes at a time."""
     some: list[bytes] = []
     size = 0
     for members in blocks:
@@ -102,7 +117,7 @@ def _touches(blocks: Iterable[Members]) -> Iterator[bytes]:
 
 
 def _in_order(table: Table, pace: Pace) -> Iterator[Rows]:
-    """The keys and values of a table, sorted, `pace.rows` at a time."""
+    """Yield the (key, value) rows of an in-memory table in key order, `pace.rows` at a time."""
     size = table.size
     data = sort_records([table.rows()], size)
     row = Struct(f"{KEY_BYTES}s{size - KEY_BYTES}s")
@@ -114,11 +129,13 @@ def _in_order(table: Table, pace: Pace) -> Iterator[Rows]:
 
 
 def _chunks(rows: Iterator[tuple[bytes, bytes]], pace: Pace) -> Iterator[Rows]:
+    """Yield lists of `pace.rows` rows. The size may change from one list to the next."""
     while chunk := list(islice(rows, pace.rows)):
         yield chunk
 
 
 def _change(transaction: lmdb.Transaction[bytes], database: lmdb._Database, rows: Rows, gone: Sequence[bytes]) -> None:
+    """Write `rows` to a table, and delete the keys in `gone`."""
     with transaction.cursor(database) as cursor:
         cursor.putmulti(rows)
     for key in gone:
@@ -126,7 +143,7 @@ def _change(transaction: lmdb.Transaction[bytes], database: lmdb._Database, rows
 
 
 def _forget(transaction: lmdb.Transaction[bytes], journal: lmdb._Database, end: int) -> None:
-    """Delete the journal's rows below `end`."""
+    """Delete the journal rows with numbers below `end`."""
     with transaction.cursor(journal) as cursor:
         while cursor.first() and cursor.key() < row_key(end):
             cursor.delete()

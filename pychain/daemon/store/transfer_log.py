@@ -1,4 +1,7 @@
-"""The write-ahead log of own transfers as files, one for each segment (`ledger.store.TransferLog`)."""
+"""The write-ahead log of locally submitted transfers, with one file per segment (see `ledger.store.TransferLog`).
+
+An append survives a crash of the process at once, and a power failure after about `SYNC_DELAY_S`.
+"""
 
 from __future__ import annotations
 
@@ -13,15 +16,15 @@ from pychain.ledger.store import StoreError
 from pychain.system.files import open_own, sync_directory, sync_file
 
 SYNC_DELAY_S: Final = 0.5
-"""Time from an append until a thread syncs it. The system alone would keep it in memory for up to 30 s."""
+"""Seconds from an append until a timer thread syncs it. Otherwise the OS could keep it in memory for 30 s."""
 
 _NAME: Final = "own-transfers-v1.{}.log"
-"""The format's version is in the name, so that this version leaves the files of a later one alone."""
+"""The file name includes the format version, so that this version ignores the files of a later one."""
 _NAME_PATTERN: Final = re.compile(r"own-transfers-v1\.(\d{1,18})\.log")
 
 
 class FileLog:
-    """The segments in a directory."""
+    """A `TransferLog` whose segments are files in one directory."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -29,16 +32,18 @@ class FileLog:
         """The number and the file descriptor of the segment that was last appended to."""
         self._lock = threading.Lock()
         self._unsynced: dict[int, None] = {}
-        """Segments that `_timer` will sync. The lock protects this."""
+        """The segments that `_timer` will sync. Guarded by `_lock`."""
         self._timer: threading.Timer | None = None
 
     def segments(self) -> dict[int, bytes]:
+        """Return the contents of all segments by number. Raises StoreError if one cannot be read."""
         try:
             return {number: self._path(number).read_bytes() for number in self._numbers()}
         except OSError as error:
             raise self._failure("read", error) from error
 
     def append(self, segment: int, data: bytes) -> None:
+        """Append bytes to a segment, and schedule a sync. Raises StoreError if the write fails."""
         try:
             if self._open is None or self._open[0] != segment:
                 self._close_file()
@@ -54,6 +59,7 @@ class FileLog:
             self._unsynced[segment] = None
 
     def discard(self, before: int) -> None:
+        """Delete the segments with numbers below `before`. Raises StoreError if that fails."""
         try:
             if self._open is not None and self._open[0] < before:
                 self._close_file()
@@ -72,6 +78,7 @@ class FileLog:
         self._close_file()
 
     def _sync(self) -> None:
+        """Sync the segments that were written since the last sync. Errors are ignored."""
         with self._lock:
             segments, self._unsynced = self._unsynced, {}
         for segment in segments:
@@ -89,6 +96,7 @@ class FileLog:
         return self._directory / _NAME.format(segment)
 
     def _numbers(self) -> list[int]:
+        """Return the numbers of the existing segment files in ascending order."""
         matches = map(_NAME_PATTERN.fullmatch, os.listdir(self._directory))
         return sorted([int(match[1]) for match in matches if match])
 

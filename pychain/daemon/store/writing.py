@@ -1,7 +1,15 @@
-"""The writes of one commit, prepared before its transaction begins.
+"""The LMDB part of a commit: what one `Batch` writes to which table.
 
-Connections of blocks, and rows by block or by name, are written to their tables directly: they are few, or adjacent.
-Changes of the large tables go to the journal and to a layer of the memtable.
+All of it is written in one transaction, so a crash leaves either all of a batch or none of it. The transaction may run
+twice if LMDB's map has to grow. So `prepare_changes` computes the journal rows and the memtable layer beforehand, and
+`write_batch` changes nothing but the transaction.
+
+Headers, connections, undo records, rewards, body locations and named tables are written directly, because their rows
+are few or adjacent. Changes to the three large tables go to the journal instead.
+
+Every block that joins the active chain gets the next *connection number*. Numbers are never reused, not even if the
+same block is connected again. Transaction locations and histories name blocks by this number, so a reorganisation
+invalidates them all by deleting one row of `connections` per block.
 """
 
 from __future__ import annotations
@@ -27,20 +35,27 @@ from pychain.daemon.store.schema import END, NEXT, TIP, Databases, mark_upgraded
 from pychain.ledger.store import Batch
 
 NEWEST_BODIES = 8
-"""Bodies of the last commit that the next opening checks, in a few milliseconds: a crash could have damaged them."""
+"""How many of the most recently written bodies are checked when the store opens, because a crash could have damaged
+them.
+"""
 
 T = TypeVar("T")
 
 
 class Counters(NamedTuple):
-    """The numbers of the next connection and the next row of the journal."""
+    """The next unused connection number and the next unused journal row number."""
 
     connection: int
     row: int
 
 
 class Journalled(NamedTuple):
-    """A batch's changes of the large tables: as journal rows and as a layer, and the counters after it."""
+    """A batch's changes to the large tables.
+
+    rows: the changes as journal rows (key, value).
+    layer: the same changes as a memtable layer.
+    next: the counters after this batch.
+    """
 
     rows: list[tuple[bytes, bytes]]
     layer: Layer
@@ -48,7 +63,7 @@ class Journalled(NamedTuple):
 
 
 def journalled(batch: Batch, counters: Counters) -> Journalled:
-    """Number the connected blocks, and pack the changes of the large tables."""
+    """Give the batch's connected blocks their numbers, and encode its changes to the large tables. Writes nothing."""
     layer = Layer()
     layer.accounts.update(batch.accounts)
     blocks = list(batch.connected.values())
@@ -64,7 +79,12 @@ def journalled(batch: Batch, counters: Counters) -> Journalled:
 def write_batch(
     transaction: lmdb.Transaction[bytes], databases: Databases, batch: Batch, appended: Appended, changes: Journalled
 ) -> None:
-    """Write one batch, each database in the order of its keys, since adjacent rows share pages."""
+    """Write a batch into an open LMDB transaction.
+
+    appended: where the batch's bodies are in the block files. They must already be synced.
+    changes: the result of `prepare_changes` for this batch.
+    """
+    # Deletions come first, so that anything the same batch stores again is kept.
     for key, _ in index_rows(batch.forgotten):
         transaction.delete(key, db=databases.headers)
     for record in batch.forgotten:
@@ -72,6 +92,7 @@ def write_batch(
             transaction.delete(record.hash, db=database)
     _reconnect(transaction, databases, batch.disconnected, batch.connected, changes.next.connection)
     with transaction.cursor(databases.journal) as cursor:
+        # Row numbers only grow, so LMDB can append without searching.
         cursor.putmulti(changes.rows, append=True)
     with transaction.cursor(databases.headers) as cursor:
         cursor.putmulti(index_rows(batch.index))
@@ -79,9 +100,12 @@ def write_batch(
     _put(transaction, databases.rewards, batch.rewards, encode_reward)
     _put(transaction, databases.bodies, appended.places, encode_place)
     _put(transaction, databases.tables, {name.encode(): table for name, table in batch.tables.items()}, seal)
+    # The end of the block files is stored in the same transaction as the body locations, so truncating to it after a
+    # crash cannot remove an indexed body.
     if appended.places:
         newest = list(appended.places)[-NEWEST_BODIES:]
         transaction.put(END, encode_end(appended.end, newest), db=databases.meta)
+    # Versions that know no upgrades must refuse this store, because they would treat such a block as corruption.
     if any(block.has_new_rules for block in batch.connected.values()):
         mark_upgraded(transaction, databases)
     if batch.tip is not None:
@@ -95,7 +119,10 @@ def _reconnect(
     joining: Collection[bytes],
     behind: int,
 ) -> None:
-    """Remove blocks from the end of the chain and append others, under the numbers that end before `behind`."""
+    """Update the `connections` table: remove the `leaving` blocks from the end, and append the `joining` blocks.
+
+    behind: the next unused connection number after this batch. The joining blocks get the numbers just below it.
+    """
     with transaction.cursor(databases.connections) as cursor:
         gone = set(leaving)
         while gone and cursor.last() and cursor.value() in gone:
@@ -103,6 +130,7 @@ def _reconnect(
         if joining:
             rows = enumerate(joining, behind - len(joining))
             cursor.putmulti([(number_key(number), block_hash) for number, block_hash in rows], append=True)
+            # The counter is stored by itself, because the last row of the table no longer shows it after a disconnect.
             transaction.put(NEXT, number_key(behind), db=databases.meta)
 
 
@@ -112,6 +140,7 @@ def _put(
     rows: Mapping[bytes, T],
     encode: Callable[[T], bytes],
 ) -> None:
+    """Encode and write rows in key order, which is faster because adjacent keys share pages."""
     if rows:
         with transaction.cursor(database) as cursor:
             cursor.putmulti([(key, encode(rows[key])) for key in sorted(rows)])

@@ -1,1 +1,1 @@
-"""The Stratum server on sockets: connections move bytes to and from the sessions of `pychain.mining.stratum.server`."""
+"""The sockets of the Stratum server. The protocol itself is in `pychain.mining.stratum.server`."""

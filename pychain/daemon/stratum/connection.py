@@ -1,4 +1,4 @@
-"""One TCP connection of a miner: lines in, each served in its turn, and the session's lines out."""
+"""One miner's TCP connection: splits its input into lines for the session, and sends the session's replies."""
 
 from __future__ import annotations
 
@@ -16,34 +16,37 @@ from pychain.mining.stratum.server.session import Effect, End, Say, Session, Sol
 from pychain.system.sockets import disable_delay, set_option
 
 GRACE_S = 2.0
-"""Time for the last bytes to leave."""
+"""Seconds that a closing connection has to send its last bytes."""
 TLS_HANDSHAKE = 0x16
-"""The first byte of a TLS greeting. Some miners try TLS first, and go on in the clear once the server hangs up."""
+"""The first byte of a TLS ClientHello.
+
+Some miners try TLS first, and fall back to plain text if the server hangs up.
+"""
 
 
 class Owner(Protocol):
-    """A connection's interface to its server."""
+    """What a miner's connection needs from the server."""
 
     buffer: memoryview
     """The shared receive buffer, used by one connection at a time."""
 
     def admit(self, connection: MinerConnection, host: str, port: int) -> Session | None:
-        """A session for a new connection, or None if there is no place."""
+        """Register a new connection and return its session, or None if it is refused."""
         ...
 
     def wait_turn(self, connection: MinerConnection) -> None:
-        """Call `serve` when it is this connection's turn."""
+        """Queue the connection, and call its `serve` when its turn comes."""
         ...
 
     def solved(self, solved: Solved, connection: MinerConnection) -> None: ...
 
     def release(self, connection: MinerConnection, reason: str) -> None:
-        """The connection is closed."""
+        """Unregister a connection that has closed."""
         ...
 
 
 class MinerConnection(asyncio.BufferedProtocol):
-    """From `connection_made` to `connection_lost`."""
+    """The asyncio protocol of one miner's connection."""
 
     def __init__(self, owner: Owner) -> None:
         self._owner = owner
@@ -55,12 +58,13 @@ class MinerConnection(asyncio.BufferedProtocol):
         self._reason: str | None = None
         self._has_spoken = False
         self.host = ""
-        """Whose connection it is, as far as shares of the server are concerned."""
+        """The miner's IP address or subnet. Connection slots and CPU time are shared fairly by this key."""
         self.session: Session | None = None
 
     # --- called by the loop
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Ask the server for a session, and abort the socket if it is refused."""
         tcp = cast(asyncio.Transport, transport)
         name = tcp.get_extra_info("peername")
         if name is not None:  # else it is already gone
@@ -76,11 +80,12 @@ class MinerConnection(asyncio.BufferedProtocol):
         return self._owner.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
+        """Split the bytes just read into lines, and queue the connection to have them served."""
         if self._reason is not None or self._transport is None:
             return
         data = bytes(self._owner.buffer[:nbytes])
         if not self._has_spoken and data[0] == TLS_HANDSHAKE:
-            self.abort("it speaks TLS")
+            self.abort("TLS is not supported")
             return
         self._has_spoken = True
         is_waiting = bool(self._waiting)
@@ -90,6 +95,7 @@ class MinerConnection(asyncio.BufferedProtocol):
             self.end(str(error))
             return
         if self._waiting and not is_waiting:
+            # Reading pauses until these lines are served, so a miner cannot queue more than one read's worth.
             self._transport.pause_reading()
             self._owner.wait_turn(self)
 
@@ -107,7 +113,7 @@ class MinerConnection(asyncio.BufferedProtocol):
     # --- the server's side
 
     def serve(self, now: Now) -> bool:
-        """Handle one line; True if more are waiting. Reading goes on when none is."""
+        """Handle one queued line. Returns True if more are queued, and otherwise resumes reading."""
         if self._waiting and self.session is not None:
             self.carry(self.session.receive(self._waiting.popleft(), now))
         if self._waiting:
@@ -117,7 +123,7 @@ class MinerConnection(asyncio.BufferedProtocol):
         return False
 
     def carry(self, effects: list[Effect]) -> None:
-        """Carry out the session's effects."""
+        """Execute a session's effects: send its lines in one write, submit solved blocks, and close if it asks to."""
         lines = []
         for effect in effects:
             match effect:
@@ -133,15 +139,15 @@ class MinerConnection(asyncio.BufferedProtocol):
             self.say(b"".join(lines))
 
     def say(self, data: bytes) -> None:
-        """Send bytes, if the connection is still open."""
+        """Send bytes if the connection is open. Aborts it if the miner has let too much data pile up."""
         if self._transport is None or self._transport.is_closing():
             return
         self._transport.write(data)
         if self._transport.get_write_buffer_size() > MAX_UNSENT_BYTES:
-            self.abort("it does not read")
+            self.abort("the miner does not read its data")
 
     def end(self, reason: str) -> None:
-        """Close once everything is sent, or after a short grace."""
+        """Close after sending what is buffered, or after `GRACE_S` at the latest."""
         if self._reason is None and self._transport is not None:
             self._reason = reason
             self._waiting.clear()
@@ -156,6 +162,7 @@ class MinerConnection(asyncio.BufferedProtocol):
 
 
 def _set_options(tcp: socket.socket) -> None:
+    """Disable Nagle's algorithm and enable TCP keepalive on a miner's socket."""
     disable_delay(tcp)
     set_option(tcp, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     idle = getattr(socket, "TCP_KEEPIDLE", None) or getattr(socket, "TCP_KEEPALIVE", None)  # Linux; macOS

@@ -1,4 +1,7 @@
-"""The Stratum server: connections, templates for them, and submission of their blocks to the node."""
+"""The Stratum server: accepts miners, sends them jobs, and submits their blocks to the node.
+
+It shares the node's event loop. So miners' lines are served fairly between hosts, and within a budget of CPU time.
+"""
 
 from __future__ import annotations
 
@@ -47,12 +50,15 @@ _EXTRANONCES = 1 << 8 * EXTRANONCE1_BYTES
 
 
 class StratumServer:
-    """One per daemon; loop thread only. Templates are requested only while somebody mines."""
+    """A daemon's Stratum server. Use it only on the event loop's thread.
+
+    It requests block templates only while a miner is logged in.
+    """
 
     def __init__(
         self, queries: Queries, ask: Callable[[Request], Awaitable[Answer]], events: EventHub, clock: Clock, room: int
     ) -> None:
-        """`room`: the connections that the descriptors allow."""
+        """Create a server. `room` is the most connections that the file descriptor limit allows."""
         entropy = SystemEntropy()
         self.clock = clock
         self.buffer = memoryview(bytearray(RECEIVE_BYTES))
@@ -103,7 +109,7 @@ class StratumServer:
 
     @property
     def registry(self) -> Registry:
-        """Share counts."""
+        """The share counts of all workers."""
         return self._registry
 
     @property
@@ -114,6 +120,7 @@ class StratumServer:
     # --- called by connections
 
     def admit(self, connection: MinerConnection, host: str, port: int) -> Session | None:
+        """Register a new connection and return its session, or None if no slot can be freed."""
         if self._closing or not self._make_room(connection.host):
             _log.debug("stratum: %s refused, %d connections are open", host, len(self._connections))
             return None
@@ -125,15 +132,18 @@ class StratumServer:
         return session
 
     def wait_turn(self, connection: MinerConnection) -> None:
+        """Queue a connection that has lines to serve, and serve it now unless a later run is already scheduled."""
         self._turns.add(connection.host, connection)
         if self._next_turn is None:
             self._take_turns()
 
     def solved(self, solved: Solved, connection: MinerConnection) -> None:
+        """Submit a miner's solved block in the background."""
         assert connection.session is not None
         self._begin(self._submit(solved, connection, connection.session))
 
     def release(self, connection: MinerConnection, reason: str) -> None:
+        """Free the slot of a closed connection, and end its session."""
         session = self._connections.pop(connection, None)
         if session is None:  # evicted before
             return
@@ -142,7 +152,10 @@ class StratumServer:
         _log.debug("stratum: %s disconnected: %s", session.peer, reason)
 
     def _make_room(self, host: str) -> bool:
-        """Whether there is a place for a new connection from this host; another one is evicted for it if necessary."""
+        """Make sure that there is a free slot for `host`, evicting another connection if allowed.
+
+        Returns True if so.
+        """
         if len(self._connections) < self._max_connections:
             return True
         evicted = self._places.evicted_for(host)
@@ -153,7 +166,7 @@ class StratumServer:
         return True
 
     def _take_turns(self) -> None:
-        """Serve the waiting lines in turn, until the time for miners is used up; the rest waits for more."""
+        """Serve queued lines one at a time. If the time budget runs out, schedule another run for the rest."""
         self._next_turn = None
         began_ns = now_ns = self.clock.mono_ns()
         while self._turns:
@@ -168,7 +181,7 @@ class StratumServer:
             self._loop_time.spend(now_ns - before_ns, now_ns)
 
     def _heard(self, connection: MinerConnection) -> None:
-        """A line was served: the connection may have logged in, or shown that it works."""
+        """Update a connection's eviction rank after a line was served, and request a template if there is none yet."""
         session = self._connections.get(connection)
         if session is not None and session.is_ready:
             working = session.tally.accepted > 0
@@ -183,7 +196,7 @@ class StratumServer:
             self._wanted.set()
 
     async def _supply(self) -> None:
-        """Fetch a template for every new tip, and at intervals in between, and send jobs."""
+        """Run forever: fetch a template on every new tip and at intervals, and send jobs to the miners."""
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_S if self._workbook.template is None else REFRESH_S):
@@ -196,7 +209,7 @@ class StratumServer:
                 self._handed_out.notify_all()
 
     async def _template(self) -> BlockTemplate | None:
-        """A template that can be mined now; None if the node has stopped, or the chain is ahead of its clock."""
+        """Request a block template. Returns None if the node has stopped or cannot provide one."""
         try:
             template = await self._ask(GetTemplate())
         except NodeEndedError:
@@ -204,16 +217,18 @@ class StratumServer:
         if not isinstance(template, BlockTemplate):  # refused: the node is stopping, or its clock is behind the chain
             return None
         if len(template.transfers) > MANY_TRANSFERS:
+            # Compute and cache the merkle branch on a thread, because for a large block it would stall the event loop.
             await asyncio.to_thread(lambda: template.merkle_branch)
         return template
 
     async def _sweep(self) -> None:
+        """Run forever, calling `Session.tick` on every session every `SWEEP_S` seconds."""
         while True:
             await asyncio.sleep(SWEEP_S)
             await self._each(Session.tick)
 
     async def _each(self, act: Callable[[Session, Now], list[Effect]]) -> None:
-        """Let every session act, in slices, yielding to the loop in between."""
+        """Call `act` on every session and execute its effects, yielding to the event loop between slices."""
         for place, connection in enumerate(list(self._connections), 1):
             if (session := self._connections.get(connection)) is not None:
                 connection.carry(act(session, self.clock.now()))
@@ -233,6 +248,7 @@ class StratumServer:
             for tally in (session.tally, solved.worker.tally, self._registry.total):
                 tally.blocks += 1
             _log.info("stratum: %s mined block %s", solved.worker.user, name)
+            # The reply waits for the next job, so that the miner does not go on working on the old tip.
             await self._next_job(solved.block)
         elif refused == INCONCLUSIVE:
             _log.info("stratum: block %s of %s is valid, but another one came first", name, solved.worker.user)
@@ -242,12 +258,13 @@ class StratumServer:
         connection.say(solved.answer)
 
     async def _next_job(self, block: Block) -> None:
-        """Wait, with a timeout, until no connection has jobs on this block's parent."""
+        """Wait until the current jobs no longer build on this block's parent, for at most `NEXT_JOB_S`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(NEXT_JOB_S), self._handed_out:
                 await self._handed_out.wait_for(lambda: not self._workbook.is_on(block.header.prev_hash))
 
     def _begin(self, work: Coroutine[None, None, None]) -> None:
+        """Run a coroutine as a background task, which `close` cancels."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)

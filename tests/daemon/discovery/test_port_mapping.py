@@ -41,7 +41,7 @@ def test_a_port_is_mapped_and_given_back(run: Run[None], old: bool) -> None:
 def test_a_refusal_is_one_line(run: Run[None], old: bool) -> None:
     async def scenario() -> None:
         gateway = Gateway(old=old, result=2)
-        with pytest.raises(MappingError, match="the router refuses: it is not allowed"):
+        with pytest.raises(MappingError, match="not authorised"):
             await Router(OWN, "127.0.0.1", await gateway.start()).map(OWN, 7200)
         gateway.transport.close()
 
@@ -54,7 +54,7 @@ def test_a_router_without_the_service_is_one_line(run: Run[None]) -> None:
         port = await gateway.start()
         gateway.transport.close()
         await asyncio.sleep(0)
-        with pytest.raises(MappingError, match="does not speak PCP or NAT-PMP"):
+        with pytest.raises(MappingError, match="PCP or NAT-PMP"):
             await Router(OWN, "127.0.0.1", port).map(OWN, 7200)
 
     run(scenario())

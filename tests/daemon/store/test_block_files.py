@@ -126,7 +126,7 @@ def test_another_whole_record_in_its_place_is_found(tmp_path: Path) -> None:
     first = files.append(START, named(b"body one"))
     files.append(START, named(b"body two"))
     ((block_hash, place),) = first.places.items()
-    with pytest.raises(DamagedBlockError, match="no record with its length and checksum"):
+    with pytest.raises(DamagedBlockError, match="record header"):
         files.read(block_hash, place)
 
 

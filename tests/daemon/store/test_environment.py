@@ -212,7 +212,7 @@ def test_a_file_system_that_cannot_share_memory_is_named(tmp_path: Path, monkeyp
         raise lmdb.Error(f"{path}: Invalid argument")
 
     monkeypatch.setattr(lmdb, "open", refuse)
-    with pytest.raises(StoreError, match="may be unfit for LMDB: choose a local disk"):
+    with pytest.raises(StoreError, match="choose a local disk"):
         Environment(tmp_path, read_only=False, map_bytes=MIB)
 
 

@@ -105,7 +105,7 @@ def test_a_missing_row_is_damage() -> None:
 def test_a_flipped_bit_is_damage(which: tuple[bytes, bytes], bit: int) -> None:
     key, row = which[0], bytearray(which[1])
     row[bit // 8] ^= 1 << bit % 8
-    with pytest.raises(DamagedStoreError, match="of the journal is damaged: its checksum differs"):
+    with pytest.raises(DamagedStoreError, match="of the journal is damaged: its checksum"):
         replay([(key, bytes(row))])
 
 
@@ -121,5 +121,5 @@ def test_sealed_garbage_is_damage_or_harmless(content: bytes) -> None:
 
 def test_indexes_of_accounts_that_are_not_there_are_damage() -> None:
     wrong = Members(0, KEYS[0], array("I", (1,)), array("I", (0,)))
-    with pytest.raises(DamagedStoreError, match="it names accounts that it does not have"):
+    with pytest.raises(DamagedStoreError, match="account index"):
         replay(keyed([*block_rows([(wrong, KEYS[5])])]))

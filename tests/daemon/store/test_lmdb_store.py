@@ -152,7 +152,7 @@ def test_a_row_of_another_size_is_damage(written: Path, database: str) -> None:
 def test_a_flipped_bit_in_the_journal_is_damage(tmp_path: Path) -> None:
     assert run("crash", tmp_path, "done").returncode == CRASHED  # so the journal has not been swept
     edit(tmp_path, "journal", flip)
-    with pytest.raises(DamagedStoreError, match=r"^row 0 of the journal is damaged: its checksum differs$"):
+    with pytest.raises(DamagedStoreError, match=r"^row 0 of the journal is damaged: its checksum"):
         LmdbStore(tmp_path, GENESIS)
 
 
