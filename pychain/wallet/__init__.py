@@ -1,4 +1,4 @@
-"""Wallet: keys, and payments made into signed transfers. Pure: the encrypted files are in `pychain.wallet.keystore`."""
+"""Keys, recovery phrases and the signing of transfers. The encrypted wallet files are in `pychain.wallet.keystore`."""
 
 from __future__ import annotations
 

@@ -1,11 +1,13 @@
-"""The conditions of shared accounts as text: `alice or (bob after 2027-06-01)`.
+"""Parses and prints the spending conditions of multisig (shared) accounts: `alice or (bob after 2027-06-01)`.
 
     condition   = alternative { "or" alternative }
     alternative = part { "and" part } [ "after" DATE | "after block" HEIGHT ] [ "with" HASH ]
     part        = NAME | N "of" NAME { "," NAME } [ "and" NAME ] | "(" condition ")"
 
-English has no precedence, and a wrong guess lets the wrong person spend. So wherever a reader could group the words
-around an `or` in two ways, the text is refused with both readings, and brackets must decide.
+A condition is a list of spending paths (`Way`). `after` adds a timelock to a path, and `with` adds a hash lock.
+
+English has no operator precedence, and a wrong guess could let the wrong person spend. So if the words around an `or`
+can be grouped in two ways, the text is refused with both readings, and the user must add brackets.
 """
 
 from __future__ import annotations
@@ -26,11 +28,11 @@ _HASH = re.compile(r"[0-9a-f]{64}", re.IGNORECASE)
 _NUMBER = re.compile(r"\d{1,10}")
 _KEYWORDS = ("or", "and", "of", "after", "with")
 _MAX_WORDS = 200
-"""More than the longest condition needs. It also bounds the depth of brackets."""
+"""The most words in a condition, which is more than any valid one needs. It also bounds the parser's recursion."""
 
 
 class _Alternative(NamedTuple):
-    """The spending paths between two `or`, and how they were written. Positions count words."""
+    """One operand of `or`: its spending paths, and its position in the text as word indexes."""
 
     ways: list[Way]
     start: int
@@ -43,7 +45,7 @@ class _Alternative(NamedTuple):
 
 
 class _Parser:
-    """Reads the words of a condition from left to right. A name with blanks is written in quotation marks."""
+    """A recursive-descent parser for conditions. A name that contains spaces must be in double quotes."""
 
     def __init__(self, text: str, key_of: Callable[[str], bytes]) -> None:
         self._key_of = key_of
@@ -67,6 +69,7 @@ class _Parser:
         return ways
 
     def _condition(self) -> list[Way]:
+        """Parses alternatives joined by `or`, and returns all their spending paths."""
         left = self._alternative()
         ways = list(left.ways)
         while self._accept("or"):
@@ -77,6 +80,7 @@ class _Parser:
         return ways
 
     def _alternative(self) -> _Alternative:
+        """Parses parts joined by `and`, followed by an optional timelock and hash lock."""
         parts, is_bracketed = [self._at], self._peek() == "("
         ways = self._part()
         while self._accept("and"):
@@ -90,6 +94,7 @@ class _Parser:
         return _Alternative(ways, parts[0], self._at, parts, locks, is_bracketed)
 
     def _part(self) -> list[Way]:
+        """Parses a name, an `N of` list or a bracketed condition, and returns its spending paths."""
         if self._accept("("):
             ways = self._condition()
             self._close()
@@ -103,17 +108,23 @@ class _Parser:
         if is_bracketed:
             self._close()
         if not 1 <= needed <= len(keys):
-            raise WalletError(f"{needed} of {len(keys)} cannot sign: write a number from 1 to {len(keys)}")
+            raise WalletError(
+                f"{needed} of {len(keys)} is not a possible threshold: write a number from 1 to {len(keys)}"
+            )
         return [Way(needed, keys)]
 
     def _members(self, start: int) -> tuple[bytes, ...]:
-        """Reads the names after `N of`. `start` is the position of N."""
+        """Parses the names after `N of`, and returns their keys. `start` is the position of N.
+
+        Raises WalletError if a following `or` could be read as part of the list.
+        """
         keys = [self._key()]
         while self._peek() == "," and self._peek(1) not in ("and", "or"):
             self._pop("")
             keys.append(self._key())
         end = self._at
         self._accept(",")
+        # This `and` starts the next part. Any other `and` introduces the last member of the list.
         if self._peek() == "and" and (self._peek(1) == "(" or self._is_list(1)):
             return tuple(keys)
         if self._accept("and"):
@@ -149,11 +160,12 @@ class _Parser:
         if self._accept("block"):
             height = self._pop("a height")
             if not _NUMBER.fullmatch(height) or int(height) > U32_MAX:
-                raise WalletError(f"'{height}' is no height of a block")
+                raise WalletError(f"'{height}' is not a valid block height")
             return Way(0, (), int(Lock.HEIGHT), int(height))
         return Way(0, (), int(Lock.TIME), _seconds(self._pop("a date").strip('"')))
 
     def _key(self) -> bytes:
+        """Consumes a name, and returns its public key."""
         if self._peek() in ("(", ")", ",", "or", "and"):
             raise WalletError(f"the condition has '{self._peek()}' where a name should be")
         self._pop("a name")
@@ -163,24 +175,29 @@ class _Parser:
         return self._key_of(name)
 
     def _close(self) -> None:
+        """Consumes a closing bracket. Raises WalletError if there is none."""
         if not self._accept(")"):
             raise self._unexpected() if self._peek() else WalletError("a bracket is not closed")
 
     def _is_list(self, ahead: int) -> bool:
+        """Returns True if `N of` starts `ahead` words from here."""
         return bool(_NUMBER.fullmatch(self._peek(ahead))) and self._peek(ahead + 1) == "of"
 
     def _peek(self, ahead: int = 0) -> str:
-        """Returns a coming word in small letters, or "" beyond the end."""
+        """Returns the word `ahead` words from here in lower case, or "" past the end. Consumes nothing."""
         return "".join(self._words[self._at + ahead : self._at + ahead + 1]).lower()
 
     def _accept(self, word: str) -> bool:
-        """Consumes the next word if it is this one."""
+        """Consumes the next word if it equals `word`. Returns True if it did."""
         is_next = self._peek() == word
         self._at += is_next
         return is_next
 
     def _pop(self, what: str) -> str:
-        """Consumes the next word, and returns it with keywords in small letters."""
+        """Consumes and returns the next word, with keywords in lower case.
+
+        Raises WalletError at the end of the text, naming `what` as the missing item.
+        """
         if not self._peek():
             raise WalletError(f"the condition ends where {what} should be")
         word = self._peek() if self._peek() in _KEYWORDS else self._words[self._at]
@@ -206,6 +223,7 @@ def read_condition(text: str, key_of: Callable[[str], bytes]) -> Condition:
 
 
 def _ambiguous(*readings: Sequence[str]) -> WalletError:
+    """Returns the error for an ambiguous condition, which suggests both readings."""
     first, second = (re.sub(r"(?<=\() | (?=[,)])", "", " ".join(words)) for words in readings)
     return WalletError(f"the condition is ambiguous. Write either '{first}' or '{second}'")
 
@@ -215,7 +233,10 @@ def _too_many_ways() -> WalletError:
 
 
 def _both(left: Sequence[Way], right: Sequence[Way]) -> list[Way]:
-    """Returns the paths that meet one path of each side. A path has one list of keys, so `N of` is written out."""
+    """Returns the spending paths of `left and right`: every path of one side combined with every path of the other.
+
+    A path has only one threshold, so an `N of` list is first expanded into its combinations of N keys.
+    """
 
     def written_out(ways: Sequence[Way]) -> list[Way]:
         all_sign = (way._replace(keys=keys) for way in ways for keys in combinations(way.keys, way.needed))
@@ -236,12 +257,13 @@ def _joined(one: Way, other: Way) -> Way:
 
 
 def _seconds(text: str) -> int:
+    """Parses an ISO date or time, in UTC unless it names a zone, into Unix seconds. Raises WalletError if invalid."""
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:
         moment = None
     if moment is None or not re.match(r"\d{4}-\d\d-\d\d(?![+-])|\d{8}(T|$)", text):
-        raise WalletError(f"'{text}' is no date: write 2027-06-01, 2027-06-01T12:00, or 'block 5000'")
+        raise WalletError(f"'{text}' is not a date: write 2027-06-01, 2027-06-01T12:00, or 'block 5000'")
     seconds = int((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp())
     if not 0 <= seconds <= U32_MAX:
         raise WalletError(f"{text} is out of range: a timelock ends between 1970 and 2106")
@@ -249,19 +271,20 @@ def _seconds(text: str) -> int:
 
 
 def _digest(text: str) -> bytes:
+    """Parses the SHA-256 digest of a hash lock from hex. Raises WalletError if it is invalid."""
     if not _HASH.fullmatch(text):
-        raise WalletError(f"'{text}' is no SHA-256: it has 64 hex digits")
+        raise WalletError(f"'{text}' is not a SHA-256 hash: expected 64 hex digits")
     return bytes.fromhex(text)
 
 
 def condition_text(condition: Condition, name_of: Callable[[bytes], str]) -> str:
-    """A condition in words that `read_condition` reads. `name_of` gives the name of a key."""
+    """Formats a condition as text that `read_condition` can parse. `name_of` returns the name of a key."""
     ways = [way_text(way, name_of) for way in condition.ways]
     return " or ".join(f"({way})" for way in ways) if len(ways) > 1 else ways[0]
 
 
 def way_text(way: Way, name_of: Callable[[bytes], str]) -> str:
-    """One spending path in words."""
+    """Formats one spending path, such as `2 of alice, bob, carol after block 5000`."""
     names = [
         f'"{name}"' if re.search(r"[\s(),]", name) or name.lower() in _KEYWORDS else name
         for name in map(name_of, way.keys)
@@ -273,10 +296,10 @@ def way_text(way: Way, name_of: Callable[[bytes], str]) -> str:
 
 
 def lock_text(way: Way) -> str:
-    """The end of a path's timelock: `block 5000`, or a time."""
+    """Formats the end of a path's timelock, as `block 5000` or as a UTC time."""
     return f"block {way.until}" if way.lock == Lock.HEIGHT else time_text(way.until)
 
 
 def time_text(unix_s: int) -> str:
-    """A time as conditions have it, in UTC."""
+    """Formats Unix seconds as an ISO 8601 time in UTC."""
     return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%dT%H:%M:%SZ}"

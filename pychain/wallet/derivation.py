@@ -1,8 +1,8 @@
-"""Keys derived from a seed: SLIP-0010 for Ed25519, where every step is hardened.
+"""Hierarchical key derivation: SLIP-0010 for Ed25519, in which every step is hardened.
 
-Account i of a wallet is at m/44'/7371107'/i' (BIP 44 down to the account; below it nothing is needed, since an account
-*is* its key). The coin type is "pyc" in ASCII and not in SLIP-0044's list. All networks share it: every
-signature covers the genesis hash, so they stay apart.
+Account i of a wallet has the path m/44'/7371107'/i'. This is BIP 44 down to the account level. Deeper levels are not
+needed, because an account is a single key. The coin type is "pyc" in ASCII and is not registered in SLIP-0044. All
+networks can share it, because every signature covers the genesis hash and so cannot be replayed on another chain.
 """
 
 from __future__ import annotations
@@ -18,14 +18,13 @@ COIN_TYPE = int.from_bytes(b"pyc", "big")
 MAX_INDEX = 2**31 - 1
 _HARDENED = 2**31
 _MAX_DEPTH = 255
-"""As in BIP 32, whose serialisation has one byte for it."""
+"""The longest path. BIP 32 stores the depth in one byte."""
 _CURVE = b"ed25519 seed"
 _PATH = re.compile(r"m(/(0|[1-9][0-9]{0,9})')*", re.ASCII)
 
 
 class ExtendedKey:
-    """A key of the tree: the seed of an Ed25519 key, and the chain code from which its children are derived. Both are
-    secret, so no text form shows them."""
+    """An extended private key: an Ed25519 seed and a chain code. Both are secret, so `repr` shows neither."""
 
     __slots__ = ("chain_code", "seed")
 
@@ -38,9 +37,9 @@ class ExtendedKey:
         return PrivateKey(self.seed)
 
     def child(self, index: int) -> ExtendedKey:
-        """The hardened child of that index, 0 to 2^31 - 1."""
+        """Derive the hardened child at `index`. Raises WalletError unless it is from 0 to 2^31 - 1."""
         if not 0 <= index <= MAX_INDEX:
-            raise WalletError(f"a derivation index is 0 to {MAX_INDEX}, not {index}")
+            raise WalletError(f"a derivation index must be from 0 to {MAX_INDEX}, not {index}")
         return _split(self.chain_code, b"\0" + self.seed + (index + _HARDENED).to_bytes(4, "big"))
 
     def __repr__(self) -> str:
@@ -48,12 +47,12 @@ class ExtendedKey:
 
 
 def master_key(seed: bytes) -> ExtendedKey:
-    """The root key of a seed (BIP 39 gives one of 64 bytes)."""
+    """Derive the master key from a seed, such as the 64-byte seed of BIP 39."""
     return _split(_CURVE, seed)
 
 
 def derive(seed: bytes, path: str) -> ExtendedKey:
-    """The key at a path like m/44'/7371107'/0'."""
+    """Derive the key at a path such as m/44'/7371107'/0'. Raises WalletError if the path is invalid."""
     key = master_key(seed)
     for index in parse_path(path):
         key = key.child(index)
@@ -61,9 +60,12 @@ def derive(seed: bytes, path: str) -> ExtendedKey:
 
 
 def parse_path(path: str) -> tuple[int, ...]:
-    """The indices of a path, all hardened, without the marks."""
+    """Parse a derivation path into its indices, without the hardening offset.
+
+    Raises WalletError if it is malformed, or if a step is not hardened.
+    """
     if not _PATH.fullmatch(path):
-        raise WalletError("a derivation path looks like m/44'/7371107'/0': every step is hardened under Ed25519")
+        raise WalletError("a derivation path must look like m/44'/7371107'/0', with every step hardened")
     indices = tuple(int(step[:-1]) for step in path.split("/")[1:])
     if len(indices) > _MAX_DEPTH or any(index > MAX_INDEX for index in indices):
         raise WalletError(f"a derivation path has at most {_MAX_DEPTH} steps, none over {MAX_INDEX}")
@@ -71,15 +73,20 @@ def parse_path(path: str) -> tuple[int, ...]:
 
 
 def account_path(index: int) -> str:
-    """The path of account `index`."""
+    """Return the derivation path of the account with this index."""
     return f"m/{PURPOSE}'/{COIN_TYPE}'/{index}'"
 
 
 def account_key(seed: bytes, index: int) -> PrivateKey:
-    """The key of account `index`."""
+    """Derive the private key of a wallet's account, at the path m/44'/7371107'/index'.
+
+    seed: the result of `seed_of`.
+    index: the account's number, from 0.
+    """
     return derive(seed, account_path(index)).private_key
 
 
 def _split(key: bytes, data: bytes) -> ExtendedKey:
+    """Compute HMAC-SHA512, and split the result into a key seed and a chain code."""
     digest = hmac.digest(key, data, "sha512")
     return ExtendedKey(digest[:32], digest[32:])

@@ -1,4 +1,4 @@
-"""Transfers as files: written where the account is known, signed where its key is, sent where a node is.
+"""Transfer files, for offline signing and for collecting multisig signatures (like Bitcoin's PSBT).
 
     {"format": "pychain-transfer", "version": 1,
      "genesis": "<hash of the chain's first block>",
@@ -6,10 +6,10 @@
      "amount": 150000000, "fee": 1550, "memo": "<hex>",
      "signature": "<64 bytes, hex>"}
 
-Amounts are in base units; `sequence` is the account's nonce. `signature` is null until the file is signed. Nothing in
-it is repeated (no raw bytes, no txid), so what a person reads is what is signed and sent.
+Amounts are in base units, and `sequence` is the account's nonce. `signature` is null until the file is signed. The
+file has no redundant fields such as raw bytes or a txid, so what a person reads is exactly what is signed and sent.
 
-A transfer from a shared account is version 2, which has instead of `signature`
+A transfer from a multisig (shared) account is version 2. It replaces `signature` with these fields:
 
      "condition": "<hex>", "way": 1, "signatures": {"<public key, hex>": "<hex>"}, "preimage": "<hex>"
 """
@@ -49,7 +49,7 @@ from pychain.wallet.keys import Signer
 from pychain.wallet.payment import Payment, check_sequence, sign_transfer
 
 MAX_DOCUMENT_BYTES = 32 * 1024
-"""Several times the size with the longest memo and condition."""
+"""The size limit of a transfer file. It is several times the size with the longest memo and condition."""
 
 _Address = Annotated[str, msgspec.Meta(max_length=MAX_ADDRESS_CHARACTERS)]
 _Amount = Annotated[int, msgspec.Meta(ge=0)]
@@ -87,8 +87,12 @@ _VERSIONS: tuple[type[_Document | _SharedDocument], ...] = (_Document, _SharedDo
 
 @dataclass(frozen=True, slots=True)
 class Spend:
-    """How a shared account pays: the way of its condition that is taken (from 0), who has signed, and what opens the
-    way's hash."""
+    """The multisig part of a draft.
+
+    number: the index of the chosen spending path in `condition`, from 0.
+    signatures: the signatures collected so far, by public key.
+    preimage: the secret that opens the path's hash lock, if it has one.
+    """
 
     condition: Condition
     number: int
@@ -106,13 +110,18 @@ class Spend:
 
     @property
     def lacks(self) -> int:
-        """How many signatures are missing."""
+        """The number of signatures that are still needed. It is negative if there are more than enough."""
         return self.way.needed - len(self.signatures)
 
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A transfer from the account `sender` (a public key), signed or not yet; from a shared one with its `spend`."""
+    """A transfer that may not be fully signed yet.
+
+    sender: the paying account's public key.
+    signature: the signature of a single-key account.
+    spend: the spending path and signatures of a multisig account, or None for a single-key account.
+    """
 
     sender: bytes
     sequence: int
@@ -122,7 +131,7 @@ class Draft:
 
     @property
     def is_signed(self) -> bool:
-        """Whether nobody else has to sign."""
+        """True if the draft has all the signatures that it needs. They are not verified here."""
         return self.signature is not None if self.spend is None else self.spend.lacks <= 0
 
     def is_copy_of(self, other: Draft) -> bool:
@@ -132,7 +141,7 @@ class Draft:
         return ways[0] == ways[1] and fields[0] == fields[1]
 
     def merged(self, copy: Draft) -> Draft:
-        """Returns the draft with the signatures of a copy of it, too. The caller has checked `is_copy_of`."""
+        """Returns this draft with the signatures of `copy` added. The caller must have checked `is_copy_of`."""
         if self.spend is None or copy.spend is None:
             return replace(self, signature=self.signature or copy.signature)
         signatures = {**copy.spend.signatures, **self.spend.signatures}
@@ -140,7 +149,10 @@ class Draft:
         return replace(self, spend=replace(self.spend, signatures=signatures, preimage=preimage))
 
     def signed(self, key: Signer, genesis_hash: bytes) -> Draft:
-        """The draft with the signature of its sender's key, or of one more member's."""
+        """Returns this draft with a signature by `key` added.
+
+        Raises WalletError if the key may not sign it, or if a multisig draft already has enough signatures.
+        """
         if self.spend is not None:
             return replace(self, spend=self._signed_by_member(self.spend, key, genesis_hash))
         if key.public_key != self.sender:
@@ -148,21 +160,23 @@ class Draft:
         return replace(self, signature=sign_transfer(key, genesis_hash, self.sequence, self.payment).signature)
 
     def _signed_by_member(self, spend: Spend, key: Signer, genesis_hash: bytes) -> Spend:
+        """Returns `spend` with one more member's signature. Raises WalletError if it is not allowed or needed."""
         if key.public_key not in spend.way.keys:
-            raise WalletError("this is not a key of the way that is taken")
+            raise WalletError("this key is not in the chosen spending path")
         if spend.lacks <= 0:
-            raise WalletError("everybody has signed who must: the payment can be sent")
+            raise WalletError("enough members have signed already, so the payment can be sent")
         signature = key.sign(shared_signing_message(genesis_hash, self._body(spend)))
         return replace(spend, signatures={**spend.signatures, key.public_key: signature})
 
     def _body(self, spend: Spend) -> bytes:
+        """Returns the bytes of the multisig transfer that its members sign."""
         pay = self.payment
         return shared_transfer_body(
             spend.condition, spend.number, self.sequence, pay.recipient, pay.amount, pay.fee, pay.memo
         )
 
     def transfer(self, genesis_hash: bytes) -> Transfer:
-        """The signed transfer; WalletError if a signature is missing or not valid on that chain."""
+        """Builds the final transfer. Raises WalletError if a signature is missing, or is invalid on this chain."""
         if self.spend is not None:
             return self._shared_transfer(self.spend, genesis_hash)
         if self.signature is None:
@@ -174,6 +188,7 @@ class Draft:
         return new_transfer(body, self.signature)
 
     def _shared_transfer(self, spend: Spend, genesis_hash: bytes) -> Transfer:
+        """Builds the final multisig transfer. Raises WalletError if a signature or the preimage is missing or wrong."""
         self.check_signatures(genesis_hash)
         if spend.lacks > 0:
             raise WalletError(
@@ -186,16 +201,16 @@ class Draft:
         try:
             return new_shared_transfer(self._body(spend), numbers, spend.preimage)
         except DecodeError as error:
-            raise WalletError(f"the way needs something else: {error}") from None
+            raise WalletError(f"the spending path is not satisfied: {error}") from None
 
     def check_signatures(self, genesis_hash: bytes) -> None:
-        """WalletError where a member's signature does not hold: the file was changed under way."""
+        """Verifies the multisig signatures collected so far. Raises WalletError if one is invalid."""
         if self.spend is None:
             return
         message = shared_signing_message(genesis_hash, self._body(self.spend))
         for key, signature in self.spend.signatures.items():
             if key not in self.spend.way.keys or not native.verify_strict(key, message, signature):
-                raise WalletError(f"{key.hex()[:16]} has signed something else: the file was changed after that")
+                raise WalletError(f"the signature of {key.hex()[:16]} is not valid: the file was changed after signing")
 
 
 def sign_shared_transfer(
@@ -207,7 +222,17 @@ def sign_shared_transfer(
     way: int = 0,
     secret: bytes = b"",
 ) -> Transfer:
-    """The payment from a shared account by one of its ways (from 0). WalletError where others have to sign too."""
+    """Sign a payment from a multisig (shared) account, and return the transfer.
+
+    signers: exactly as many keys of the spending path as it requires.
+    genesis_hash: identifies the chain on which the transfer is valid.
+    sequence: the account's next sequence number (its nonce).
+    condition: the account's spending condition.
+    way: the index of the spending path in `condition`, from 0.
+    secret: the preimage of the path's hash lock, if it has one.
+
+    Raises WalletError if the signers or the secret do not satisfy the path. Timelocks are not checked here.
+    """
     draft = Draft(condition.account, sequence, payment, None, Spend(condition, way, {}, secret))
     for signer in signers:
         draft = draft.signed(signer, genesis_hash)
@@ -215,7 +240,7 @@ def sign_shared_transfer(
 
 
 def encode_draft(spec: ChainSpec, draft: Draft) -> bytes:
-    """The file of a draft for the network."""
+    """Encode a draft as a transfer file for the network of `spec`."""
     pay, spend = draft.payment, draft.spend
     sender, recipient = (encode_address(spec.hrp, key) for key in (draft.sender, pay.recipient))
     head = hash_hex(spec.genesis_hash), sender, draft.sequence, recipient, pay.amount, pay.fee, pay.memo.hex()
@@ -228,7 +253,10 @@ def encode_draft(spec: ChainSpec, draft: Draft) -> bytes:
 
 
 def decode_draft(spec: ChainSpec, data: bytes) -> Draft:
-    """The draft in a file. WalletError if it is not one, or is for another chain."""
+    """Parse a transfer file.
+
+    Raises WalletError if it is malformed or for another chain. Signatures are not verified.
+    """
     if len(data) > MAX_DOCUMENT_BYTES:
         raise WalletError(f"a transfer file has at most {MAX_DOCUMENT_BYTES} bytes")
     try:
@@ -252,10 +280,11 @@ def decode_draft(spec: ChainSpec, data: bytes) -> Draft:
 
 
 def _spend_in(document: _SharedDocument, sender: bytes) -> Spend:
+    """Decode the multisig fields of a transfer file. Raises DecodeError if they do not match the sender."""
     condition = decode_condition(bytes.fromhex(document.condition))
     if condition.account != sender:
-        raise DecodeError("its condition is that of another account")
+        raise DecodeError("its condition belongs to another account")
     if document.way > len(condition.ways):
-        raise DecodeError(f"the condition has {len(condition.ways)} ways, not {document.way}")
+        raise DecodeError(f"it uses spending path {document.way}, but the condition has {len(condition.ways)}")
     signatures = {bytes.fromhex(key): bytes.fromhex(each) for key, each in document.signatures.items()}
     return Spend(condition, document.way - 1, signatures, bytes.fromhex(document.preimage))

@@ -1,4 +1,4 @@
-"""The error of this package."""
+"""The wallet package's exception."""
 
 from __future__ import annotations
 
@@ -6,4 +6,4 @@ from pychain.base.errors import PychainError
 
 
 class WalletError(PychainError):
-    """A key cannot be made, or a payment would be invalid or lost; one line says why."""
+    """A key, recovery phrase, condition or payment is invalid or unsafe."""

@@ -1,4 +1,4 @@
-"""Ed25519 keys (RFC 8032). The account *is* the public key; signing is libsodium's, through PyNaCl."""
+"""Ed25519 keys (RFC 8032), using libsodium through PyNaCl. An account is identified by its public key."""
 
 from __future__ import annotations
 
@@ -12,24 +12,27 @@ from pychain.wallet.errors import WalletError
 
 SEED_BYTES = 32
 DEV_KEYS = 10
-"""Keys that the `dev` network's genesis funds."""
+"""The number of well-known keys, which the genesis block of the `dev` network funds."""
 
 
 class Signer(Protocol):
-    """The signer of an account: its key, or an agent that has it."""
+    """Anything that can sign for an account: a private key, or an agent that holds one."""
 
     @property
     def public_key(self) -> bytes:
-        """The account, 32 bytes."""
+        """The account's 32-byte public key."""
         ...
 
     def sign(self, message: bytes) -> bytes:
-        """The 64-byte signature of `message`."""
+        """Return the 64-byte Ed25519 signature of `message`."""
         ...
 
 
 class PrivateKey:
-    """A key pair, made from its 32-byte seed. No text form shows the seed, so it cannot reach a log by accident."""
+    """An Ed25519 key pair, created from a 32-byte seed. Raises WalletError if the seed has another length.
+
+    `repr` shows only the public key, so that the seed cannot end up in a log by accident.
+    """
 
     __slots__ = ("_public_key", "_signing_key")
 
@@ -41,21 +44,21 @@ class PrivateKey:
 
     @classmethod
     def generate(cls, entropy: Entropy) -> PrivateKey:
-        """A fresh key."""
+        """Generate a random key, for example with `pychain.system.entropy.SystemEntropy()`."""
         return cls(entropy.bytes(SEED_BYTES))
 
     @property
     def public_key(self) -> bytes:
-        """The account, 32 bytes."""
+        """The 32-byte public key, which identifies the account."""
         return self._public_key
 
     @property
     def seed(self) -> bytes:
-        """The secret itself, only for a keystore."""
+        """The secret 32-byte seed. Anyone who knows it can spend the account's coins."""
         return bytes(self._signing_key)
 
     def sign(self, message: bytes) -> bytes:
-        """The 64-byte signature of `message`."""
+        """Return the 64-byte Ed25519 signature of `message`."""
         return self._signing_key.sign(message).signature
 
     def __repr__(self) -> str:
@@ -63,7 +66,11 @@ class PrivateKey:
 
 
 def dev_key(index: int) -> PrivateKey:
-    """Well-known key 0 to 9: the seed is sha256("pychain/dev/" + index). Everyone has it: only for play money."""
+    """Return one of the ten well-known keys (0 to 9) that the `dev` network funds.
+
+    Its seed is sha256("pychain/dev/" + index), so everyone knows it. Never use it for coins of value. Raises
+    WalletError for any other index.
+    """
     if not 0 <= index < DEV_KEYS:
         raise WalletError(f"there are dev keys 0 to {DEV_KEYS - 1}, not {index}")
     return PrivateKey(sha256(b"pychain/dev/" + str(index).encode()).digest())

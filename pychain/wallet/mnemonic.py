@@ -1,6 +1,6 @@
-"""Mnemonics (BIP 39): a wallet's secret as words to write down. Word list, checksum and stretching are a library's.
+"""Recovery phrases (BIP 39 mnemonics), in English. The word list, checksum and key stretching come from a library.
 
-English words only, as BIP 39 recommends. No error repeats a word: errors are printed and logged.
+Error messages never contain a word of the phrase, because they may be logged.
 """
 
 from __future__ import annotations
@@ -17,33 +17,40 @@ from pychain.wallet.errors import WalletError
 
 WORD_COUNTS = (12, 15, 18, 21, 24)
 DEFAULT_WORDS = 24
-"""256 bits: more than the key's own strength, so the words are never the weak point."""
+"""24 words hold 256 bits, which is more than the strength of the keys derived from them."""
 MAX_MNEMONIC_CHARACTERS = 4_000
-"""24 words of at most 8 letters take 215 characters, in a table some more; a much longer text is refused unread."""
+"""The longest text that is parsed. A phrase has at most 215 characters, but may be laid out as a table."""
 _LANGUAGE = "english"
 _ABBREVIATED = 4
-"""Letters that tell each word of the list from all others (BIP 39): people stamp only these into steel."""
+"""In BIP 39, the first four letters identify a word. Steel backups often record only those."""
 _PART = re.compile(r"\d+|[^\W\d_]+")
 _COLUMNS = re.compile(r"\S(?:\t|[^\S\n]{2,})\S")
-"""What stands between columns."""
+"""Matches a gap between columns: a tab or several spaces."""
 
 
 def new_mnemonic(entropy: Entropy, words: int = DEFAULT_WORDS) -> str:
-    """Fresh words: 12, 15, 18, 21 or 24 of them."""
+    """Generate a random BIP 39 recovery phrase, with its words separated by spaces.
+
+    entropy: the source of randomness, for example `pychain.system.entropy.SystemEntropy()`.
+    words: 12, 15, 18, 21 or 24. Any other number raises WalletError.
+    """
     if words not in WORD_COUNTS:
         raise WalletError(f"a mnemonic has {', '.join(map(str, WORD_COUNTS))} words, not {words}")
     return mnemonic_of(entropy.bytes(words // 3 * 4))
 
 
 def mnemonic_of(entropy: bytes) -> str:
-    """The words of 16, 20, 24, 28 or 32 bytes."""
+    """Encode 16, 20, 24, 28 or 32 bytes of entropy as a recovery phrase."""
     return Mnemonic(_LANGUAGE).to_mnemonic(entropy)
 
 
 def parse_mnemonic(text: str) -> str:
-    """The words as BIP 39 writes them, from what a person typed or saved: in rows or columns, numbered, with commas or
-    quotes, or with the first four letters of each. All of the text counts. WalletError names wrong words by their
-    positions."""
+    """Validate a recovery phrase that a person typed or saved, and return it in BIP 39's normal form.
+
+    The words may be in rows or numbered columns, have commas or quotes, or be cut to their first four letters. Raises
+    WalletError if a word is unknown, the count or checksum is wrong, or the order is ambiguous. Extra words are an
+    error and are never ignored.
+    """
     if len(text) > MAX_MNEMONIC_CHARACTERS:
         raise WalletError(f"a mnemonic has at most {WORD_COUNTS[-1]} words")
     text = visible(text).lower()
@@ -68,8 +75,11 @@ def parse_mnemonic(text: str) -> str:
 
 
 def _has_other_readings(text: str, words: list[str], is_mnemonic: Callable[[list[str]], bool]) -> bool:
-    """Whether each row is a mnemonic by itself, or the columns are one: of twelve words in a wrong order, one in 16 has
-    a right checksum, and is another wallet."""
+    """Return True if the text is also valid when read down its columns, or if each row is a phrase by itself.
+
+    This matters because 1 in 16 wrong orders of twelve words has a valid checksum, and would open another wallet.
+    """
+    # Numbers settle the order.
     if re.search(r"\d", text):
         return False
     left = iter(words)
@@ -80,8 +90,11 @@ def _has_other_readings(text: str, words: list[str], is_mnemonic: Callable[[list
 
 
 def _in_order(parts: Sequence[str]) -> list[str]:
-    """The words among words and numbers. Where each word has a number, these tell the order, which in columns is not
-    that of the text; otherwise they number rows. WalletError where some seem to be missing."""
+    """Return the words from a list of words and numbers, in the order of the phrase.
+
+    If every word has a number, the words are sorted by it. Otherwise the numbers are taken as row labels. Raises
+    WalletError if the numbering has gaps or is out of order.
+    """
     words = [part for part in parts if not part.isdecimal()]
     numbers = [int(part) for part in parts if part.isdecimal()]
     if [part.isdecimal() for part in parts] in ([True, False] * len(words), [False, True] * len(words)):
@@ -90,9 +103,12 @@ def _in_order(parts: Sequence[str]) -> list[str]:
             return [word for _, word in found]
     elif numbers == sorted(set(numbers)) and min(numbers, default=0) <= 1:
         return words
-    raise WalletError("the numbers of the words have gaps, or no order: write all words, without numbers")
+    raise WalletError("the numbers of the words have gaps or are out of order: write all words, without numbers")
 
 
 def seed_of(mnemonic: str, passphrase: str = "") -> bytes:
-    """The 64-byte seed of BIP 39: PBKDF2-HMAC-SHA512, 2,048 rounds. Every passphrase gives another wallet."""
+    """Return the 64-byte BIP 39 seed of a recovery phrase (PBKDF2-HMAC-SHA512, 2,048 rounds).
+
+    The phrase is not validated, so pass it through `parse_mnemonic` first. Each passphrase gives a different wallet.
+    """
     return Mnemonic.to_seed(mnemonic, passphrase)

@@ -1,4 +1,4 @@
-"""Payments: what is checked before a transfer is signed, what it costs to relay, and the signed transfer itself."""
+"""Payments: their validation, fee calculation, and signing."""
 
 from __future__ import annotations
 
@@ -26,9 +26,13 @@ from pychain.wallet.keys import Signer
 
 @dataclass(frozen=True, slots=True)
 class Payment:
-    """A payment to make. Amounts in base units; `recipient` is a 32-byte public key; the memo has up to 512 bytes.
+    """A payment that is ready to be signed.
 
-    WalletError if no node would accept it, or if anyone could take the coins.
+    recipient: the recipient's 32-byte public key.
+    amount, fee: in base units.
+    memo: up to 512 bytes, which are stored publicly in the chain.
+
+    Raises WalletError if a value is out of range, or if the recipient's key is unsafe to pay.
     """
 
     recipient: bytes
@@ -36,7 +40,7 @@ class Payment:
     fee: int = 0
     memo: bytes = b""
     frame_bytes: int = TRANSFER_BYTES
-    """Of the transfer without its memo: a shared account needs more."""
+    """The size of the transfer without its memo. It is larger for a payment from a multisig account."""
 
     def __post_init__(self) -> None:
         check_recipient(self.recipient)
@@ -49,12 +53,15 @@ class Payment:
 
     @property
     def size(self) -> int:
-        """Bytes of the transfer."""
+        """The size of the signed transfer in bytes, for use with `fee_for`."""
         return self.frame_bytes + len(self.memo)
 
 
 def check_recipient(public_key: bytes) -> None:
-    """Refuse a key that is not a canonical point of large order: anyone, or no one, could spend coins paid to it."""
+    """Raise WalletError unless the key is a canonical point of large order.
+
+    Coins paid to any other key could be spent by anyone, or by no one.
+    """
     if len(public_key) != KEY_BYTES:
         raise WalletError(f"a public key has {KEY_BYTES} bytes, not {len(public_key)}")
     if not native.is_canonical_large_order(public_key):
@@ -62,31 +69,42 @@ def check_recipient(public_key: bytes) -> None:
 
 
 def check_sequence(sequence: int) -> None:
-    """Refuse a sequence (the account's nonce) that no transfer may have."""
+    """Raise WalletError if a sequence number (the account's nonce) is out of range."""
     if not 0 <= sequence < U64_MAX:
         raise WalletError(f"sequence {sequence} is not in 0 to {U64_MAX - 1}")
 
 
 def fee_for(size: int, rate: int) -> int:
-    """The fee of a transfer of `size` bytes at `rate` base units per kilobyte (1,000 bytes), rounded up."""
+    """Return the fee in base units for a transfer of `size` bytes at `rate` base units per 1,000 bytes, rounded up."""
     return -(-size * rate // 1000)
 
 
 def replacement_fee(old_fee: int, size: int, relay_rate: int, wanted: int = 0) -> int:
-    """The lowest fee, at least `wanted`, for which nodes let a transfer of `size` bytes replace a pending one: it pays
-    for its own relay on top of the old fee, and always more than the old fee."""
+    """Return the lowest fee, but at least `wanted`, with which a transfer of `size` bytes can replace a pending one.
+
+    The replacement must pay the old fee plus its own relay fee, and always more than the old fee.
+    """
     return max(wanted, old_fee + max(1, fee_for(size, relay_rate)))
 
 
 def sign_transfer(key: Signer, genesis_hash: bytes, sequence: int, payment: Payment) -> Transfer:
-    """The payment from the key's account, valid on the chain with this genesis and at this sequence only."""
+    """Sign a payment from the account of `key`, and return the transfer.
+
+    genesis_hash: identifies the chain. The transfer is not valid on any other.
+    sequence: the account's next sequence number (its nonce).
+
+    Raises WalletError if the sequence is out of range.
+    """
     check_sequence(sequence)
     body = transfer_body(key.public_key, sequence, payment.recipient, payment.amount, payment.fee, payment.memo)
     return new_transfer(body, key.sign(signing_message(genesis_hash, body)))
 
 
 def is_transfer_message(message: bytes, signer: bytes) -> bool:
-    """Whether `message` is what that key signs for a transfer, its own or one of a shared account, on any chain."""
+    """Return True if `message` is the signing message of a transfer that the public key `signer` may sign.
+
+    That is a transfer from its own account, or from a multisig path that includes it, on any chain.
+    """
     shared, own = shared_signing_message(b"", b""), signing_message(b"", b"")
     try:
         if message.startswith(shared):

@@ -1,10 +1,10 @@
-"""Shared accounts: the file by which their members agree on one.
+"""The file with which the members of a multisig (shared) account confirm it to each other.
 
     {"format": "pychain-shared-account", "version": 1, "name": "treasury", "condition": "<hex>",
      "members": {"<public key, hex>": "<signature, hex; empty until this member has confirmed>"}}
 
-An address does not tell whether its owner can sign: that of a shared account cannot. A member that never answers might
-lock the coins for ever, so each signs that it is one.
+An address does not show whether anyone can sign for it. For example, it could belong to another multisig account. Such
+a member could lock the coins for ever, so each member proves with a signature that it holds its key.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import Signer
 
 MAX_DOCUMENT_BYTES = 64 * 1024
-"""Far more than the longest condition and its signatures."""
+"""The size limit of the file. It is far more than the longest condition and its signatures need."""
 
 _MEMBER_DOMAIN = b"pychain/member/v1"
 
@@ -31,7 +31,7 @@ _Hex = Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{2})*$")]
 
 
 def new_condition(ways: Sequence[Way]) -> Condition:
-    """The condition of these ways; WalletError where it is out of bounds."""
+    """Build a spending condition from its spending paths. Raises WalletError if they are invalid or exceed a limit."""
     try:
         return payable_condition(ways)
     except DecodeError as error:
@@ -40,7 +40,7 @@ def new_condition(ways: Sequence[Way]) -> Condition:
 
 @dataclass(frozen=True, slots=True)
 class SharedAccount:
-    """A condition with a name, and which members have confirmed that their key can sign."""
+    """A named multisig account. `confirmed` holds the members' confirmation signatures by public key."""
 
     name: str
     condition: Condition
@@ -48,18 +48,18 @@ class SharedAccount:
 
     @property
     def missing(self) -> list[bytes]:
-        """The keys of the members that have not answered yet."""
+        """The keys of the members that have not confirmed yet."""
         return [key for key in self.condition.keys if key not in self.confirmed]
 
     def merged(self, copy: SharedAccount | None) -> SharedAccount:
-        """Returns the account with the confirmations of a copy of it, too."""
+        """Returns this account with the confirmations of `copy` added."""
         if copy is None:
             return self
         assert copy.condition.account == self.condition.account
         return replace(self, confirmed={**copy.confirmed, **self.confirmed})
 
     def confirmed_by(self, signers: Sequence[Signer]) -> SharedAccount:
-        """With the answers of these members."""
+        """Returns this account with a confirmation signed by each of `signers` added."""
         message = _MEMBER_DOMAIN + self.condition.account
         answers = {signer.public_key: signer.sign(message) for signer in signers}
         return replace(self, confirmed={**self.confirmed, **answers})
@@ -74,18 +74,18 @@ class _Document(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def is_member_message(message: bytes) -> bool:
-    """Whether a member's signature covers `message`."""
+    """Returns True if `message` has the form that a member signs to confirm a multisig account."""
     return message.startswith(_MEMBER_DOMAIN) and len(message) == len(_MEMBER_DOMAIN) + 32
 
 
 def encode_shared_account(shared: SharedAccount) -> bytes:
-    """The file of a shared account."""
+    """Encodes a multisig account and its confirmations as a file."""
     members = {key.hex(): shared.confirmed.get(key, b"").hex() for key in shared.condition.keys}
     return encode_document(_Document("pychain-shared-account", 1, shared.name, shared.condition.raw.hex(), members))
 
 
 def decode_shared_account(data: bytes) -> SharedAccount:
-    """The shared account in a file. WalletError if it is none, or a member's answer is not its own."""
+    """Parses a shared-account file. Raises WalletError if it is malformed, or if a confirmation is invalid."""
     if len(data) > MAX_DOCUMENT_BYTES:
         raise WalletError(f"the file of a shared account has at most {MAX_DOCUMENT_BYTES} bytes")
     try:
@@ -97,6 +97,10 @@ def decode_shared_account(data: bytes) -> SharedAccount:
 
 
 def _answers(condition: Condition, members: Mapping[str, str]) -> Iterator[tuple[bytes, bytes]]:
+    """Yields (public key, signature) for each member that has confirmed.
+
+    Raises WalletError if a signature is invalid, or if a listed member is not in the condition.
+    """
     message = _MEMBER_DOMAIN + condition.account
     member_keys = {key.hex() for key in condition.keys}
     for listed in members:
@@ -107,5 +111,5 @@ def _answers(condition: Condition, members: Mapping[str, str]) -> Iterator[tuple
         if not signature:
             continue
         if len(signature) != 64 or not native.verify_strict(key, message, signature):
-            raise WalletError(f"the answer of member {key.hex()[:16]} is not its own: the file was changed")
+            raise WalletError(f"the confirmation of member {key.hex()[:16]} is not valid: the file was changed")
         yield key, signature

@@ -1,7 +1,10 @@
-"""Keystore: wallet files, encrypted at rest, in the data directory's `wallets/`. No node is needed to use them.
+"""The keystore: encrypted wallet files in the data directory's `wallets/`. It works without a running node.
 
-`accounts` is a wallet's content, `sealed` its cryptography, `format` the file, `files` the directory of named wallets
-with locks and atomic writes, `agent` the process that holds an unlocked one for a while.
+- `accounts`: the contents of a wallet.
+- `sealed`: its encryption.
+- `format`: the file format.
+- `files`: the directory of named wallets, with locks and atomic writes.
+- `agent`: the process that holds an unlocked wallet's keys for a limited time.
 """
 
 from pychain.wallet.keystore.accounts import DEFAULT_LABEL, AccountName, OpenWallet, wallet_of

@@ -21,11 +21,13 @@ MAX_LABEL_CHARACTERS = 64
 
 @dataclass(frozen=True, slots=True)
 class AccountName:
-    """The public part of an account, known without the password.
+    """The public part of a wallet's account, which can be read without the password.
 
-    `path` is where its key is derived from the mnemonic, None if the key was imported or is not here. Only the public
-    key of a `watched` account is known; that of a shared one is the hash of its `condition`. agreed: whether all its
-    members have confirmed that they can sign.
+    public_key: the account's key. For a multisig (shared) account it is derived from `condition`.
+    path: the derivation path from the recovery phrase. None for an imported or watch-only account.
+    watched: True if the wallet has no private key for the account. That includes multisig accounts.
+    condition: the encoded spending condition of a multisig account, otherwise empty.
+    agreed: True if all members of a multisig account have confirmed that they can sign.
     """
 
     label: str
@@ -37,7 +39,7 @@ class AccountName:
 
     @property
     def kind(self) -> str:
-        """The user's name for it."""
+        """The account type as shown to the user: "shared", "watched", "imported" or "derived"."""
         if self.condition:
             return "shared"
         return "watched" if self.watched else "imported" if self.path is None else "derived"
@@ -45,7 +47,7 @@ class AccountName:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class OpenWallet:
-    """A wallet's accounts and secrets. Changes make a new one. No text form shows a secret."""
+    """A decrypted wallet: its accounts and their secrets. It is immutable, and `repr` shows no secret."""
 
     accounts: tuple[AccountName, ...] = ()
     mnemonic: str | None = None
@@ -57,11 +59,11 @@ class OpenWallet:
 
     @property
     def has_secrets(self) -> bool:
-        """Whether there is anything for a password to protect."""
+        """True if the wallet has a recovery phrase or an imported key, and so needs a password."""
         return self.mnemonic is not None or bool(self.imported)
 
     def keys(self) -> dict[str, PrivateKey]:
-        """The keys of all accounts that have one here, by label."""
+        """Return the private keys of the derived and imported accounts, by label."""
         seed = b"" if self.mnemonic is None else seed_of(self.mnemonic, self.passphrase)
         derived = {each.label: derive(seed, each.path).private_key for each in self.accounts if each.path is not None}
         return derived | dict(self.imported)
@@ -70,17 +72,19 @@ class OpenWallet:
 
     @property
     def next_index(self) -> int:
-        """The index of the next account that the mnemonic gives."""
+        """The derivation index of the next account, which is one more than the highest in use."""
         return max((parse_path(each.path)[-1] + 1 for each in self.accounts if each.path is not None), default=0)
 
     def with_derived(self, label: str) -> OpenWallet:
-        """Add an account from the mnemonic, at the path after the last."""
+        """Return a wallet with one more account, derived from the recovery phrase at `next_index`."""
         path = account_path(self.next_index)
         return self._with(AccountName(label, derive(self._seed(), path).private_key.public_key, path))
 
     def with_derived_up_to(self, count: int) -> OpenWallet:
-        """Add those of the mnemonic's first `count` accounts that come after the last, as `account-N`, while there is
-        room."""
+        """Return a wallet with the derived accounts from `next_index` to `count - 1` added, labelled `account-N`.
+
+        Keys that the wallet already has are skipped, and so is everything beyond `MAX_ACCOUNTS`.
+        """
         seed, accounts = self._seed(), list(self.accounts)
         labels, keys = {same_name(each.label) for each in accounts}, {each.public_key for each in accounts}
         for index in range(self.next_index, count):
@@ -93,21 +97,25 @@ class OpenWallet:
         return replace(self, accounts=tuple(accounts))
 
     def _seed(self) -> bytes:
+        """Return the BIP 39 seed. Raises KeystoreError if the wallet has no recovery phrase."""
         if self.mnemonic is None:
             raise KeystoreError("the wallet has no mnemonic to derive another account from; import a key instead")
         return seed_of(self.mnemonic, self.passphrase)
 
     def with_imported(self, label: str, key: PrivateKey) -> OpenWallet:
-        """Add an account with an imported key."""
+        """Return a wallet with one more account, which uses an imported key."""
         wallet = self._with(AccountName(label, key.public_key))
         return replace(wallet, imported={**self.imported, label: key})
 
     def with_watched(self, label: str, public_key: bytes) -> OpenWallet:
-        """Add a watch-only account."""
+        """Return a wallet with one more watch-only account."""
         return self._with(AccountName(label, public_key, watched=True))
 
     def with_shared(self, label: str, condition: Condition, *, agreed: bool) -> OpenWallet:
-        """Add a shared account, or note that its members have agreed."""
+        """Return a wallet with a multisig account added.
+
+        If it is there already, its condition and `agreed` are updated.
+        """
         there = next((each for each in self.accounts if each.public_key == condition.account), None)
         if there is None:
             return self._with(AccountName(label, condition.account, None, True, condition.raw, agreed))
@@ -115,6 +123,10 @@ class OpenWallet:
         return replace(self, accounts=tuple(known if each is there else each for each in self.accounts))
 
     def _with(self, account: AccountName) -> OpenWallet:
+        """Return a wallet with `account` appended.
+
+        Raises KeystoreError for a duplicate, a bad label or a full wallet.
+        """
         check_label(account.label)
         for other in self.accounts:
             if same_name(other.label) == same_name(account.label):
@@ -126,7 +138,7 @@ class OpenWallet:
         return replace(self, accounts=(*self.accounts, account))
 
     def check(self, clear: Sequence[AccountName]) -> None:
-        """KeystoreError if the accounts in the clear differ from those of the secrets."""
+        """Raise KeystoreError unless `clear`, the file's unencrypted account list, matches this wallet and its keys."""
         keys = self.keys()
         shown = {each.label: each.public_key for each in self.accounts if not each.watched}
         if tuple(clear) != self.accounts or shown != {label: key.public_key for label, key in keys.items()}:
@@ -134,7 +146,7 @@ class OpenWallet:
 
 
 def wallet_of(mnemonic: str, passphrase: str = "", labels: Sequence[str] = (DEFAULT_LABEL,)) -> OpenWallet:
-    """The wallet of a mnemonic (see `wallet.mnemonic`), with an account for each label."""
+    """Create a wallet from a recovery phrase, with one derived account for each label."""
     wallet = OpenWallet(mnemonic=mnemonic, passphrase=passphrase)
     for label in labels:
         wallet = wallet.with_derived(label)
@@ -147,6 +159,6 @@ def free_label(stem: str, taken: Container[str], first: int = 1) -> str:
 
 
 def check_label(label: str) -> None:
-    """A label is one line that a terminal can print."""
+    """Raise KeystoreError unless `label` is one short printable line without leading or trailing spaces."""
     if not is_line(label) or label != label.strip() or not 1 <= len(label) <= MAX_LABEL_CHARACTERS:
-        raise KeystoreError(f"a label has 1 to {MAX_LABEL_CHARACTERS} printable characters, without blanks at its ends")
+        raise KeystoreError(f"a label must have 1 to {MAX_LABEL_CHARACTERS} printable characters, and no outer spaces")

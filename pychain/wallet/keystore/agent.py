@@ -1,10 +1,11 @@
-"""The agent: a process that holds an unlocked wallet's keys for a while and only signs transfers with them.
+"""The wallet agent: like ssh-agent, a process that holds an unlocked wallet's keys for a limited time.
 
-`python -m pychain.wallet.keystore.agent DIRECTORY NAME SECONDS` reads the seeds (JSON, by label) from standard input,
-so they
-are on no command line and in no environment; it listens on the socket NAME.agent in the wallets' directory, open only
-to its owner, prints "ready" and exits when its time is up. A connection carries one request and its answer, a line of
-JSON each. No request reveals a key.
+`python -m pychain.wallet.keystore.agent DIRECTORY NAME SECONDS` reads a JSON list of seeds from standard input, so that
+they appear on no command line and in no environment. It listens on the socket NAME.agent in the wallets directory,
+which only its owner can use, and prints "ready". It exits when its time is up.
+
+A connection carries one request and one answer, each a line of JSON. The agent signs only transfers and multisig
+membership confirmations, and no request reveals a key.
 """
 
 from __future__ import annotations
@@ -29,36 +30,36 @@ from pychain.wallet.shared import is_member_message
 
 MAX_TIMEOUT_S = 24 * 3600
 MAX_LINE_BYTES = 4 * (2 * TRANSFER_BYTES + MAX_MEMO_BYTES + 1_000)
-"""A request to sign the longest transfer fits, in hex, also one with the longest condition."""
+"""The size limit of a request. It has room for the longest transfer and condition in hex."""
 MAX_SEEDS_BYTES = 1024 * 1024
 CLIENT_TIMEOUT_S = 5.0
-"""For a connection's one line: a slower client makes others wait."""
+"""Seconds that a client has to send its request. Clients are served one at a time, so a slow one blocks the others."""
 
 Hex = Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{2})*$", max_length=MAX_LINE_BYTES)]
 
 
 class Sign(msgspec.Struct, tag_field="ask", tag="sign"):
-    """Sign a transfer: `message` is what its signature covers."""
+    """Asks the agent to sign `message` with the key of `public_key`."""
 
     public_key: Hex
     message: Hex
 
 
 class Status(msgspec.Struct, tag_field="ask", tag="status"):
-    """How long the agent still runs, for an account or (empty) for any."""
+    """Asks when the agent will exit. If `public_key` is given, the agent must also hold that key."""
 
     public_key: Hex = ""
 
 
 class Lock(msgspec.Struct, tag_field="ask", tag="lock"):
-    """Forget all keys and exit."""
+    """Asks the agent to forget its keys and exit."""
 
 
 Request = Sign | Status | Lock
 
 
 class Answer(msgspec.Struct, omit_defaults=True):
-    """`until` is the Unix time at which the agent ends, 0 where it just does."""
+    """The agent's reply. `until` is the Unix time at which it will exit, or 0 after `Lock` or an error."""
 
     until: int = 0
     signature: str = ""
@@ -66,16 +67,19 @@ class Answer(msgspec.Struct, omit_defaults=True):
 
 
 def socket_name(wallet: str) -> str:
-    """The socket's file in the wallets' directory."""
+    """Return the file name of a wallet's agent socket."""
     return f"{wallet}.agent"
 
 
 class Agent:
-    """Serves one wallet's keys until the end of its time."""
+    """Serves signing requests for one wallet until it times out or is locked."""
 
     def __init__(self, keys: Mapping[bytes, PrivateKey], timeout_s: float, vanish: Callable[[], None]) -> None:
-        """`keys` by public key. `vanish` removes the socket; it is called before the last answer is sent, so the
-        receiver may start another agent at once."""
+        """Start the timeout.
+
+        keys: the private keys by public key.
+        vanish: removes the socket. It is called before `Lock` is answered, so the client can start a new agent at once.
+        """
         self._keys = keys
         self._vanish = vanish
         self._ends_ns = time.monotonic_ns() + round(timeout_s * 1e9)
@@ -99,7 +103,7 @@ class Agent:
                 connection.sendall(msgspec.json.encode(answer) + b"\n")
 
     def answer(self, line: bytes) -> Answer:
-        """The answer to a request."""
+        """Handle one request line, and return the reply. A bad request gets a reply with `error` set."""
         if self._left_s() <= 0:
             return Answer(error="the time is up")
         try:
@@ -120,12 +124,17 @@ class Agent:
         return self._sign(key, bytes.fromhex(request.message))
 
     def _sign(self, key: PrivateKey, message: bytes) -> Answer:
+        """Sign `message` if it is a transfer of this key or a membership confirmation.
+
+        Otherwise reply with an error.
+        """
         if not (is_transfer_message(message, key.public_key) or is_member_message(message)):
             return Answer(error="only transfers of the account itself are signed")
         return Answer(self._until, key.sign(message).hex())
 
     def _left_s(self) -> float:
-        """Seconds left; the wall clock counts too, since a machine may have slept."""
+        """Return the seconds until the agent must exit, which is 0 or less once it is locked or has timed out."""
+        # The wall clock is checked too, because the monotonic clock may stand still while the machine sleeps.
         if self._locked or time.time() >= self._until:
             return 0.0
         return (self._ends_ns - time.monotonic_ns()) / 1e9
@@ -135,10 +144,11 @@ def main(directory: Path, name: str, timeout_s: float) -> None:
     """Run the agent of a wallet."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # no key in a core file
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    # Only the owner may connect to the socket.
     os.umask(0o177)
     seeds = msgspec.json.decode(sys.stdin.buffer.read(MAX_SEEDS_BYTES), type=list[Hex])
     keys = {key.public_key: key for key in (PrivateKey(bytes.fromhex(seed)) for seed in seeds)}
-    os.chdir(directory)  # a socket's path may have about a hundred characters: this one is short
+    os.chdir(directory)  # a socket path is limited to about 100 bytes, so use a relative one
     with socket.socket(socket.AF_UNIX) as listener:
         with suppress(FileNotFoundError):
             os.unlink(socket_name(name))
@@ -148,7 +158,7 @@ def main(directory: Path, name: str, timeout_s: float) -> None:
 
         def vanish() -> None:
             with suppress(FileNotFoundError):
-                if os.stat(socket_name(name)).st_ino == inode:  # and not that of another agent
+                if os.stat(socket_name(name)).st_ino == inode:  # a newer agent may have replaced our socket
                     os.unlink(socket_name(name))
 
         try:

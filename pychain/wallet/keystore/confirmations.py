@@ -1,4 +1,4 @@
-"""The confirmations that members have given for shared accounts, collected from all copies of their files.
+"""Stores the members' confirmations of multisig accounts, merged from all copies of their files.
 
 The data directory has one file for each account, `shared/ACCOUNT.json`, in the format that members exchange.
 """

@@ -23,7 +23,7 @@ from pychain.wallet.keystore.locks import exclusive
 FILE = "contacts.json"
 MAX_CONTACTS = 10_000
 MAX_FILE_BYTES = 8 * 1024 * 1024
-"""All contacts with the longest names fit; a larger file is refused before it is parsed."""
+"""The size limit of the file. It has room for the most contacts with the longest names."""
 
 _Address = Annotated[str, msgspec.Meta(max_length=MAX_ADDRESS_CHARACTERS)]
 
@@ -41,7 +41,7 @@ class Contacts:
         self.path = datadir / FILE
 
     def load(self) -> dict[str, str]:
-        """All contacts, in the order in which they were added."""
+        """Return all addresses by name, in the order in which they were added. Raises KeystoreError for a bad file."""
         try:
             with self.path.open("rb") as file:
                 data = file.read(MAX_FILE_BYTES + 1)
@@ -55,7 +55,7 @@ class Contacts:
             raise KeystoreError(f"{self.path}: {error}") from None
 
     def add(self, name: str, address: str) -> None:
-        """Add a contact; the caller has checked the address."""
+        """Add a contact. The caller must validate the address. Raises KeystoreError if the name is invalid or taken."""
         check_label(name)
 
         def added(contacts: Mapping[str, str]) -> dict[str, str]:
@@ -68,7 +68,7 @@ class Contacts:
         self._change(added)
 
     def remove(self, name: str) -> None:
-        """Remove a contact."""
+        """Remove a contact. Raises KeystoreError if there is none of that name."""
 
         def removed(contacts: Mapping[str, str]) -> dict[str, str]:
             alike = _alike(name, contacts)
@@ -80,6 +80,7 @@ class Contacts:
         self._change(removed)
 
     def _change(self, change: Callable[[Mapping[str, str]], dict[str, str]]) -> None:
+        """Load the contacts, apply `change`, and write the result atomically, all under a file lock."""
         with exclusive(self.path.with_suffix(".lock"), "the address book"):
             file = _File("pychain-contacts", 1, change(self.load()))
             with replaced(self.path) as out:
@@ -87,5 +88,5 @@ class Contacts:
 
 
 def _alike(name: str, contacts: Iterable[str]) -> list[str]:
-    """The contacts whose names look like this one."""
+    """Return the contact names that equal `name` after normalisation by `same_name`."""
     return [other for other in contacts if same_name(other) == same_name(name)]

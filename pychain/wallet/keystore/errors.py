@@ -6,7 +6,7 @@ from pychain.base.errors import DecodeError
 
 
 class KeystoreError(DecodeError):
-    """A wallet cannot be read, opened or written; one line says why."""
+    """A wallet file cannot be read, decrypted or written, or a change to it is invalid."""
 
 
 class WrongPasswordError(KeystoreError):

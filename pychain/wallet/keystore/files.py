@@ -27,21 +27,22 @@ class Keystore:
         self.directory = directory
 
     def names(self) -> list[str]:
-        """The names of all wallets, sorted."""
+        """Return the sorted names of all wallets."""
         if not self.directory.is_dir():
             return []
         stems = (path.stem for path in self.directory.glob(f"*{_SUFFIX}"))
         return sorted(stem for stem in stems if _NAME.fullmatch(stem))
 
     def load(self, name: str) -> SealedWallet:
-        """The wallet as it is on disk."""
+        """Read a wallet without decrypting it. Raises KeystoreError if it is missing or malformed."""
         return self._read(name)[1]
 
     def copy(self, name: str) -> bytes:
-        """The bytes of a wallet's file, for `restore`."""
+        """Return the bytes of a wallet's file as a backup, which `restore` accepts."""
         return self._read(name)[0]
 
     def _read(self, name: str) -> tuple[bytes, SealedWallet]:
+        """Return a wallet file's bytes and its decoded form. Raises KeystoreError if it is missing or malformed."""
         path = self.path(name)
         try:
             with path.open("rb") as file:
@@ -50,20 +51,20 @@ class Keystore:
         except FileNotFoundError:
             there_are = f"there are {', '.join(self.names())}" if self.names() else "there is none yet"
             raise KeystoreError(
-                f"there is no wallet '{name}' ({there_are}); `pychain wallet create {name}` makes it"
+                f"there is no wallet '{name}' ({there_are}); create it with `pychain wallet create {name}`"
             ) from None
         except KeystoreError as error:
             raise KeystoreError(f"{path}: {error}") from None
 
     def restore(self, name: str, data: bytes) -> SealedWallet:
-        """Write a wallet from a copy of its file; never over an existing one."""
+        """Create a wallet from the bytes of a backup. Raises KeystoreError if they are invalid or the name is taken."""
         wallet = decode(data)
         with self._new(name) as path:
             write_whole(path, data)
         return wallet
 
     def create(self, name: str, password: str, wallet: OpenWallet, cost: KdfCost = DEFAULT_COST) -> SealedWallet:
-        """Write a new wallet; never over an existing one."""
+        """Encrypt `wallet` and save it under a new name. Raises KeystoreError if the name is taken."""
         with self._new(name) as path:
             sealed = seal(wallet, password, cost)
             write_whole(path, encode(sealed))
@@ -71,6 +72,7 @@ class Keystore:
 
     @contextmanager
     def _new(self, name: str) -> Iterator[Path]:
+        """Lock a wallet name and yield its path. Raises KeystoreError if that wallet already exists."""
         path = self.path(name)
         with self.locked(name):
             if path.exists():
@@ -78,7 +80,7 @@ class Keystore:
             yield path
 
     def change(self, name: str, password: str, change: Callable[[OpenWallet], OpenWallet]) -> SealedWallet:
-        """Rewrite an existing wallet with the same password."""
+        """Decrypt a wallet, apply `change`, and save the result with the same password, all under the wallet's lock."""
         with self.locked(name):
             before = self.load(name)
             sealed = seal(change(before.unlock(password)), password, before.cost)
@@ -86,7 +88,7 @@ class Keystore:
         return sealed
 
     def change_password(self, name: str, old: str, new: str, cost: KdfCost | None = None) -> SealedWallet:
-        """Seal a wallet with another password; the cost of a guess stays unless one is given."""
+        """Re-encrypt a wallet with a new password. It keeps its key derivation cost unless `cost` is given."""
         with self.locked(name):
             before = self.load(name)
             if before.box is None:
@@ -100,11 +102,14 @@ class Keystore:
         return exclusive(self.path(name).with_suffix(".lock"), f"wallet '{name}'")
 
     def sequence_locked(self, public_key: bytes) -> AbstractContextManager[None]:
-        """Lock an account while its next sequence is chosen and used, whatever wallets it is in."""
+        """Lock an account against other processes, so that two payments cannot choose the same sequence number."""
         return exclusive(self.directory / f"account-{public_key.hex()}.lock", "this account")
 
     def path(self, name: str) -> Path:
-        """The path of a wallet of that name, existing or not."""
+        """Return the file path for a wallet name, whether or not it exists.
+
+        Raises KeystoreError for an invalid name.
+        """
         if not _NAME.fullmatch(name):
-            raise KeystoreError(f"'{name}' is not a wallet name: letters, digits, '-', '_' and '.', at most 64")
+            raise KeystoreError(f"'{name}' is not a wallet name: use up to 64 letters, digits, '-', '_' and '.'")
         return self.directory / f"{name}{_SUFFIX}"

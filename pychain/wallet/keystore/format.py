@@ -1,4 +1,4 @@
-"""The wallet file: JSON, version 2; with a shared account version 3.
+"""The wallet file format. It is JSON of version 2, or of version 3 if the wallet has a multisig (shared) account.
 
     {"format": "pychain-wallet", "version": 2,
      "accounts": [{"label": "main", "public_key": "<32 bytes, hex>", "path": "m/44'/7371107'/0'"},
@@ -7,7 +7,7 @@
      "box": {"kdf": {"name": "argon2id", "operations": 3, "memory": 268435456, "salt": "<16 bytes, hex>"},
              "sealed": "<24 bytes nonce, then ciphertext, hex>"}}
 
-`path` is where a key is derived from the mnemonic; a watch-only wallet has no `box`. The box holds the JSON
+`path` is a key's derivation path. A watch-only wallet has no `box`. The encrypted box holds this JSON:
 
     {"accounts": [<as above>], "mnemonic": "...", "passphrase": "...", "seeds": {"from elsewhere": "<32 bytes, hex>"}}
 
@@ -37,14 +37,14 @@ from pychain.wallet.keystore.kdf import MAX_MEMORY, MAX_OPERATIONS, MIN_MEMORY, 
 from pychain.wallet.keystore.sealed import Box, Row, SealedWallet
 
 MAX_FILE_BYTES = 2 * 1024 * 1024
-"""A thousand imported accounts with the longest labels fit; a larger file is refused before it is parsed."""
+"""The size limit of a wallet file. It has room for a thousand imported accounts with the longest labels."""
 
 _Hex = Annotated[str, msgspec.Meta(max_length=MAX_FILE_BYTES, pattern="^([0-9a-f]{2})+$")]
 _Rows = Annotated[list[Row], msgspec.Meta(min_length=1, max_length=MAX_ACCOUNTS)]
 
 
 class _File(msgspec.Struct, forbid_unknown_fields=True):
-    """The parts of the JSON text."""
+    """The base of the file's JSON objects, which reject unknown fields."""
 
 
 class _Kdf(_File):
@@ -84,11 +84,14 @@ class _Version3(_File, omit_defaults=True):
 _AnyVersion = _Version1 | _Version2 | _Version3
 _VERSIONS: tuple[type[_AnyVersion], ...] = (_Version1, _Version2, _Version3)
 _BOX_VERSION = 2
-"""Of the box's content since version 2 of the file."""
+"""The version of the box's contents in files of version 2 and 3."""
 
 
 def encode(wallet: SealedWallet) -> bytes:
-    """The file's bytes, in the newest version; a box of version 1 has to be sealed again first."""
+    """Encode a wallet in the oldest format version, from 2 on, that can hold it.
+
+    A version 1 box must be re-encrypted first. Raises KeystoreError if the file would be too large.
+    """
     box = None
     if wallet.box is not None:
         assert wallet.box.version == _BOX_VERSION
@@ -96,11 +99,11 @@ def encode(wallet: SealedWallet) -> bytes:
         kdf = _Kdf("argon2id", cost.operations, cost.memory, wallet.box.salt.hex())
         box = _Box(kdf, wallet.box.sealed.hex())
     rows = [Row.of(account) for account in wallet.accounts]
-    if any(row.condition for row in rows):  # older versions would lose it
+    if any(row.condition for row in rows):  # older releases must refuse the file, or they would drop the condition
         data = encode_document(_Version3("pychain-wallet", 3, rows, box))
     else:
         data = encode_document(_Version2("pychain-wallet", 2, rows, box))
-    if len(data) > MAX_FILE_BYTES:  # it could not be opened again
+    if len(data) > MAX_FILE_BYTES:  # `decode` would refuse it
         raise KeystoreError(
             f"the wallet would be larger than {MAX_FILE_BYTES:,} bytes: use another one for this account"
         )
@@ -108,7 +111,7 @@ def encode(wallet: SealedWallet) -> bytes:
 
 
 def decode(data: bytes) -> SealedWallet:
-    """The wallet in a file's bytes; KeystoreError for anything else, before any cost of the KDF is paid."""
+    """Parse a wallet file of any version without decrypting it. Raises KeystoreError if it is invalid."""
     if len(data) > MAX_FILE_BYTES:
         raise KeystoreError(f"a wallet file has at most {MAX_FILE_BYTES} bytes")
     try:
@@ -120,11 +123,12 @@ def decode(data: bytes) -> SealedWallet:
     except DecodeError as error:
         raise KeystoreError(str(error)) from None
     if wallet.box is None and not all(account.watched for account in wallet.accounts):
-        raise KeystoreError("not a wallet file: it has no secrets, and accounts that are not only watched")
+        raise KeystoreError("not a wallet file: it has no secrets, although not all accounts are watch-only")
     return wallet
 
 
 def _box_in(file: _AnyVersion) -> Box | None:
+    """Return the encrypted box of a file of any version, or None for a watch-only wallet."""
     if isinstance(file, _Version1):
         return _box(file.kdf, file.box, 1)
     return None if file.box is None else _box(file.box.kdf, file.box.sealed, _BOX_VERSION)
@@ -135,11 +139,14 @@ def _box(kdf: _Kdf, sealed: str, version: int) -> Box:
 
 
 def _check(accounts: Sequence[AccountName]) -> None:
+    """Validate the labels, derivation paths and conditions of a file's accounts, raising an error for the first bad
+    one.
+    """
     for account in accounts:
         check_label(account.label)
         if account.path is not None:
             parse_path(account.path)
         if account.condition and decode_condition(account.condition).account != account.public_key:
-            raise KeystoreError(f"the condition of account '{account.label}' is that of another one")
+            raise KeystoreError(f"the condition of account '{account.label}' belongs to another account")
     if len({account.label for account in accounts}) != len(accounts):
         raise KeystoreError("the wallet file uses a label twice")

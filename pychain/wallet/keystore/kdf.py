@@ -1,4 +1,4 @@
-"""From a password to a key: libsodium's Argon2id, with the costs named in the wallet file."""
+"""Derives a wallet's encryption key from its password, using libsodium's Argon2id."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SALT_BYTES = argon2id.SALTBYTES
 
 
 class KdfCost(NamedTuple):
-    """The cost of one guess at a password: passes over the memory, and its bytes."""
+    """Argon2id's cost parameters: the number of passes, and the memory in bytes."""
 
     operations: int
     memory: int
@@ -36,16 +36,16 @@ MIN_OPERATIONS = argon2id.OPSLIMIT_MIN
 MIN_MEMORY = argon2id.MEMLIMIT_MIN
 MAX_OPERATIONS = 4 * argon2id.OPSLIMIT_SENSITIVE
 MAX_MEMORY = argon2id.MEMLIMIT_SENSITIVE
-"""The highest that this program writes: a hostile file cannot ask for more memory or for hours."""
+"""The highest costs that are accepted, so that a hostile file cannot demand unlimited memory or time."""
 
 
 def box_key(password: str, salt: bytes, cost: KdfCost) -> bytes:
-    """The key of a wallet's box.
-
-    NFKC makes a password the same on every system; bytes that are not text stay unchanged.
-    """
+    """Derive the key that encrypts a wallet's secrets. Raises KeystoreError if there is not enough memory."""
+    # NFKC makes a password the same on every system. `surrogateescape` preserves bytes that are not valid text.
     secret = unicodedata.normalize("NFKC", password).encode("utf-8", "surrogateescape")
     try:
         return argon2id.kdf(SecretBox.KEY_SIZE, secret, salt, cost.operations, cost.memory)
     except (exceptions.RuntimeError, MemoryError):
-        raise KeystoreError(f"opening the wallet takes {cost.memory >> 20} MiB of memory, which are not free") from None
+        raise KeystoreError(
+            f"opening the wallet takes {cost.memory >> 20} MiB of memory, but less is available"
+        ) from None

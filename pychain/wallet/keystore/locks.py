@@ -1,4 +1,4 @@
-"""Locks between processes, by the operating system: they end with their holder, however it ends."""
+"""File locks between processes. The operating system releases them however their holder exits."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ from pychain.system.files import make_directory, open_own
 from pychain.wallet.keystore.errors import KeystoreError
 
 LOCK_WAIT_S = 30.0
-"""How long a process waits for another: opening a wallet may take a second or two."""
+"""Seconds to wait for a lock. Its holder may need a few seconds to decrypt a wallet."""
 _POLL_S = 0.05
 
 
 @contextmanager
 def exclusive(path: Path, what: str) -> Iterator[None]:
-    """Hold the lock on a file, which is created if missing; `what` names it in the error when the wait is too long."""
+    """Hold an exclusive lock on the file `path`, creating it if needed.
+
+    Raises KeystoreError, naming the locked thing as `what`, if the lock is not free within `LOCK_WAIT_S`.
+    """
     make_directory(path.parent)
     descriptor = open_own(path, os.O_RDWR)
     try:
@@ -30,13 +33,14 @@ def exclusive(path: Path, what: str) -> Iterator[None]:
 
 
 def _wait(descriptor: int, what: str) -> None:
+    """Acquire an exclusive `flock`, retrying for up to `LOCK_WAIT_S`. Raises KeystoreError if that fails."""
     give_up = time.monotonic() + LOCK_WAIT_S
     while True:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             if time.monotonic() > give_up:
-                raise KeystoreError(f"another process holds {what}") from None
+                raise KeystoreError(f"another process holds {what}: try again when it has finished") from None
             time.sleep(_POLL_S)
         except OSError as error:
             line = f"{what} cannot be locked ({error.strerror}): the data directory needs a file system with locks"

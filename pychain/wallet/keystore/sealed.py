@@ -1,8 +1,8 @@
-"""Sealing: a wallet's secrets are in a box encrypted with a password, its accounts' names and public keys in the clear.
+"""Wallet encryption. The secrets are encrypted in a *box*, and the labels and public keys are stored in the clear.
 
-The box is libsodium's secretbox (XSalsa20-Poly1305) with the key Argon2id(password, salt). Balances and addresses need
-no password. The box repeats the accounts, and its secrets determine their keys: if anyone writes other accounts into
-the file, `unlock` notices. A watch-only wallet has no box.
+The box is libsodium's secretbox (XSalsa20-Poly1305) with the key Argon2id(password, salt). So showing addresses and
+balances needs no password. The box also holds a copy of the account list, which lets `unlock` detect an attacker who
+has replaced the public keys. A watch-only wallet has no box, and so lacks this protection.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ Hex32 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 
 
 class Row(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """An account as files have it."""
+    """The JSON form of an account in a wallet file."""
 
     label: str
     public_key: Hex32
@@ -46,7 +46,7 @@ class Row(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class _Secrets(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """The content of a box since version 2. `seeds`: of imported accounts, by label."""
+    """The decrypted contents of a box since version 2. `seeds` has the seeds of the imported accounts, by label."""
 
     accounts: Annotated[list[Row], msgspec.Meta(max_length=MAX_ACCOUNTS)]
     mnemonic: str | None = None
@@ -55,7 +55,7 @@ class _Secrets(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class _Secret(msgspec.Struct, forbid_unknown_fields=True):
-    """A row of a box of version 1, which had no mnemonics."""
+    """One account in a box of version 1, which had no recovery phrase."""
 
     label: str
     seed: Hex32
@@ -63,8 +63,11 @@ class _Secret(msgspec.Struct, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """Encrypted secrets: `sealed` is the nonce (24 bytes) and the ciphertext. `version` gives the format of the
-    content."""
+    """A wallet's encrypted secrets.
+
+    sealed: the 24-byte nonce followed by the ciphertext.
+    version: the format of the decrypted contents.
+    """
 
     cost: KdfCost
     salt: bytes
@@ -74,19 +77,21 @@ class Box:
 
 @dataclass(frozen=True, slots=True)
 class SealedWallet:
-    """A wallet as it is on disk. `box` is None if it has no secrets."""
+    """An encrypted wallet, as stored on disk. `box` is None for a watch-only wallet."""
 
     accounts: tuple[AccountName, ...]
     box: Box | None
 
     @property
     def cost(self) -> KdfCost:
-        """The cost of a guess at its password."""
+        """The wallet's key derivation cost, or the default if it is watch-only."""
         return DEFAULT_COST if self.box is None else self.box.cost
 
     def account(self, label: str | None) -> AccountName:
-        """The account of that label; KeystoreError if there is none. None for the usual one: `main`, or else the
-        first."""
+        """Return the account with this label. Raises KeystoreError if there is none.
+
+        With None, returns the default account: `main` if it exists, and otherwise the first.
+        """
         if label is None:
             return next((account for account in self.accounts if account.label == DEFAULT_LABEL), self.accounts[0])
         alike = [account for account in self.accounts if same_name(account.label) == same_name(label)]
@@ -97,27 +102,32 @@ class SealedWallet:
         raise KeystoreError(f"the wallet has no account '{label}'; it has {labels}")
 
     def account_of(self, public_key: bytes) -> AccountName | None:
-        """The account of that key, if the wallet has it."""
+        """Return the account with this public key, or None if the wallet does not have it."""
         return next((account for account in self.accounts if account.public_key == public_key), None)
 
     def unlock(self, password: str) -> OpenWallet:
-        """The wallet with its secrets. WrongPasswordError, or KeystoreError if the clear part was tampered with.
-        A wallet without a box takes any password."""
+        """Decrypt the wallet. A watch-only wallet accepts any password.
+
+        Raises WrongPasswordError, or KeystoreError if the file was tampered with.
+        """
         if self.box is None:
             wallet = OpenWallet(self.accounts)
         else:
             try:
                 wallet = _opened(self.box, password)
             except (msgspec.MsgspecError, UnicodeDecodeError, WalletError):
-                raise KeystoreError("the wallet's box holds no secrets of a wallet") from None
+                raise KeystoreError("the wallet's decrypted secrets are malformed: restore it from a backup") from None
         wallet.check(self.accounts)
         return wallet
 
 
 def seal(wallet: OpenWallet, password: str, cost: KdfCost = DEFAULT_COST) -> SealedWallet:
-    """Seal a wallet's secrets in a box with a fresh salt and nonce; a wallet without secrets needs no password."""
+    """Encrypt a wallet's secrets with a fresh salt and nonce. A watch-only wallet needs no password.
+
+    Raises KeystoreError if the wallet has no accounts, or has secrets and the password is empty.
+    """
     if not wallet.accounts:
-        raise KeystoreError("a wallet has at least one account")
+        raise KeystoreError("a wallet must have at least one account")
     if not wallet.has_secrets:
         return SealedWallet(wallet.accounts, None)
     if not password:
@@ -134,6 +144,7 @@ def seal(wallet: OpenWallet, password: str, cost: KdfCost = DEFAULT_COST) -> Sea
 
 
 def _opened(box: Box, password: str) -> OpenWallet:
+    """Decrypt and decode a box of either version. Raises WrongPasswordError if decryption fails."""
     try:
         content = SecretBox(box_key(password, box.salt, box.cost)).decrypt(box.sealed)
     except exceptions.CryptoError:

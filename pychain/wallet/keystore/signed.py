@@ -1,6 +1,6 @@
-"""The payments that members have signed for shared accounts, in the data directory's `signed.json`.
+"""Remembers which multisig payments this user has signed, in the data directory's `signed.json`.
 
-Whoever signs two payments with one sequence leaves it to others which of them is made, so a person is warned.
+If a member signs two payments with the same sequence, others can choose which one is mined. This file lets us warn.
 
 {"format": "pychain-signed", "version": 1, "signed": {"<account, hex>/7": "<SHA-256 of the payment, hex>", ...}}
 """
@@ -20,7 +20,7 @@ from pychain.wallet.keystore.locks import exclusive
 
 FILE = "signed.json"
 MAX_SIGNED = 1_000
-"""The last ones: older sequences have been used long since."""
+"""The number of payments that are remembered. Older sequence numbers were used up long ago."""
 MAX_FILE_BYTES = 1024 * 1024
 
 
@@ -37,10 +37,11 @@ class SignedPayments:
         self._path = datadir / FILE
 
     def other(self, account: bytes, sequence: int, digest: bytes) -> bool:
-        """Whether another payment was signed for this account and sequence."""
+        """Return True if a payment other than `digest` was signed for this account and sequence."""
         return self._load().get(_place(account, sequence), digest.hex()) != digest.hex()
 
     def add(self, account: bytes, sequence: int, digest: bytes) -> None:
+        """Record that the payment `digest` was signed, dropping the oldest record if there are too many."""
         with exclusive(self._path.with_suffix(".lock"), "the list of signed payments"):
             signed = self._load()
             signed.pop(_place(account, sequence), None)
@@ -50,6 +51,7 @@ class SignedPayments:
                 out.write(encode_document(_File("pychain-signed", 1, kept)))
 
     def _load(self) -> dict[str, str]:
+        """Return the recorded digests by "account/sequence". Raises KeystoreError if the file is malformed."""
         try:
             with self._path.open("rb") as file:
                 data = file.read(MAX_FILE_BYTES)

@@ -20,7 +20,7 @@ from pychain.wallet.keystore.errors import KeystoreError
 from pychain.wallet.keystore.locks import exclusive
 
 MAX_SWEEPS = 4_000
-"""The newest are kept: enough to sweep each account of a wallet, and to raise each fee three times."""
+"""The number of payments that are remembered. That is enough to sweep every account and bump each fee three times."""
 MAX_FILE_BYTES = 1024 * 1024
 
 
@@ -37,7 +37,7 @@ class Sweeps:
         self._path = datadir / "sweeps.json"
 
     def has(self, account: bytes, sequence: int, digest: bytes) -> bool:
-        """Whether the amount of this payment was `all`."""
+        """Returns True if this payment was made with the amount `all`."""
         return _entry(account, sequence, digest) in self._load()
 
     def record(self, account: bytes, sequence: int, digest: bytes, *, is_sweep: bool) -> None:

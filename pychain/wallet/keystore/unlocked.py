@@ -1,4 +1,4 @@
-"""Unlocked wallets: starting a wallet's agent, querying it, and ending it."""
+"""The client side of the wallet agent: starting it, signing with it, and stopping it."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _AGENT = "pychain.wallet.keystore.agent"
 
 
 class AgentKey:
-    """An account's key, held by the wallet's agent: it signs only transfers."""
+    """A `Signer` whose private key is held by the wallet's agent."""
 
     def __init__(self, directory: Path, name: str, public_key: bytes) -> None:
         self._directory = directory
@@ -42,7 +42,7 @@ class AgentKey:
         return self._public_key
 
     def sign(self, message: bytes) -> bytes:
-        """The signature; KeystoreError if the agent refuses, or is gone."""
+        """Have the agent sign `message`. Raises KeystoreError if it refuses or is no longer running."""
         answer = _ask(self._directory, self._name, Sign(self._public_key.hex(), message.hex()))
         if answer is None or answer.error:
             why = "it is locked again" if answer is None else answer.error
@@ -51,7 +51,10 @@ class AgentKey:
 
 
 def unlocked_until(directory: Path, name: str, public_key: bytes = b"") -> int | None:
-    """The Unix time until which a wallet's agent signs; None if no agent runs, or none with this account's key."""
+    """Return the Unix time at which the wallet's agent will exit.
+
+    Returns None if no agent is running, or if `public_key` is given and the agent does not hold it.
+    """
     if not (directory / socket_name(name)).exists():
         return None
     answer = _ask(directory, name, Status(public_key.hex()))
@@ -59,7 +62,7 @@ def unlocked_until(directory: Path, name: str, public_key: bytes = b"") -> int |
 
 
 def unlock(directory: Path, name: str, keys: Iterable[PrivateKey], timeout_s: int) -> int:
-    """Start an agent with these keys, replacing a running one; returns the Unix time at which it will end."""
+    """Start an agent with these keys, replacing any running one. Returns the Unix time at which it will exit."""
     if not 1 <= timeout_s <= MAX_TIMEOUT_S:
         raise KeystoreError(f"a wallet stays unlocked for 1 to {MAX_TIMEOUT_S} seconds, not {timeout_s}")
     lock(directory, name)
@@ -80,27 +83,30 @@ def unlock(directory: Path, name: str, keys: Iterable[PrivateKey], timeout_s: in
     until = unlocked_until(directory, name)
     if said != b"ready\n" or until is None:
         raise KeystoreError(f"the agent of wallet '{name}' did not start")
-    agent.returncode = 0  # it runs on its own from here: no warning that nobody waited for it
+    agent.returncode = 0  # the agent is detached, so suppress Popen's "still running" warning
     return until
 
 
 def renew(directory: Path, name: str, keys: Callable[[], Iterable[PrivateKey]]) -> None:
-    """Give a running agent other keys, until the same time: an account was added."""
+    """Restart the wallet's agent, if one is running, with new keys and the same expiry.
+
+    Used after adding an account.
+    """
     if (until := unlocked_until(directory, name)) is not None and (left_s := until - int(time.time())) > 0:
         unlock(directory, name, keys(), left_s)
 
 
 def lock(directory: Path, name: str) -> bool:
-    """End a wallet's agent; True if one ran."""
+    """Stop the wallet's agent. Returns True if one was running."""
     return (directory / socket_name(name)).exists() and _ask(directory, name, Lock()) is not None
 
 
 def _ask(directory: Path, name: str, request: Request) -> Answer | None:
-    """The answer of a wallet's agent, None if none runs."""
+    """Send a request to the wallet's agent. Returns its reply, or None if it does not reply."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(CLIENT_TIMEOUT_S)
         try:
-            with chdir(directory):  # a socket's path may have about a hundred characters
+            with chdir(directory):  # a socket path is limited to about 100 bytes
                 connection.connect(socket_name(name))
             connection.sendall(msgspec.json.encode(request) + b"\n")
             return msgspec.json.decode(connection.makefile("rb").readline(MAX_LINE_BYTES), type=Answer)

@@ -125,7 +125,7 @@ def test_a_name_that_leaves_the_directory_or_hides_is_refused(keystore: Keystore
 
 
 def test_a_missing_wallet_says_what_there_is_and_what_to_do(keystore: Keystore) -> None:
-    with pytest.raises(KeystoreError, match=r"there is none yet\); `pychain wallet create zoe` makes it"):
+    with pytest.raises(KeystoreError, match=r"there is none yet\).*`pychain wallet create zoe`"):
         keystore.load("zoe")
     keystore.create("adam", "two", of(dev_key(1)), CHEAP)
     with pytest.raises(KeystoreError, match="there are adam"):

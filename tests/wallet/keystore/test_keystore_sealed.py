@@ -124,7 +124,7 @@ def test_a_wallet_that_only_watches_has_no_box_and_needs_no_password() -> None:
     assert wallet.unlock("any").keys() == {}
     spoilt = msgspec.json.decode(encode(wallet))
     del spoilt["accounts"][0]["watched"]
-    with pytest.raises(KeystoreError, match="not only watched"):
+    with pytest.raises(KeystoreError, match="watch-only"):
         decode(msgspec.json.encode(spoilt))
 
 
@@ -220,7 +220,7 @@ def test_a_label_that_a_terminal_cannot_show_is_refused(label: str) -> None:
         (["box", "kdf", "salt"], "00", "not a wallet file"),
         (["box", "sealed"], "abc", "not a wallet file"),
         (["box", "sealed"], "", "not a wallet file"),
-        (["box"], None, "not only watched"),
+        (["box"], None, "watch-only"),
         (["accounts"], [], "not a wallet file"),
         (["accounts", 1, "label"], "main", "a label twice"),
         (["accounts", 0, "public_key"], "zz" * 32, "not a wallet file"),
@@ -285,7 +285,7 @@ def test_a_box_of_something_else_is_refused(content: bytes, version: int) -> Non
     assert WALLET.box is not None
     sealed = SecretBox(argon2id.kdf(32, PASSWORD.encode(), WALLET.box.salt, *CHEAP)).encrypt(content)
     other = SealedWallet(WALLET.accounts, Box(CHEAP, WALLET.box.salt, bytes(sealed), version))
-    with pytest.raises(KeystoreError, match="holds no secrets of a wallet"):
+    with pytest.raises(KeystoreError, match="secrets are malformed"):
         other.unlock(PASSWORD)
 
 
