@@ -1,1 +1,1 @@
-"""System: entropy from the operating system, files that are written whole, and helper processes."""
+"""Operating system services: files, processes, signals, randomness, the terminal and plug-in loading."""

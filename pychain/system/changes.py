@@ -1,7 +1,7 @@
-"""Programs that change files and then tell what they did: what they tell is what is on the disk.
+"""Keeps a command's report in line with what it changed on disk, even if it is interrupted.
 
-Whoever reads "interrupted" relies on it that nothing has changed. So signals end such a program only before its first
-file is in its place; from there it goes on to its end, which is near.
+A user who sees "interrupted" assumes that nothing has changed. So signals can stop a command only until it replaces its
+first file. From then on it ignores them and runs to its end.
 """
 
 from __future__ import annotations
@@ -19,13 +19,16 @@ from pychain.base.errors import PychainError
 _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """Ctrl-C, `kill`, and a terminal that was closed."""
 _CHANGED: ContextVar[list[Path] | None] = ContextVar("changed", default=None)
-"""The files that the block of `told` has changed; None outside of one."""
+"""The files replaced so far in the current `uninterruptible` block, or None outside one."""
 
 
 @contextmanager
 def told() -> Iterator[None]:
-    """A block that changes files and then shows its result. Once a file is changed, signals are ignored, also after the
-    block: until the process ends, or `signals_kept` does."""
+    """Wrap a command that changes files, so that termination signals are ignored once it has replaced one.
+
+    They stay ignored after the block, until the process exits or an enclosing `restore_signals_after` block ends. If
+    printing the result fails after a file was replaced, raises PychainError, which says that the file was written.
+    """
     changed: list[Path] = []
     token = _CHANGED.set(changed)
     try:
@@ -40,7 +43,7 @@ def told() -> Iterator[None]:
 
 @contextmanager
 def signals_kept() -> Iterator[None]:
-    """After this block, signals do what they did before."""
+    """Restore the handlers of SIGINT, SIGTERM and SIGHUP when the block ends."""
     before = {number: signal.getsignal(number) for number in _ENDING}
     try:
         yield
@@ -51,15 +54,18 @@ def signals_kept() -> Iterator[None]:
 
 
 def put_in_place(part: Path, path: Path) -> None:
-    """Rename a file that is whole and durable."""
+    """Atomically rename the complete, synced file `part` to `path`.
+
+    Inside `uninterruptible`, this first starts ignoring termination signals, and records the change.
+    """
     changed = _CHANGED.get()
     if changed is not None and threading.current_thread() is threading.main_thread():
         for number in _ENDING:
-            signal.signal(number, signal.SIG_IGN)  # one that came before is raised here
+            signal.signal(number, signal.SIG_IGN)  # a pending signal is raised here, before the rename
     whole = part.lstat()
     try:
         os.replace(part, path)
-    except OSError:  # over NFS it may be done all the same, see rename(2)
+    except OSError:  # on NFS a rename can succeed and still report an error, see rename(2)
         if not path.exists() or not os.path.samestat(path.lstat(), whole):
             raise
     if changed is not None:

@@ -6,7 +6,8 @@ import os
 
 
 class SystemEntropy:
-    """`pychain.base.entropy.Entropy` from getrandom(2) or the system's equivalent."""
+    """Cryptographically secure randomness from the operating system. Pass it wherever an `Entropy` is needed."""
 
     def bytes(self, count: int) -> bytes:
+        """Return `count` random bytes from `os.urandom`."""
         return os.urandom(count)

@@ -1,8 +1,10 @@
-"""Writing files: whole or not at all, without harm to what already is at their path.
+"""Atomic, durable file writes.
 
-`written` is for a path that a person has chosen: links are followed, devices and pipes are written to. `replaced` and
-`open_own` are for files that the program keeps for itself in its directories: they never follow a link, which somebody
-else may have put there.
+A file is written as `NAME.part`, synced, and renamed over `NAME`. So a crash leaves either the old file or the new one.
+
+Use `open_output` for a path that the user chose. It follows symlinks, and supports devices and pipes. Use
+`atomic_replace` and `open_internal` for the program's own files. They never follow a symlink, which another user could
+have planted.
 """
 
 from __future__ import annotations
@@ -25,9 +27,9 @@ from pychain.system.irreplaceable import refuse_irreplaceable
 STANDARD = Path("-")
 """The path that stands for standard input or output."""
 PART_SUFFIX = ".part"
-"""Of a file that is being written."""
+"""The suffix of a file that is still being written."""
 _MAX_LINKS = 40
-"""As many links in a row as Linux follows."""
+"""The longest chain of symlinks that is followed, as on Linux."""
 _DESCRIPTOR = re.compile(r"/(?:dev|proc/(?:self|thread-self))/fd/(\d{1,9})")
 _NO_ROOM = "make room there, and try again"
 _REMEDIES = {
@@ -37,22 +39,26 @@ _REMEDIES = {
     errno.EINVAL: "its file system cannot do this, so try another one",
     errno.EROFS: "choose a directory elsewhere",
 }
-"""What helps, by the system's code for what went wrong."""
+"""The advice that is added to an error message, by errno."""
 _NO_SYNC = (errno.EINVAL, errno.EBADF, errno.EACCES)
-"""What file systems answer that cannot sync directories (CIFS, shared folders of virtual machines; NetBSD), and those
-that may be written but not read. PostgreSQL forgives the same ones."""
+"""Errors of a directory sync that are ignored.
+
+They come from file systems that cannot do it (CIFS, VM shared folders, NetBSD) and from unreadable directories.
+PostgreSQL ignores the same ones.
+"""
 
 
 @contextmanager
 def written(path: Path, *, private: bool = False, update: bool = False) -> Iterator[BinaryIO]:
-    """A file to write, which replaces the one at `path` when the block ends; after an exception that is as it was.
+    """Open a user-chosen path for writing. A regular file is replaced atomically when the block ends without an error.
 
-    A link stays, and the file that it points to is replaced. A device, a pipe, or a descriptor such as `/dev/stdout`
-    (or `-`) gets the bytes as they are written. Only the owner can read a new private file; any other has the mode of
-    the user's umask, or keeps that of the file before it.
+    A symlink is kept, and its target is replaced. These are written directly and not atomically: a device, a pipe, a
+    descriptor such as `/dev/stdout` or `-`, and a file in a directory that is not writable.
 
-    Raises FileExistsError instead of replacing a file that cannot be made again, such as a wallet. `update` turns this
-    check off, for a caller that has read the file and keeps what matters of it.
+    private: only the owner may read the file. Otherwise it keeps the old file's mode, or follows the umask.
+    update: allow replacing an irreplaceable file, such as a wallet. The caller must preserve its contents.
+
+    Raises FileExistsError if the file is irreplaceable and `update` is not set.
     """
     try:
         with _opened(path, private, update) as out:
@@ -64,6 +70,7 @@ def written(path: Path, *, private: bool = False, update: bool = False) -> Itera
 
 
 def _opened(path: Path, private: bool, update: bool) -> AbstractContextManager[BinaryIO]:
+    """Choose how to write `path`: through an open descriptor, by atomic replacement, or directly."""
     descriptor = _descriptor(path, standard=1)
     if descriptor is not None:
         return os.fdopen(os.dup(descriptor), "wb")
@@ -78,13 +85,14 @@ def _opened(path: Path, private: bool, update: bool) -> AbstractContextManager[B
 
 @contextmanager
 def replaced(path: Path, *, private: bool = True, mode: int | None = None) -> Iterator[BinaryIO]:
-    """A file to write, which takes the place of whatever is at `path` when the block ends: atomically and durably.
+    """Open a temporary file that atomically and durably replaces `path` when the block ends without an error.
 
-    `mode`: the permissions of a file that is not private, if not those of the user's umask.
+    private: only the owner may read the file.
+    mode: the permissions of a file that is not private. Default: those of the umask.
     """
     part = path.with_name(path.name + PART_SUFFIX)
     with _explained(part, path, "; nothing was changed"):
-        part.unlink(missing_ok=True)  # of a process that was killed
+        part.unlink(missing_ok=True)  # left behind by a killed process
         try:
             descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600 if private else 0o666)
             with os.fdopen(descriptor, "wb") as out:
@@ -93,39 +101,45 @@ def replaced(path: Path, *, private: bool = True, mode: int | None = None) -> It
                     os.fchmod(descriptor, mode)
                 yield out
                 out.flush()
+                # Sync before the rename, or a power failure could leave an empty file under the final name.
                 sync_file(descriptor)
+                # Another writer may have deleted our part file and started its own, which must not be renamed.
                 if not _is_at(descriptor, part):
                     raise OSError(errno.EBUSY, "another process writes this file too", str(path))
             put_in_place(part, path)
-        except FileExistsError:  # the part of another process
+        except FileExistsError:  # the part file belongs to another process, so do not delete it
             raise
         except BaseException:
             with suppress(OSError):
                 part.unlink()
             raise
+    # The file has already been replaced, so a failure from here on is only a warning.
     try:
         sync_directory(path.parent)
     except OSError as error:
-        import logging  # commands start without it
+        import logging  # imported late, to keep commands quick to start
 
         text = f"{path} is written, but may not survive a power cut: {error.strerror}"
         logging.getLogger(__name__).warning("%s", printable(text))
 
 
 def write_whole(path: Path, data: bytes, *, private: bool = True, update: bool = False) -> None:
-    """`written` with all of its bytes."""
+    """Write `data` to a user-chosen path, atomically if it is a regular file. See `open_output` for the options."""
     with written(path, private=private, update=update) as out:
         out.write(data)
 
 
 def open_input(path: Path, buffer_bytes: int = -1) -> BinaryIO:
-    """A file to read: also a device, a pipe, or a descriptor such as `/dev/stdin` (or `-`)."""
+    """Open a path for binary reading. It may also be a device, a pipe, or a descriptor such as `/dev/stdin` or `-`."""
     descriptor = _descriptor(path, standard=0)
     return open(path if descriptor is None else os.dup(descriptor), "rb", buffer_bytes)
 
 
 def open_own(path: Path, flags: int) -> int:
-    """The descriptor of a file of the program's own, created if it is missing. OSError if it is a link or no file."""
+    """Open one of the program's own files, creating it with mode 0600 if needed, and return its descriptor.
+
+    Raises OSError if the path is a symlink or not a regular file.
+    """
     try:
         with _explained(path, path):
             descriptor = os.open(path, flags | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, 0o600)
@@ -140,7 +154,7 @@ def open_own(path: Path, flags: int) -> int:
 
 
 def is_standard_output(path: Path) -> bool:
-    """Whether what is written to `path` goes where this process prints."""
+    """Return True if `path` is `-` or refers to the same file as standard output."""
     if path == STANDARD:
         return True
     with suppress(OSError):
@@ -149,7 +163,7 @@ def is_standard_output(path: Path) -> bool:
 
 
 def make_directory(path: Path) -> None:
-    """Create a directory and its missing parents for the owner alone, whatever the umask. Their names are durable."""
+    """Create a directory and its missing parents with mode 0700, and sync their directory entries."""
     if path.is_dir():
         return
     if not path.parent.exists():
@@ -160,18 +174,18 @@ def make_directory(path: Path) -> None:
 
 
 def sync_file(descriptor: int) -> None:
-    """Make a file's bytes durable."""
+    """Flush a file's data to stable storage."""
     if sys.platform != "darwin":
         os.fdatasync(descriptor)
         return
     try:
         fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # fsync stops at the drive's own cache
-    except OSError:  # volumes that lack it, such as exFAT and SMB
+    except OSError:  # not supported on volumes such as exFAT and SMB
         os.fsync(descriptor)
 
 
 def sync_directory(path: Path) -> None:
-    """Make the names in a directory durable, where its file system can do that."""
+    """Flush a directory's entries to stable storage. Does nothing if the file system does not support that."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
         try:
@@ -185,7 +199,9 @@ def sync_directory(path: Path) -> None:
 
 @contextmanager
 def _explained(opened: Path, path: Path, outcome: str = "") -> Iterator[None]:
-    """Name the file that a person knows in an error, and say what helps."""
+    """Rewrite an OSError about the file `opened`, so that it names `path` and adds `outcome` and advice if there is
+    any.
+    """
     try:
         yield
     except OSError as error:
@@ -197,8 +213,11 @@ def _explained(opened: Path, path: Path, outcome: str = "") -> Iterator[None]:
 
 
 def _descriptor(path: Path, *, standard: int) -> int | None:
-    """The open descriptor that a path names, also through links. Opening it by its path would fail for a socket, and
-    start again at the beginning of a file."""
+    """Return the open file descriptor that a path such as `/dev/fd/3` names, following symlinks, or None.
+
+    `-` stands for the descriptor `standard`. Callers duplicate the descriptor, because reopening it by its path would
+    fail for a socket and would rewind a file.
+    """
     if path == STANDARD:
         return standard
     for _ in range(_MAX_LINKS):
@@ -212,6 +231,7 @@ def _descriptor(path: Path, *, standard: int) -> int | None:
 
 
 def _status(path: Path) -> os.stat_result | None:
+    """Return the `stat` result of a path, or None if it does not exist."""
     try:
         return path.stat()
     except FileNotFoundError:
@@ -219,14 +239,15 @@ def _status(path: Path) -> os.stat_result | None:
 
 
 def _keep_owner(descriptor: int, path: Path) -> None:
-    """Leave a file with its owner when root replaces it."""
+    """If we are root, give the new file `descriptor` the owner of the file at `path` that it will replace."""
     before = _status(path) if os.geteuid() == 0 else None
     if before is not None:
-        with suppress(PermissionError):  # root of a container
+        with suppress(PermissionError):  # a container's root may lack the right
             os.fchown(descriptor, before.st_uid, before.st_gid)
 
 
 def _is_at(descriptor: int, path: Path) -> bool:
+    """Return True if `path` still names the file that `descriptor` has open."""
     with suppress(FileNotFoundError):
         return os.path.samestat(os.fstat(descriptor), path.lstat())
     return False

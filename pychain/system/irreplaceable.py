@@ -28,7 +28,7 @@ _KEY = re.compile(rb"(?:0x)?[0-9a-f]{64}", re.IGNORECASE)
 
 
 def irreplaceable_content(path: Path) -> str | None:
-    """Describes what a file holds if it cannot be made again. Returns None for any other file, or if there is none."""
+    """Describes a file's contents if they are irreplaceable, such as a wallet. Otherwise returns None."""
     if not path.is_file():
         return None
     with path.open("rb") as file:

@@ -1,9 +1,8 @@
-"""Helper processes: started so that nothing of their surroundings gets into them, and ended with the process that they
-belong to, however that ends.
+"""Starts helper processes in isolation from their environment, and makes them exit when their parent does.
 
-The latter is a pipe: the parent holds its write end until it ends, and the helper, which has the read end as its
-standard input, stops at end of file. A forked child of the parent closes its copy of the write end, because the helpers
-would otherwise live as long as that child.
+The parent holds the write end of a pipe, and the helper has the read end as its standard input. However the parent
+exits, the helper sees end of file and stops. A forked child of the parent closes its copy of the write end, because the
+helpers would otherwise live as long as that child.
 """
 
 from __future__ import annotations
@@ -19,20 +18,23 @@ from functools import cache
 from pathlib import Path
 
 STOP_ON_EOF = "--stop-on-eof"
-"""The option of our programs with which they end with their standard input."""
+"""The flag that makes a pychain command stop when its standard input is closed."""
 _READ_BYTES = 4096
 _WRITE_ENDS: set[int] = set()
 """The write ends of the pipes that this process has made for its helpers."""
 
 
 def isolated_python(module: str) -> list[str]:
-    """The command that runs a module of this package in a process of its own. Python's isolated mode ignores the
-    working directory, PYTHONPATH and its kin, so no file there is imported by mistake or by malice."""
+    """Return the command line that runs a module in a new, isolated Python process.
+
+    Isolated mode ignores the working directory and variables such as PYTHONPATH, so that no stray or malicious file is
+    imported.
+    """
     return [sys.executable, *(["-E", "-P"] if _is_in_user_site() else ["-I"]), "-m", module]
 
 
 def bare_environment() -> dict[str, str]:
-    """The environment of a process that holds secrets: nothing, but what its interpreter may need to start."""
+    """Return an environment for a process that holds secrets. It is empty, unless Python needs LD_LIBRARY_PATH."""
     libraries = f"{sys.base_prefix}/lib"
     found = libraries in os.environ.get("LD_LIBRARY_PATH", "").split(":")
     return {"LD_LIBRARY_PATH": libraries} if found else {}
@@ -40,8 +42,10 @@ def bare_environment() -> dict[str, str]:
 
 @contextmanager
 def isolated_workers() -> Iterator[None]:
-    """Within this block, `multiprocessing` starts its processes as `isolated_python` does. They get the import path of
-    this process afterwards."""
+    """Make `multiprocessing` start its processes without PYTHONPATH or the working directory on their import path.
+
+    The workers still receive this process's import path once they have started.
+    """
     before = {name: os.environ.pop(name, None) for name in ("PYTHONPATH", "PYTHONSAFEPATH")}
     os.environ["PYTHONSAFEPATH"] = "1"
     try:
@@ -53,27 +57,27 @@ def isolated_workers() -> Iterator[None]:
 
 @cache
 def parent_pipe() -> int:
-    """The read end of a pipe that stays open until this process ends: the standard input of its helpers."""
+    """Return the read end of a pipe that closes when this process exits. Use it as a helper's standard input."""
     read_end, write_end = os.pipe()
     _WRITE_ENDS.add(write_end)
     return read_end
 
 
 class ParentPipe:
-    """The same under a name, so that other processes can start helpers that end with this one."""
+    """A named pipe that closes when this process exits, so that other processes can tie their helpers to this one."""
 
     def __init__(self, path: Path) -> None:
-        path.unlink(missing_ok=True)  # of a killed process
+        path.unlink(missing_ok=True)  # left behind by a killed process
         os.mkfifo(path, 0o600)
         self._path = path
-        reader = open_parent_pipe(path)  # without one, opening the other end would fail
+        reader = open_parent_pipe(path)  # without a reader, opening the write end would block
         self._write_end = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
         _WRITE_ENDS.add(self._write_end)
         self._owner = os.getpid()
         os.close(reader)
 
     def close(self) -> None:
-        """End the helpers that still run. Does nothing in a forked child."""
+        """Close and remove the pipe, which stops the helpers that read it. Does nothing in a forked child."""
         if os.getpid() == self._owner:
             self._path.unlink(missing_ok=True)
             _WRITE_ENDS.remove(self._write_end)
@@ -81,6 +85,7 @@ class ParentPipe:
 
 
 def _close_inherited_pipes() -> None:
+    """Close the write ends that a forked child has inherited, so that it does not keep the parent's helpers alive."""
     while _WRITE_ENDS:
         os.close(_WRITE_ENDS.pop())
     parent_pipe.cache_clear()
@@ -90,14 +95,14 @@ os.register_at_fork(after_in_child=_close_inherited_pipes)
 
 
 def open_parent_pipe(path: Path) -> int:
-    """The read end of a `ParentPipe`. FileNotFoundError if there is none."""
+    """Open the read end of a `ParentPipe`, and return its descriptor. Raises FileNotFoundError if there is none."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW | os.O_CLOEXEC)
     os.set_blocking(descriptor, True)
     return descriptor
 
 
 def stop_on_eof(descriptor: int = 0, clean_up: Callable[[], None] = lambda: None) -> None:
-    """Stop this process in order, by SIGTERM, once `descriptor` is at its end. `clean_up` runs first, on a thread."""
+    """Start a thread that waits for end of file on `descriptor`, calls `clean_up`, and sends this process SIGTERM."""
 
     def wait() -> None:
         with suppress(OSError):
@@ -112,5 +117,5 @@ def stop_on_eof(descriptor: int = 0, clean_up: Callable[[], None] = lambda: None
 
 
 def _is_in_user_site() -> bool:
-    """Whether this package was installed for one user (`pip install --user`), where isolated mode does not look."""
+    """Return True if pychain is installed in the user's site directory, which isolated mode does not search."""
     return bool(site.ENABLE_USER_SITE) and any(Path(site.getusersitepackages()).glob("*pychain*"))

@@ -14,13 +14,13 @@ from pychain.base.errors import ConfigError
 _log = logging.getLogger(__name__)
 
 PROXY_TIMEOUT_S: Final = 20.0
-"""For the whole dial: Tor may have to build a circuit first. Bitcoin Core waits as long."""
+"""The timeout of a whole dial, as in Bitcoin Core. Tor may have to build a circuit first."""
 MAX_CREDENTIAL_BYTES: Final = 255
-"""Of a user name or a password (RFC 1929): their length is one byte."""
+"""The longest user name or password. RFC 1929 stores each length in one byte."""
 _SCHEMES: Final = "socks5", "socks5h"
-"""The second one says what both do here: the proxy resolves the names."""
+"""The accepted URL schemes. With either one, the proxy resolves host names."""
 ISOLATION_BYTES: Final = 16
-"""Random bytes of the login of a connection, so that no two share one."""
+"""The number of random bytes in the per-connection credentials that give Tor stream isolation."""
 _FORM: Final = "expected socks5://[user:password@]host:port"
 
 
@@ -35,8 +35,10 @@ class Proxy:
 
     @classmethod
     def parse(cls, url: str) -> Proxy:
-        """Read `socks5://[user:password@]host:port`; user and password may have percent escapes. ConfigError, which
-        never quotes the password."""
+        """Parse `socks5://[user:password@]host:port`, with optional percent escapes in the credentials.
+
+        Raises ConfigError if it is invalid. The message never contains the password.
+        """
         try:
             parts = urlsplit(url)
             host, port = parts.hostname, parts.port
@@ -54,7 +56,7 @@ class Proxy:
 
 
 class ProxyClient:
-    """Connects through a proxy, and says in the log when the proxy itself cannot be reached."""
+    """Opens connections through a proxy, and logs one warning when the proxy becomes unreachable."""
 
     def __init__(self, proxy: Proxy) -> None:
         self._proxy = proxy
@@ -62,16 +64,16 @@ class ProxyClient:
         self._is_lost = False
 
     async def connect(self, host: str, port: int) -> socket.socket:
-        """A socket that the proxy has connected to a host, which may be a name: it is not looked up here. OSError with
-        one line if the proxy cannot be reached, or refuses.
+        """Return a socket that is connected to `host` through the proxy. The proxy resolves host names.
 
-        Without a login of the operator each connection offers one of its own: proxies that want none do not read it,
-        and Tor takes another circuit for each, so that no exit sees all peers (as Core's `-proxyrandomize`).
+        Raises OSError if the proxy is unreachable or refuses.
         """
         from python_socks import ProxyConnectionError, ProxyError, ProxyType  # few nodes have a proxy
         from python_socks.async_.asyncio import Proxy as Client
 
         proxy = self._proxy
+        # Without configured credentials, each connection offers random ones, like Bitcoin Core's -proxyrandomize. Tor
+        # then uses a separate circuit for each, so that no exit node sees all our peers.
         username = proxy.username or os.urandom(ISOLATION_BYTES).hex()
         client = Client(ProxyType.SOCKS5, proxy.host, proxy.port, username, proxy.password or username, rdns=True)
         try:

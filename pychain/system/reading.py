@@ -1,5 +1,4 @@
-"""Finding and reading the files that people write: settings, chain specs, schedules, tables, documents. One line says
-what is wrong with one, and where."""
+"""Reads input files that users write, such as settings and chain specs, with one-line errors that name the file."""
 
 from __future__ import annotations
 
@@ -12,29 +11,37 @@ from pychain.base.input import text_of
 
 
 class NoFileError(ConfigError):
-    """There is no file at a path."""
+    """The file does not exist."""
 
 
 def user_directory(name: str, option: str) -> Path:
-    """The directory of a program's data. ConfigError for a user without a home, as in some containers."""
+    """Return the current user's data directory for the application `name`.
+
+    Raises ConfigError, suggesting the flag `option`, if the user has no home directory.
+    """
     import platformdirs
 
     try:
         return platformdirs.user_data_path(name, appauthor=False)
     except RuntimeError:
-        raise ConfigError(f"this user has no home directory: set HOME, or say where the data is, by {option}") from None
+        raise ConfigError(
+            f"this user has no home directory: set HOME, or give the data directory with {option}"
+        ) from None
 
 
 def found(path: Path) -> Path:
-    """A path that a person gave, with `~` for the home directory: shells leave it in `--option=~/file`."""
+    """Expand a leading `~` in a path, unless the path exists as written. Shells do not expand `--option=~/file`."""
     if str(path).startswith("~") and not path.exists():
-        with suppress(RuntimeError):  # nobody's home
+        with suppress(RuntimeError):  # unknown user, or no home directory
             return path.expanduser()
     return path
 
 
 def read_bytes(path: str | Path, max_bytes: int) -> bytes:
-    """A whole file. ConfigError if it is missing, cannot be read or is larger."""
+    """Read a whole file.
+
+    Raises NoFileError if it is missing, and ConfigError if it is unreadable or over `max_bytes`.
+    """
     try:
         with found(Path(path)).open("rb") as file:
             content = file.read(max_bytes + 1)
@@ -50,7 +57,7 @@ def read_bytes(path: str | Path, max_bytes: int) -> bytes:
 
 
 def read_text(path: str | Path, max_bytes: int) -> str:
-    """The text of a file in UTF-8. ConfigError as above, or if it is none."""
+    """Read a whole text file. Raises ConfigError if it is missing, unreadable, over `max_bytes`, or not valid text."""
     content = read_bytes(path, max_bytes)
     try:
         return text_of(content)
@@ -60,7 +67,7 @@ def read_text(path: str | Path, max_bytes: int) -> str:
 
 @contextmanager
 def naming(path: str | Path) -> Iterator[None]:
-    """Errors about the content of a file begin with its path."""
+    """Prefix the message of any PychainError raised in the block with `path`."""
     try:
         yield
     except PychainError as error:

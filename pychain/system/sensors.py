@@ -1,4 +1,4 @@
-"""Sensors of the machine, where the system shows them (Linux's hwmon)."""
+"""Reads the CPU temperature from Linux's hwmon interface."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from pathlib import Path
 
 HWMON = Path("/sys/class/hwmon")
 CPU_DRIVERS = frozenset({"coretemp", "k10temp", "zenpower", "cpu_thermal", "soc_thermal"})
-"""Intel's, AMD's two, and those of small ARM boards."""
+"""The hwmon drivers for the CPUs of Intel, AMD and small ARM boards."""
 
 
 def cpu_temperature(hwmon: Path = HWMON) -> float | None:
-    """The hottest CPU sensor in degrees Celsius; None if the system shows none, as in most virtual machines."""
+    """Return the highest CPU temperature in degrees Celsius, or None if there is no sensor, as in most VMs."""
     found = []
     for name in hwmon.glob("*/name"):
         with suppress(OSError, ValueError):  # sensors come and go, and may refuse to be read

@@ -1,4 +1,4 @@
-"""Shell commands that run beside the event loop, each in a process group of its own."""
+"""Runs shell commands without blocking the event loop, each in its own process group."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ KILL_AFTER_S = 10.0
 
 
 async def start_command(line: str) -> Process:
-    """Start a command without input and output. Raises OSError if the system has no room for another process."""
+    """Start a shell command with its standard streams on /dev/null. Raises OSError if no process can be created."""
     return await asyncio.create_subprocess_shell(
         line, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True
     )
 
 
 async def wait_for_exit(process: Process, within_s: float) -> int | None:
-    """Returns the exit code of a command, or None if it runs for longer."""
+    """Wait for a process and return its exit code, or None if it is still running after `within_s` seconds."""
     with suppress(TimeoutError):
         return await asyncio.wait_for(process.wait(), within_s)
     return None
 
 
 async def stop_command(process: Process) -> None:
-    """End a command and the processes that it has started."""
+    """Send SIGTERM to a command's process group, and SIGKILL if it has not exited after `KILL_AFTER_S`."""
     for number in (signal.SIGTERM, signal.SIGKILL):
         with suppress(ProcessLookupError):
             os.killpg(process.pid, number)

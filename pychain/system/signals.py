@@ -1,7 +1,7 @@
-"""Signals that end a program in order.
+"""Handling of the signals that request a clean shutdown.
 
-A shell starts background jobs of scripts so that they ignore Ctrl-C, and `nohup` so that they outlive their terminal.
-A program that catches these signals all the same would end with the job beside it, or with the terminal.
+A signal that was ignored when the process started stays ignored. Shells start background jobs with SIGINT ignored, and
+`nohup` ignores SIGHUP, precisely so that these signals do not stop the program.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def heeded(numbers: Iterable[signal.Signals] = ENDING) -> list[signal.Signals]:
-    """Those of the signals that this process was not started to ignore. SIGTERM always counts: it is how everybody ends
-    a program, and how our helpers end with their parent."""
+    """Return the signals among `numbers` that are not currently ignored.
+
+    SIGTERM is always included, because service managers and `stop_on_eof` rely on it.
+    """
     return [number for number in numbers if number == signal.SIGTERM or signal.getsignal(number) != signal.SIG_IGN]
 
 
@@ -31,8 +33,10 @@ def restore_default(number: signal.Signals) -> None:
 
 
 def on_first(stop: Callable[[], object], numbers: Iterable[signal.Signals] = ENDING) -> None:
-    """Call `stop` on the running loop at the first of these signals. A second one has the system's default, and so ends
-    a program that hangs."""
+    """Call `stop` on the running event loop when the first of these signals arrives.
+
+    A second signal gets the default action, so that it kills a program whose shutdown hangs.
+    """
     loop = asyncio.get_running_loop()
     caught = heeded(numbers)
 

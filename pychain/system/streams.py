@@ -1,4 +1,4 @@
-"""The standard streams, which may be closed, full, or read by nobody: none of that is a reason to end or to wait."""
+"""Output to standard streams that may be closed, full or unread, without crashing or blocking the program."""
 
 from __future__ import annotations
 
@@ -12,31 +12,35 @@ from queue import Full, Queue
 from typing import TextIO
 
 MAX_WAITING = 10_000
-"""Texts that wait for a reader: a few megabytes. A reader that is further behind gets no more."""
+"""The most queued writes, which is a few megabytes. Further writes are dropped."""
 PATIENCE_S = 1.0
-"""How long the end of a program waits for a reader."""
+"""Seconds to wait for queued output to be written, for example before exiting."""
 
 
 def occupy_closed() -> None:
-    """Let the null device have the numbers of standard streams that were closed before the start. Otherwise the first
-    files and sockets would get them, and whatever a library prints would be written there."""
+    """Open /dev/null on any of the descriptors 0, 1 and 2 that is closed.
+
+    Otherwise the next file or socket would get that number, and anything that a library prints would be written to it.
+    """
     for number in range(3):
         try:
             os.fstat(number)
         except OSError:
             os.open(os.devnull, os.O_RDWR)  # gets the lowest free number, which is this one
     sys.stdin = sys.stdin or os.fdopen(0, closefd=False)
-    sys.stderr = sys.stderr or os.fdopen(2, "w", closefd=False)  # standard output stays None: nobody sees a result
+    sys.stderr = sys.stderr or os.fdopen(2, "w", closefd=False)  # stdout stays None, to show that it is closed
 
 
 def is_terminal(stream: TextIO | None) -> bool:
-    """Whether a standard stream, which may be closed, is a terminal."""
+    """Return True if a standard stream is a terminal. None stands for a closed stream."""
     return stream is not None and stream.isatty()
 
 
 def let_go() -> None:
-    """Before the end of the process: drop what a closed or full stream did not take, which the interpreter would try to
-    write again, and call a failure."""
+    """Flush stdout and stderr before exiting, and redirect a stream to /dev/null if that fails.
+
+    Otherwise the interpreter would retry the flush at exit, and report an error.
+    """
     for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()
@@ -46,24 +50,27 @@ def let_go() -> None:
 
 
 def say(stream: TextIO | None, text: str) -> None:
-    """Print a text where somebody reads, and do not wait for long where nobody does."""
+    """Write text to a standard stream, waiting at most `PATIENCE_S` and ignoring errors."""
     outlet = Outlet(stream)
     outlet.write(text)
     outlet.finish()
 
 
 class Outlet(io.TextIOBase):
-    """Text for a standard stream, written by a thread of its own, so that whoever writes here never waits and never
-    fails: not for a terminal that was stopped (Ctrl-S), a pipe that nobody reads, or a full disk."""
+    """Writes to a standard stream from a background thread, so that `write` never blocks or raises.
+
+    This protects the caller from a paused terminal (Ctrl-S), a pipe that nobody reads, and a full disk. If the stream
+    has no descriptor or no thread can be started, text is written directly.
+    """
 
     def __init__(self, stream: TextIO | None) -> None:
-        """None: the stream was closed before the start."""
+        """Start the writer thread. If `stream` is None, as for a closed standard stream, all text is discarded."""
         self._stream = stream
         self._texts: Queue[str | threading.Event | None] = Queue(MAX_WAITING)
         self._thread: threading.Thread | None = None
         if stream is None:
             return
-        with suppress(OSError, ValueError, RuntimeError):  # a program collects the text, or no thread is left
+        with suppress(OSError, ValueError, RuntimeError):  # an in-memory stream, or the thread limit is reached
             stream.flush()
             descriptor = os.dup(stream.fileno())
             thread = threading.Thread(target=self._run, args=(descriptor, stream.encoding), name="output", daemon=True)
@@ -80,7 +87,7 @@ class Outlet(io.TextIOBase):
         return len(text)
 
     def drain(self) -> None:
-        """Wait a little until all is written."""
+        """Wait up to `PATIENCE_S` for the queued text to be written."""
         if self._thread is not None:
             is_written = threading.Event()
             with suppress(Full):
@@ -88,21 +95,22 @@ class Outlet(io.TextIOBase):
                 is_written.wait(PATIENCE_S)
 
     def finish(self) -> None:
-        """The same at the end: nothing may be written afterwards."""
+        """Drain the queue and stop the writer thread. Nothing may be written afterwards."""
         self.drain()
         with suppress(Full):
             self._texts.put_nowait(None)
 
     def _run(self, descriptor: int, encoding: str) -> None:
+        """Write queued text to `descriptor` until None is queued. A queued Event is set when it is reached."""
         while (text := self._texts.get()) is not None:
             if isinstance(text, threading.Event):
                 text.set()
                 continue
             data = text.encode(encoding, "backslashreplace")
-            with suppress(OSError):  # there is no room, or nobody reads any more: later there may be
+            with suppress(OSError):  # drop this text, but try the next one
                 while data:
                     try:
                         data = data[os.write(descriptor, data) :]
-                    except BlockingIOError:  # another program made it so
+                    except BlockingIOError:  # another process made the shared descriptor non-blocking
                         select.select([], [descriptor], [])
         os.close(descriptor)

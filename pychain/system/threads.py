@@ -1,4 +1,4 @@
-"""Threads as the operating system shows and schedules them. Their priority is each thread's own on Linux alone."""
+"""The names and priorities of threads in the operating system. Only Linux has per-thread priorities."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 NICEST = 19
 NAME_BYTES = 15
-"""Linux keeps as many of a thread's name."""
+"""The longest thread name that Linux stores."""
 
 
 def show_name() -> None:
@@ -21,8 +21,10 @@ def show_name() -> None:
 
 
 def lower_priority() -> str | None:
-    """Give the calling thread only otherwise idle time; this cannot be undone. Returns how (`"idle"`, `"nice"`), or
-    None if neither works."""
+    """Irreversibly lower the calling thread's priority, so that it runs only when the CPU is otherwise idle.
+
+    Returns the method that worked (`"idle"` or `"nice"`), or None if neither did.
+    """
     if not sys.platform.startswith("linux"):
         return None
     try:

@@ -1,4 +1,4 @@
-"""A user's file as a module: read, executed once per process, and its names with the line of each."""
+"""Loads a user's plug-in file as a module, and records the line on which each of its names is defined."""
 
 from __future__ import annotations
 
@@ -24,8 +24,13 @@ _MODULE_PREFIX = "pychain_plugin_"
 
 @dataclass(frozen=True, slots=True)
 class UserFile:
-    """A file that was executed. `path`: as the user wrote it; `lines`: the public names that the file defines, without
-    its imports, each with its line; `end`: the last line."""
+    """A plug-in file that has been executed.
+
+    path: the path as the user wrote it.
+    digest: the SHA-256 of its source, in hex.
+    lines: the line number of each public name that the file defines, not counting imports.
+    end: the number of its last line.
+    """
 
     path: str
     digest: str
@@ -34,25 +39,29 @@ class UserFile:
     end: int
 
     def failure(self, name: str, error: BaseException) -> ConfigError:
-        """The error to raise if using a name of this file failed."""
+        """Return a ConfigError with the file and line for an exception that was raised while using `name`."""
         return _failure(self.module, self.path, error, self.lines.get(name, self.end))
 
 
 class Source(NamedTuple):
-    """The content of a file that was read elsewhere, and its absolute path there."""
+    """A plug-in file's absolute path (`place`) and contents, which may have been read on another machine."""
 
     place: str
     content: bytes
 
 
 def read_source(path: str, limit: int) -> Source:
-    """A user's file as it is. ConfigError if it cannot be read, or has more bytes than this."""
+    """Read a plug-in file. Raises ConfigError if it is unreadable or has more than `limit` bytes."""
     return Source(os.path.abspath(found(Path(path))), read_bytes(path, limit))
 
 
 def read_file(path: str, given: Source | None = None) -> UserFile:
-    """Execute a file, unless this process has done so already. ConfigError if that fails. With `given`
-    nothing is read."""
+    """Execute a plug-in file as a module, unless this process has already executed the same path and contents.
+
+    given: the source to use in place of reading the file.
+
+    Raises ConfigError, with the file and line, if it cannot be read, compiled or executed.
+    """
     place_of, source = given or read_source(path, MAX_SOURCE_BYTES)
     digest = hashlib.sha256(source).hexdigest()
     try:
@@ -69,7 +78,7 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
     else:
         module.__file__ = path
         module.__dict__["__builtins__"] = builtins_of_plugins()
-        sys.modules[module.__name__] = module  # where its classes look up their annotations
+        sys.modules[module.__name__] = module  # dataclasses and Structs resolve their annotations there
         try:
             exec(code, module.__dict__)
         except BaseException as error:
@@ -81,7 +90,10 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
 
 
 def _failure(module: ModuleType, path: str, error: BaseException, otherwise: int) -> ConfigError:
-    """One line: the last line of the file in the traceback, the type of the error, and its message."""
+    """Convert a plug-in's exception to a one-line ConfigError that starts with the file and line.
+
+    The line is the file's innermost one in the traceback, or `otherwise` if the file does not appear there.
+    """
     frames = traceback.extract_tb(error.__traceback__)
     lines = [frame.lineno for frame in frames if frame.filename == module.__file__]
     kind = "" if isinstance(error, ConfigError) else f"{type(error).__name__}: "
@@ -90,7 +102,7 @@ def _failure(module: ModuleType, path: str, error: BaseException, otherwise: int
 
 
 def _bound(statements: list[ast.stmt]) -> Iterator[tuple[str, int]]:
-    """The public names that statements define, in order; also within `if`, `try` and `with`."""
+    """Yield (name, line) for each public name that the statements define, including inside `if`, `try` and `with`."""
     for statement in statements:
         names: list[str] = []
         match statement:

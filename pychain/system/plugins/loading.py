@@ -1,4 +1,4 @@
-"""From references to plug-ins: find what a reference names in a file, and check that it is of the right kind."""
+"""Resolves references such as `FILE.py:NAME` to plug-ins, and checks that they are of the right kind."""
 
 from __future__ import annotations
 
@@ -14,18 +14,23 @@ _ENDING = ".py"
 
 
 def is_reference(text: str) -> bool:
-    """Whether a text is a file, with or without a name in it, and not a registered name."""
+    """Return True if `text` names a plug-in file (`FILE.py`, `FILE.py:NAME` or `FILE.csv`) and not a registered
+    name.
+    """
     return _is_program(text) or is_table(text) or _is_program(text.rpartition(":")[0])
 
 
 def load_plugins(references: Iterable[str], *registries: Registry[Any]) -> tuple[Plugin, ...]:
-    """The plug-ins for these registries that references name: one for each `FILE.py:NAME`, and everything that the file
-    defines for each `FILE.py`. ConfigError if there is none, or two have the same name."""
+    """Load the plug-ins that the references name, for the given registries.
+
+    `FILE.py:NAME` names one plug-in, and `FILE.py` names all that the file defines. Raises ConfigError if a reference
+    has no matching plug-in, or if two plug-ins have the same name.
+    """
     return joined([plugin for each in references for plugin in _plugins(each, registries)], *registries)
 
 
 def joined(plugins: Iterable[Plugin], *registries: Registry[Any]) -> tuple[Plugin, ...]:
-    """Plug-ins that can be used together, each once. ConfigError if two have the same name."""
+    """Remove duplicates from a list of plug-ins. Raises ConfigError if two different ones have the same name."""
     once = tuple({plugin.origin or id(plugin.value): plugin for plugin in plugins}.values())
     if once:  # without any there is no need to search installed packages
         for registry in registries:
@@ -34,7 +39,7 @@ def joined(plugins: Iterable[Plugin], *registries: Registry[Any]) -> tuple[Plugi
 
 
 def load_one(reference: str, registry: Registry[Any]) -> Plugin:
-    """The single plug-in that a reference names."""
+    """Load the plug-in that a reference names. Raises ConfigError unless there is exactly one."""
     first, *more = plugins = _plugins(reference, (registry,))
     if more:
         names = ", ".join([plugin.origin.attribute for plugin in plugins if plugin.origin is not None])
@@ -43,9 +48,11 @@ def load_one(reference: str, registry: Registry[Any]) -> Plugin:
 
 
 def load_again(origin: Origin, *registries: Registry[Any], given: Source | None = None) -> Plugin:
-    """A plug-in loaded again from its file, or from its source as another machine has read it. ConfigError if the file
-    is gone or has changed."""
-    if is_table(origin.file):  # it may have the columns of other kinds too
+    """Reload a plug-in from its recorded origin, or from the source `given` if it was read on another machine.
+
+    Raises ConfigError if the file is missing or has changed.
+    """
+    if is_table(origin.file):  # its columns may also match other kinds of table
         registries = tuple([each for each in registries if each.kind == origin.kind]) or registries
     (plugin,) = joined(_plugins(str(origin), registries, given), *registries)
     if plugin.origin != origin:
@@ -54,22 +61,23 @@ def load_again(origin: Origin, *registries: Registry[Any], given: Source | None 
 
 
 def source_of(origin: Origin) -> Source:
-    """The file of a plug-in, for `load_again` on another machine."""
+    """Read a plug-in's file, so that `load_again` can load it on another machine."""
     return read_source(origin.file, MAX_TABLE_BYTES if is_table(origin.file) else MAX_SOURCE_BYTES)
 
 
 def _plugins(reference: str, registries: Iterable[Registry[Any]], given: Source | None = None) -> list[Plugin]:
+    """Load the plug-ins of these registries that one reference names. Raises ConfigError if there are none."""
     if is_table(reference):
         return [read_table(reference, registries, given)]
     path, _, name = (reference, "", "") if _is_program(reference) else reference.rpartition(":")
     if not _is_program(path):
-        raise ConfigError(f"'{reference}' is no FILE{_ENDING}, FILE{_ENDING}:NAME or FILE{TABLE_ENDING}")
+        raise ConfigError(f"'{reference}' is not FILE{_ENDING}, FILE{_ENDING}:NAME or FILE{TABLE_ENDING}")
     file = read_file(path, given)
     kinds = " or ".join([registry.kind for registry in registries])
     if name and not hasattr(file.module, name):
         raise ConfigError(f"{path}:{file.end}: '{name}' is not defined; {_defined(file)}")
     named = {each: getattr(file.module, each, None) for each in ([name] if name else file.lines)}
-    values = {id(value): each for each, value in reversed(named.items())}  # the first of two names for one object
+    values = {id(value): each for each, value in reversed(named.items())}  # an object with two names keeps the first
     plugins = []
     for each in reversed(values.values()):
         plugins += [_plugin(file, each, registry) for registry in registries if registry.holds(named[each])]
@@ -85,7 +93,10 @@ def _is_program(path: str) -> bool:
 
 
 def _plugin(file: UserFile, attribute: str, registry: Registry[Any]) -> Plugin:
-    """The plug-in that the file has under a name; checked that it can be made and has a name that can be registered."""
+    """Return the plug-in that a file defines as `attribute`.
+
+    Raises ConfigError if it cannot be instantiated or has no valid name.
+    """
     value = getattr(file.module, attribute)
     try:
         name = name_of(registry.made(value))

@@ -37,9 +37,9 @@ class Numbers:
         """The decimal marks that the numbers have shown so far."""
 
     def read(self, text: str) -> float | None:
-        """Returns the number in a tidy cell, or None if it depends on the decimal mark: then call `settle` at the end.
+        """Returns the number in a cell that `clean_cell` has cleaned. Raises ValueError if it is not a finite number.
 
-        Raises ValueError if the cell has no finite number.
+        Returns None if the value depends on the decimal mark. Call `resolve_ambiguous` for it after the last cell.
         """
         if text.isdecimal():
             return _finite(text, text)
@@ -58,7 +58,10 @@ class Numbers:
         return _finite(digits, text)
 
     def settle(self, text: str) -> float:
-        """Returns a number such as `1.200`, after all others were read. Raises ValueError if it stays ambiguous."""
+        """Returns the value of a number such as `1.200`, using the decimal mark that the file's other numbers show.
+
+        Raises ValueError if it is still ambiguous.
+        """
         mark = text[-4]
         whole, fraction = float(text.replace(mark, "")), float(text.replace(mark, "."))
         if len(self._marks) == 1:

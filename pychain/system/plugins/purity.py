@@ -1,8 +1,8 @@
-"""Chance, clocks and threads of the machine, which a plug-in may not use: two runs of one seed would differ, and two
-nodes would disagree about a block.
+"""Keeps plug-ins deterministic by blocking system randomness, clocks and threads.
 
-A user's file imports these modules without the functions that bring them in. Using one fails, and the error names the
-line. Clocks for measuring (`time.perf_counter`) and generators with a seed (`random.Random(7)`) stay.
+With these, two simulations of one seed would differ, and two nodes could disagree about a block. So a plug-in's imports
+return copies of the standard modules in which those functions raise ImpureError. `time.perf_counter` and seeded
+generators such as `random.Random(7)` still work. This catches mistakes, and is not a sandbox.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from typing import Any, NoReturn
 
 from pychain.base.errors import ImpureError
 
-_CHANCE = "takes chance from the machine: use `host.random`, or `random.Random` with a seed"
+_CHANCE = "uses system randomness: use `host.random`, or `random.Random` with a seed"
 _CLOCK = "reads the machine's clock: use `host.now`, or the times in headers"
-_THREAD = "runs at a time of its own: use `host.after`"
+_THREAD = "depends on real time: use `host.after`"
 _IMPURE = {
     "os": {"urandom": _CHANCE, "getrandom": _CHANCE},
     "secrets": dict.fromkeys(("token_bytes", "token_hex", "token_urlsafe", "randbelow", "randbits", "choice"), _CHANCE),
@@ -28,21 +28,24 @@ _IMPURE = {
     "time": dict.fromkeys(("time", "time_ns", "monotonic", "monotonic_ns"), _CLOCK) | {"sleep": _THREAD},
     "uuid": {"uuid1": _CHANCE, "uuid4": _CHANCE},
 }
-"""Module -> the names in it that are refused, and why."""
+"""The blocked names of each module, with the explanation for the error message."""
 
 
 def builtins_of_plugins() -> dict[str, Any]:
-    """The built-in names for a user's file, whose imports are pure."""
+    """Return the builtins for a plug-in module, with an `__import__` that blocks non-deterministic functions."""
     return {**vars(builtins), "__import__": _import}
 
 
 def _import(name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0) -> ModuleType:
+    """Import like `__import__`, but return a restricted copy of a module that has non-deterministic functions."""
     module: ModuleType = builtins.__import__(name, globals, locals, fromlist, level)
     found = sys.modules.get(name) if fromlist else module
     return module if found is None or found.__name__ not in _PURE else _PURE[found.__name__]()
 
 
 def _refuse(what: str, why: str) -> Callable[..., NoReturn]:
+    """Return a function that raises ImpureError, naming the calling line, when it is called."""
+
     def refused(*_: object, **__: object) -> NoReturn:
         frame = sys._getframe(1)
         while frame.f_code.co_filename == __file__ and frame.f_back is not None:
@@ -53,19 +56,20 @@ def _refuse(what: str, why: str) -> Callable[..., NoReturn]:
 
 
 def _without(name: str) -> ModuleType:
-    """A module in which some names are refused."""
+    """Return a copy of a module in which the names listed in `_IMPURE` are blocked."""
     refused = {each: _refuse(f"{name}.{each}", why) for each, why in _IMPURE[name].items()}
     return _copy(importlib.import_module(name), refused)
 
 
 def _copy(module: ModuleType, changed: dict[str, Any]) -> ModuleType:
+    """Return a shallow copy of a module, with the `changed` attributes replaced."""
     copy = ModuleType(module.__name__, module.__doc__)
     copy.__dict__.update({**vars(module), **changed})
     return copy
 
 
 def _pure_random() -> ModuleType:
-    """Generators need a seed."""
+    """Return a copy of `random` in which only explicitly seeded generators work."""
 
     class Random(random.Random):
         def __new__(cls, *seed: Any) -> Random:
@@ -79,7 +83,7 @@ def _pure_random() -> ModuleType:
 
 
 def _pure_datetime() -> ModuleType:
-    """Dates come from numbers, not from the clock."""
+    """Return a copy of `datetime` in which the functions that read the clock are blocked."""
 
     class Moment(datetime.datetime):
         now = utcnow = today = staticmethod(_refuse("datetime.now", _CLOCK))

@@ -20,9 +20,9 @@ from pychain.system.plugins.numbers import Numbers, tidy
 
 TABLE_ENDING = ".csv"
 MAX_TABLE_BYTES = 64_000_000
-"""A few million rows."""
+"""The size limit of a table, which allows a few million rows."""
 MAX_TITLE_LINES = 20
-"""The header may follow a title, comments, empty lines and Excel's `sep=;`."""
+"""The most lines before the header, for a title, comments, empty lines and Excel's `sep=;`."""
 _SEPARATORS = ",;\t|"
 _TOTAL = re.compile(r"(grand |sub)?(totals?|totale|sum|summe|gesamt|gesamtergebnis|somme|suma):?", re.IGNORECASE)
 _MAX_SHOWN = 80
@@ -43,13 +43,17 @@ class _LineError(Exception):
 
 
 def is_table(path: str) -> bool:
-    """Whether a file is one by its name."""
+    """Returns True if the path ends in `.csv`."""
     return path.lower().endswith(TABLE_ENDING)
 
 
 def read_table(path: str, registries: Iterable[Registry[Any]], given: Source | None = None) -> Plugin:
-    """Returns the plug-in in a file. Its columns decide its kind, and it has the file's name without the ending. With
-    `given` nothing is read. Raises ConfigError, with the line where there is one."""
+    """Loads a CSV file as a plug-in. Its columns select the registry, and the file's stem becomes its name.
+
+    given: the contents to use in place of reading the file.
+
+    Raises ConfigError, with a line number if possible, if the table is invalid.
+    """
     source = (given or read_source(path, MAX_TABLE_BYTES)).content
     try:
         lines = StringIO(text_of(source), newline="")
@@ -70,18 +74,22 @@ def read_table(path: str, registries: Iterable[Registry[Any]], given: Source | N
 
 
 def _name(stem: str) -> str:
-    """A file's name as the name of a plug-in: "Réseau (2)" is `reseau-2`."""
+    """Converts a file's stem to a valid plug-in name. For example, "Réseau (2)" becomes `reseau-2`."""
     if re.match(NAME_PATTERN, stem):
         return stem
     plain = unicodedata.normalize("NFKD", stem).encode("ascii", "ignore").decode().lower()
     name = re.sub(r"[^a-z0-9._]+", "-", plain).strip("-")
     if not name:
-        raise ConfigError("the file's name names the table: it needs a letter of a-z, or a digit")
+        raise ConfigError("the table is named after its file, so the file name needs a letter (a-z) or a digit")
     return name[:MAX_NAME]
 
 
 def _find_header(lines: Iterator[str], registries: Iterable[Registry[Any]]) -> _Header:
-    """Consumes the lines up to the first that names all columns of some kind of table."""
+    """Consumes lines up to the header, which is the first line with all columns of one registry's table, and returns
+    it.
+
+    Raises _LineError if there is no such line, or if it matches several registries.
+    """
     known = [(registry, registry.table) for registry in registries if registry.table is not None]
     above: list[tuple[int, str]] = []
     for number, line in enumerate(islice(lines, MAX_TITLE_LINES + 1), 1):
@@ -129,7 +137,10 @@ def _places(header: _Header) -> list[int]:
 
 
 def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]:
-    """Returns the numbers in the needed columns."""
+    """Parses the lines below the header, and returns the numbers in the needed columns of each row.
+
+    Percentages are scaled to the column's unit. Raises _LineError for an invalid or ambiguous cell.
+    """
     places, numbers = _places(header), Numbers(header.separator)
     needed = dict.fromkeys(places)
     rows: list[tuple[float, ...]] = []
@@ -158,6 +169,7 @@ def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]
                 ambiguous.append((line, len(rows), column, text))
             row.append(number or 0.0)
         rows.append(tuple(row))
+    # Only now have all numbers had the chance to show the file's decimal mark.
     for line, at, column, text in ambiguous:
         try:
             rows[at] = (*rows[at][:column], numbers.settle(text), *rows[at][column + 1 :])

@@ -1,4 +1,4 @@
-"""Terminal: live views. `screen` shows one and restores the terminal, `layout` makes it fit, `forks` draws branches."""
+"""Live terminal dashboards. `screen` displays one, `layout` fits it to the terminal, and `forks` draws fork trees."""
 
 from __future__ import annotations
 

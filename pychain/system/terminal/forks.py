@@ -1,4 +1,4 @@
-"""Competing branches as a small tree: a row for each, its blocks below those of the same height in the active chain.
+"""Draws competing branches as a small tree, with one row per branch and one column per height.
 
 0─1─1─2─0─0  height 118, node0 node1
     └─2─2    height 117, node2
@@ -12,7 +12,7 @@ from typing import NamedTuple
 from rich.text import Text
 
 CELL = 2
-"""Columns of a block: its sign, and the line to the next one."""
+"""The width of a block in columns: its symbol, and the line to the next block."""
 LABEL_COLUMNS = 40
 """Room on the right for the labels, on terminals that have it."""
 MIN_BLOCKS = 4
@@ -26,8 +26,12 @@ class Block(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A branch. height: that of its first block, whose parent is in the first row. label: what follows the last.
-    is_used: somebody is on it, so it is shown even if all its blocks are too far left."""
+    """One branch of the tree.
+
+    height: the height of its first block, whose parent is in the active chain.
+    label: the text after its last block.
+    is_used: True if a node is on this branch. It is then shown even if its blocks are out of view.
+    """
 
     height: int
     blocks: Sequence[Block]
@@ -41,7 +45,10 @@ class Row(NamedTuple):
 
 
 def tree(chain: Row, branches: Sequence[Row], columns: int, most: int) -> Text:
-    """The active chain, and below it at most `most` branches: those in use, then those that part last."""
+    """Draw the active chain and up to `most` branches for a terminal that is `columns` wide.
+
+    Branches that are in use are preferred, and then those with the most recent fork point.
+    """
     room = max(MIN_BLOCKS, (columns - min(LABEL_COLUMNS, columns // 2)) // CELL)
     top = max(row.top for row in (chain, *branches))
     first = max(top - room + 1, min(row.height for row in (chain, *branches)))
@@ -55,7 +62,11 @@ def tree(chain: Row, branches: Sequence[Row], columns: int, most: int) -> Text:
 
 
 def _line(row: Row, first: int, top: int, later: Sequence[int], joint: str) -> Text:
-    """One row. later: the heights of the blocks from which branches further down start; a line leads there."""
+    """Draw one row for the heights `first` to `top`.
+
+    later: the fork heights of the rows below, at which a vertical line passes through this row.
+    joint: the character at this row's own fork point.
+    """
     text = Text()
     if row.top < first:
         text.append("…".ljust(CELL * (top - first + 1)), style="dim")

@@ -1,4 +1,4 @@
-"""Live views that fit: of a small terminal's view, the less important sections are left out."""
+"""Fits a dashboard to the terminal by dropping its least important sections."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ NAME_COLUMNS = 9
 
 
 class Section(NamedTuple):
-    """A part of a view. rank: 0 is always shown; the highest are left out first. wraps: long lines are continued below,
-    not cut at the right edge."""
+    """A part of a dashboard.
+
+    rank: sections with the highest rank are dropped first. Rank 0 is never dropped.
+    wraps: wrap long lines, which are otherwise cut off.
+    """
 
     rank: int
     content: RenderableType
@@ -22,7 +25,7 @@ class Section(NamedTuple):
 
 
 def title(left: str, right: str, columns: int) -> Section:
-    """The first line: what this is, and on the right how to end it."""
+    """Return a title line with `left` in bold, and `right` at the right edge if there is room."""
     room = columns - len(right) - 2
     if room < len(left):
         return Section(0, Text(left, style="bold"))
@@ -30,14 +33,17 @@ def title(left: str, right: str, columns: int) -> Section:
 
 
 def facts(rows: Facts) -> Text:
-    """Names and values, one a line; names of up to NAME_COLUMNS are aligned in all sections."""
+    """Format (name, value) pairs, one per line. Names of up to `NAME_COLUMNS` characters line up across sections."""
     rows = list(rows)
     width = max([NAME_COLUMNS, *(len(name) for name, _ in rows)]) + 2
     return Text("\n").join(Text.assemble((name.ljust(width), "dim"), value) for name, value in rows)
 
 
 def fitted(console: Console, sections: Sequence[Section], rows: int) -> list[str]:
-    """The lines of as many sections as fit, the most important ones; with blank lines between them if there is room."""
+    """Render sections to at most `rows` lines, dropping the least important ones until the rest fit.
+
+    Sections are separated by blank lines if there is room.
+    """
     drawn = [(section.rank, _drawn(console, section)) for section in sections]
     drawn = [(rank, each) for rank, each in drawn if each]
     while len(drawn) > 1 and sum(len(each) for _, each in drawn) > rows and max(rank for rank, _ in drawn):
@@ -53,6 +59,7 @@ def fitted(console: Console, sections: Sequence[Section], rows: int) -> list[str
 
 
 def _drawn(console: Console, section: Section) -> list[str]:
+    """Render one section to lines. An empty section has none."""
     with console.capture() as captured:
         if section.wraps:
             console.print(section.content)

@@ -1,7 +1,6 @@
-"""The terminal's alternate screen, redrawn in place, and left however the program ends: by its own end, an exception, a
-signal or Ctrl-Z. What the shell showed before is then there again.
+"""Draws on the terminal's alternate screen, and restores the terminal on exit, an exception, a signal or Ctrl-Z.
 
-Nothing here waits for a terminal that takes no output (Ctrl-S, a connection that hangs): frames are left out instead.
+If the terminal accepts no output (Ctrl-S, or a stalled connection), frames are skipped so that drawing never blocks.
 """
 
 from __future__ import annotations
@@ -28,19 +27,21 @@ ENTER = b"\x1b[?1049h\x1b[?25l"
 LEAVE = b"\x18\x1b[0m\x1b[?25h\x1b[?1049l"
 """End an unfinished sequence, reset the colours, show the cursor, switch back."""
 LEAVE_PATIENCE_S = 1.0
-"""Time for a terminal to take the few bytes that restore it."""
+"""Seconds to wait for the terminal to accept the sequence that restores it."""
 MIN_COLUMNS, MIN_ROWS = 8, 1
 """Smaller terminals are drawn as if they had this size."""
 _DEADLY = (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM)
 """Signals that end the program at once, unless it handles them itself."""
 
 Picture = Callable[[int, int], list[Section]]
-"""Draws a view for a number of columns and rows, from top to bottom."""
+"""A function that returns a dashboard's sections, top to bottom, for a number of columns and rows."""
 
 
 class Screen:
-    """Shows a picture on the alternate screen, from the first `draw` until the end of this context manager, which is
-    entered in the main thread."""
+    """A context manager that shows a dashboard on the alternate screen from the first `draw` on.
+
+    It installs signal handlers, so it must be entered on the main thread.
+    """
 
     def __init__(self, picture: Picture) -> None:
         self._picture = picture
@@ -52,13 +53,13 @@ class Screen:
         self._is_shown = False
         self._is_drawing = False
         self._delayed: Callable[[], None] | None = None
-        """What a signal that came while drawing asks for."""
+        """The action of a signal that arrived during drawing, which runs after the frame."""
         self._handlers: dict[signal.Signals, Any] = {}
 
     def __enter__(self) -> Screen:
         self._shell = sys.stdout.fileno()
         self._terminal = _open_again(self._shell)
-        if signal.getsignal(signal.SIGTSTP) != signal.SIG_IGN:  # shells without job control start programs so
+        if signal.getsignal(signal.SIGTSTP) != signal.SIG_IGN:  # ignored under shells without job control
             self._handle(signal.SIGTSTP, self._suspend)
         self._handle(signal.SIGWINCH, self.draw)
         for number in _DEADLY:
@@ -75,7 +76,7 @@ class Screen:
         os.close(self._terminal)
 
     def draw(self) -> None:
-        """Show the picture as it is now; nothing while the program runs in the background of its shell."""
+        """Redraw the dashboard. Does nothing while the process is a background job."""
         self._is_drawing = True
         try:
             self._draw()
@@ -86,6 +87,7 @@ class Screen:
             delayed()
 
     def _draw(self) -> None:
+        """Render and send one frame, unless the process is in the background or the last frame is still unsent."""
         if not self._is_in_front():
             self._is_shown = False  # the shell has left the alternate screen, or `_suspend` has
             return
@@ -98,26 +100,28 @@ class Screen:
         lines = fitted(self._console, self._picture(columns, rows), rows)
         text = "\x1b[K\r\n".join(lines).encode(self._console.encoding, "replace")
         enter = b"" if self._is_shown else ENTER
-        self._is_shown = True  # before it is, since Ctrl-C may interrupt the next line
+        self._is_shown = True  # set early, because Ctrl-C may interrupt the next line
         self._send(enter + b"\x1b[H" + text + b"\x1b[K\x1b[J")
 
     def _size(self) -> tuple[int, int]:
+        """Return the terminal's (columns, rows), with a fallback if it reports none."""
         try:
             columns, rows = os.get_terminal_size(self._shell)
         except OSError:  # it was closed
             columns, rows = 0, 0
-        if not columns or not rows:  # as serial lines and some containers report: COLUMNS and LINES, or 80 by 24
+        if not columns or not rows:  # serial lines and some containers report 0: use COLUMNS and LINES, or 80x24
             columns, rows = shutil.get_terminal_size()
         return max(columns, MIN_COLUMNS), max(rows, MIN_ROWS)
 
     def _is_in_front(self) -> bool:
+        """Return True unless this process is a background job of its terminal."""
         try:
             return os.tcgetpgrp(self._shell) == os.getpgrp()
         except OSError:  # the terminal is not the one that controls this process
             return True
 
     def _send(self, data: bytes) -> None:
-        """Write what the terminal takes; the rest is sent before the next frame."""
+        """Write as much as the terminal accepts without blocking, and keep the rest for the next call."""
         data = self._unsent + data
         try:
             while data:
@@ -129,7 +133,7 @@ class Screen:
         self._unsent = data
 
     def _leave(self) -> None:
-        """Show the shell's screen again, and forget what was typed at the view."""
+        """Switch back to the normal screen, and discard keys that were typed while the dashboard was shown."""
         if not self._is_shown:
             return
         self._is_shown = False
@@ -145,6 +149,8 @@ class Screen:
     # --- signals
 
     def _handle(self, number: signal.Signals, action: Callable[[], None]) -> None:
+        """Install a signal handler that runs `action`, deferring it until the current frame is finished."""
+
         def handler(_: int, frame: FrameType | None) -> None:
             if self._is_drawing:  # a frame is not interrupted in its middle
                 self._delayed = action
@@ -154,7 +160,7 @@ class Screen:
         self._handlers[number] = signal.signal(number, handler)
 
     def _suspend(self) -> None:
-        """Ctrl-Z: stop as any program does, and continue when the shell says so."""
+        """Handle Ctrl-Z: restore the terminal, suspend the process, and redraw when it is resumed."""
         self._leave()
         handler = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGTSTP)
@@ -162,14 +168,18 @@ class Screen:
         self.draw()
 
     def _die(self, number: signal.Signals) -> None:
+        """Restore the terminal, and then let the signal terminate the process."""
         self._leave()
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
 
 
 def _open_again(terminal: int) -> int:
-    """The same terminal, opened such that writes never wait; the shell's own descriptor stays as it is."""
+    """Return a new, non-blocking descriptor for a terminal. Falls back to a blocking duplicate.
+
+    The terminal is reopened because setting O_NONBLOCK on the inherited descriptor would affect the shell too.
+    """
     try:
         return os.open(os.ttyname(terminal), os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)
-    except OSError:  # of another user, after `su`
+    except OSError:  # the terminal belongs to another user, as after `su`
         return os.dup(terminal)
