@@ -300,47 +300,22 @@ def resolve(options: Options) -> Settings:
     Raises ConfigError for the first invalid option.
     """
     spec = load_spec(options.network)
-    if options.mine_interval_s and not spec.dev:
-        raise ConfigError(f"mine_interval_s is only for dev networks, and '{spec.name}' is not one")
-    if (options.walletnotify is None) is not (not options.watch):
-        raise ConfigError("set both walletnotify (the command) and watch (the addresses), or neither")
-    if options.plain and not spec.plain:
-        raise ConfigError(f"plain: the chain spec of '{spec.name}' allows encrypted connections only")
-    if options.api_faults:
-        _check_faults(options.api_faults, spec)
-    if options.api_allowed_origins:
-        _check_origins(options.api_allowed_origins, spec)
+    _check_features(options, spec)
     proxy = None if options.proxy is None else _proxy(options.proxy)
-    connect = tuple(_endpoint("connect", text, spec) for text in options.connect if not is_relayed(text))
-    relayed = tuple(_relayed_endpoint(text) for text in options.connect if is_relayed(text))
-    seeds = tuple(_endpoint("the chain spec's seeds", text, spec).address for text in spec.seeds)
+    connect, relayed = _manual_peers(options.connect, spec)
+    seeds = _seeds(spec, has_proxy=proxy is not None)
     if proxy is None:
-        if any(each.address.is_onion for each in (*connect, *[each.relay for each in relayed])):
-            raise ConfigError(f"connect: {NO_PROXY}")
-        seeds = tuple(seed for seed in seeds if not seed.is_onion)
+        _refuse_onion_peers(connect, relayed)
     bootstrap = tuple(_endpoint("bootstrap", text, spec) for text in options.bootstrap)
     relays = tuple(_endpoint("relay", text, spec) for text in options.relay)
-    parts = {"bootstrap": bootstrap, "relay": relays, "relay_server": options.relay_server, "connect": relayed}
-    for name, value in parts.items():
-        if value and not (spec.libp2p and options.libp2p):
-            raise ConfigError(f"{name}: libp2p is switched off")
-    listen = options.listen
-    if listen is None:
-        listen = list(LOOPBACK if spec.dev else EVERYWHERE if proxy is None else NOWHERE)
-    for name in ("map_port", "external"):
-        if getattr(options, name) and not listen:
-            raise ConfigError(f"{name}: this node accepts no connections; set listen too")
-    for host in options.api_allowed_hosts:
-        if len(host.replace(",", " ").replace(";", " ").split()) > 1:
-            raise ConfigError(f'api_allowed_hosts: \'{host}\' is not one host; list them separately, as in ["a", "b"]')
-    relay_fee = options.min_relay_fee
-    if relay_fee is None:
-        relay_fee = 0 if spec.dev else DEFAULT_RELAY_FEE
+    _check_libp2p(options, spec, has_relayed_peers=bool(relayed))
+    listen = _listen_hosts(options, spec)
+    _check_allowed_hosts(options.api_allowed_hosts)
     return Settings(
         options=options,
         spec=spec,
         datadir=_datadir(options.datadir, spec.name),
-        listen=tuple(listen),
+        listen=listen,
         p2p_port=spec.p2p_port if options.p2p_port is None else options.p2p_port,
         api_port=spec.api_port if options.api_port is None else options.api_port,
         connect=connect,
@@ -352,9 +327,85 @@ def resolve(options: Options) -> Settings:
         proxy=proxy,
         mine_to=None if options.mine is None else _account("mine", spec, options.mine),
         watched=tuple(_account("watch", spec, address) for address in options.watch),
-        mempool=MempoolLimits(max_bytes=options.max_mempool_bytes, relay_fee=relay_fee),
+        mempool=_mempool_limits(options, spec),
         api_users=_users(options.api_users),
     )
+
+
+def _check_features(options: Options, spec: ChainSpec) -> None:
+    """Raise ConfigError if a feature is enabled that the network does not allow, or that is configured wrongly."""
+    if options.mine_interval_s and not spec.dev:
+        raise ConfigError(f"mine_interval_s is only for dev networks, and '{spec.name}' is not one")
+    if (options.walletnotify is not None) != bool(options.watch):
+        raise ConfigError("set both walletnotify (the command) and watch (the addresses), or neither")
+    if options.plain and not spec.plain:
+        raise ConfigError(f"plain: the chain spec of '{spec.name}' allows encrypted connections only")
+    if options.api_faults:
+        _check_faults(options.api_faults, spec)
+    if options.api_allowed_origins:
+        _check_origins(options.api_allowed_origins, spec)
+
+
+def _manual_peers(texts: list[str], spec: ChainSpec) -> tuple[tuple[Endpoint, ...], tuple[RelayedEndpoint, ...]]:
+    """Parse the `connect` entries. Returns the peers to dial directly, and the peers to dial through a relay."""
+    direct = tuple(_endpoint("connect", text, spec) for text in texts if not is_relayed(text))
+    return direct, tuple(_relayed_endpoint(text) for text in texts if is_relayed(text))
+
+
+def _seeds(spec: ChainSpec, *, has_proxy: bool) -> tuple[NetAddress, ...]:
+    """Parse the chain spec's seeds. Onion seeds are skipped if there is no proxy to reach them."""
+    seeds = [_endpoint("the chain spec's seeds", text, spec).address for text in spec.seeds]
+    return tuple(seed for seed in seeds if has_proxy or not seed.is_onion)
+
+
+def _refuse_onion_peers(direct: Iterable[Endpoint], relayed: Iterable[RelayedEndpoint]) -> None:
+    """Raise ConfigError if a manual peer or its relay has an onion address, which needs a proxy."""
+    if any(each.address.is_onion for each in (*direct, *[peer.relay for peer in relayed])):
+        raise ConfigError(f"connect: {NO_PROXY}")
+
+
+def _check_libp2p(options: Options, spec: ChainSpec, *, has_relayed_peers: bool) -> None:
+    """Raise ConfigError if an option needs libp2p, but the options or the chain spec disable it."""
+    if spec.libp2p and options.libp2p:
+        return
+    needs_libp2p = {
+        "bootstrap": options.bootstrap,
+        "relay": options.relay,
+        "relay_server": options.relay_server,
+        "connect": has_relayed_peers,
+    }
+    for name, value in needs_libp2p.items():
+        if value:
+            raise ConfigError(f"{name}: libp2p is switched off")
+
+
+def _listen_hosts(options: Options, spec: ChainSpec) -> tuple[str, ...]:
+    """Return the hosts on which to accept peers. Raises ConfigError if there are none but an option needs one."""
+    hosts: tuple[str, ...]
+    if options.listen is not None:
+        hosts = tuple(options.listen)
+    elif spec.dev:
+        hosts = LOOPBACK
+    else:
+        hosts = EVERYWHERE if options.proxy is None else NOWHERE
+    for name in ("map_port", "external"):
+        if getattr(options, name) and not hosts:
+            raise ConfigError(f"{name}: this node accepts no connections; set listen too")
+    return hosts
+
+
+def _check_allowed_hosts(hosts: Iterable[str]) -> None:
+    """Raise ConfigError if one entry of `api_allowed_hosts` lists several hosts, because it would never match."""
+    for host in hosts:
+        if len(host.replace(",", " ").replace(";", " ").split()) > 1:
+            raise ConfigError(f'api_allowed_hosts: \'{host}\' is not one host; list them separately, as in ["a", "b"]')
+
+
+def _mempool_limits(options: Options, spec: ChainSpec) -> MempoolLimits:
+    """Return the mempool's size limit and minimum fee rate. Dev networks need no fee by default."""
+    default_fee = 0 if spec.dev else DEFAULT_RELAY_FEE
+    relay_fee = default_fee if options.min_relay_fee is None else options.min_relay_fee
+    return MempoolLimits(max_bytes=options.max_mempool_bytes, relay_fee=relay_fee)
 
 
 def _check_faults(faults: str, spec: ChainSpec) -> None:
