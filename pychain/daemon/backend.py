@@ -138,10 +138,10 @@ class DaemonBackend:
         """Run a coroutine as a background task. An exception that it raises is logged."""
         task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks[task] = None  # the loop itself does not keep tasks alive
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         """Release a finished background task, and log its exception if it raised one."""
         del self._tasks[task]
         error = None if task.cancelled() else task.exception()

@@ -43,13 +43,13 @@ def export_chain(settings: Settings, path: Path, report: Callable[[int, int], No
         chain = Node(NodeConfig(settings.load_rulebook()), store, SystemEntropy()).queries
         height = chain.tip.height
         with written(path) as out:
-            size = write_chain(out, settings.spec.genesis_hash, _blocks(store, chain, height, report))
+            size = write_chain(out, settings.spec.genesis_hash, _read_blocks(store, chain, height, report))
     finally:
         store.close()
     return Exported(height, size)
 
 
-def _blocks(store: LmdbStore, chain: Queries, tip: int, report: Callable[[int, int], None]) -> Iterator[bytes]:
+def _read_blocks(store: LmdbStore, chain: Queries, tip: int, report: Callable[[int, int], None]) -> Iterator[bytes]:
     """Yield the raw blocks from height 1 to `tip`, reporting progress. Raises ExportFailedError if one is missing."""
     for height in range(1, tip + 1):
         entry = chain.at(height)

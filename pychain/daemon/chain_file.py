@@ -55,21 +55,23 @@ def read_chain(source: BinaryIO, genesis_hash: bytes, max_block_bytes: int) -> I
         number += 1
         found, length = head[: len(magic)], int.from_bytes(head[len(magic) :], "little")
         if not magic.startswith(found):
-            what = f"{_record(number, start)} is damaged" if number > 1 else _other_file(found)
+            what = f"{_describe_record(number, start)} is damaged" if number > 1 else _describe_foreign_file(found)
             raise ChainFileError(f"{what}: expected magic {magic.hex()}, found {found.hex()}")
         if len(head) == RECORD_BYTES and length > max_block_bytes:
-            raise ChainFileError(f"{_record(number, start)} has {length} bytes, but the limit is {max_block_bytes}")
+            raise ChainFileError(
+                f"{_describe_record(number, start)} has {length} bytes, but the limit is {max_block_bytes}"
+            )
         if len(head) < RECORD_BYTES or len(raw := source.read(length)) < length:
-            raise ChainFileError(f"the file ends within {_record(number, start)}")
+            raise ChainFileError(f"the file ends within {_describe_record(number, start)}")
         yield raw
         start += RECORD_BYTES + length
 
 
-def _record(number: int, start: int) -> str:
+def _describe_record(number: int, start: int) -> str:
     return f"record {number} (at byte {start:,})"
 
 
-def _other_file(start: bytes) -> str:
+def _describe_foreign_file(start: bytes) -> str:
     """Explain why a file that begins with the bytes `start` is not a chain file of this network."""
     for beginning, unpack in _COMPRESSED.items():
         if start.startswith(beginning):

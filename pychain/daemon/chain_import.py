@@ -98,12 +98,12 @@ class _Loader:
             disk_limits(options),
             stack,
             Meters(),
-            self._carry,
+            self._execute_effect,
             WORKING,
         )
         stack.push_async_callback(self.engine.workers.close)
 
-    def _carry(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         """Record why a block was rejected, and ignore other events. A node without peers has no network effects."""
         match effect:
             case Publish(BlockRefused() as event):
@@ -117,7 +117,7 @@ class _Loader:
     def height(self) -> int:
         return self.engine.node.queries.tip.height
 
-    async def put(self, raws: tuple[bytes, ...]) -> None:
+    async def submit_blocks(self, raws: tuple[bytes, ...]) -> None:
         """Submit raw blocks, and wait for the node's verdict. Raises ImportFailedError if one is rejected."""
         answer = await self.engine.driver.ask(LoadBlocks(raws))
         self.is_best = answer != INCONCLUSIVE
@@ -138,7 +138,7 @@ async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: C
         chunks = _Chunks(read_chain(source, settings.spec.genesis_hash, settings.spec.largest_block_bytes))
         try:
             for chunk in chunks:
-                waiting.append(asyncio.create_task(loader.put(chunk)))
+                waiting.append(asyncio.create_task(loader.submit_blocks(chunk)))
                 # Yield to the event loop, so that the chunk is submitted before the next blocking read.
                 await asyncio.sleep(0)
                 while len(waiting) >= CHUNKS_AHEAD:
@@ -172,10 +172,10 @@ class _Chunks:
         self._blocks = blocks
 
     def __iter__(self) -> Iterator[tuple[bytes, ...]]:
-        while chunk := tuple(self._next()):
+        while chunk := tuple(self._next_chunk()):
             yield chunk
 
-    def _next(self) -> Iterator[bytes]:
+    def _next_chunk(self) -> Iterator[bytes]:
         """Yield the blocks of the next chunk. A ChainFileError ends the chunk and is stored in `fault`."""
         room = CHUNK_BYTES
         try:

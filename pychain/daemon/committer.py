@@ -37,7 +37,7 @@ class Committer:
         self._quiet_s = quiet_s
         self._loop = asyncio.get_running_loop()
         self.pool = ThreadPoolExecutor(1, "commit", show_name)
-        self._tending = False
+        self._maintenance_queued = False
         """True while a maintenance step is queued or running."""
         self._is_quiet = False
         self._timer: asyncio.TimerHandle | None = None
@@ -47,31 +47,31 @@ class Committer:
         self.pool.submit(commit)
         self._is_quiet = False
         # Queued after the commit, so that maintenance does not delay it.
-        self._tend()
-        self._stop_waiting()
+        self._schedule_maintenance()
+        self._cancel_idle_timer()
         self._timer = self._loop.call_later(self._quiet_s, self._on_quiet)
 
     async def close(self) -> None:
         """Cancel queued work, and wait for the running commit or maintenance step."""
-        self._stop_waiting()
+        self._cancel_idle_timer()
         self.pool.shutdown(wait=False, cancel_futures=True)
         await asyncio.to_thread(self.pool.shutdown)
 
-    def _stop_waiting(self) -> None:
+    def _cancel_idle_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
 
     def _on_quiet(self) -> None:
         self._is_quiet = True
-        self._tend()
+        self._schedule_maintenance()
 
-    def _tend(self) -> None:
+    def _schedule_maintenance(self) -> None:
         """Queue a maintenance step, unless one is already queued or running."""
-        if not self._tending:
-            self._tending = True
-            self.pool.submit(self._step)
+        if not self._maintenance_queued:
+            self._maintenance_queued = True
+            self.pool.submit(self._run_maintenance_step)
 
-    def _step(self) -> None:
+    def _run_maintenance_step(self) -> None:
         """Run one maintenance step on the commit thread. If more remain, queue the next behind any waiting commits."""
         try:
             more = self._store.tend(self._is_quiet)
@@ -80,6 +80,6 @@ class Committer:
             return
         if more:
             with suppress(RuntimeError):  # the pool has been shut down
-                self.pool.submit(self._step)
+                self.pool.submit(self._run_maintenance_step)
         else:
-            self._tending = False
+            self._maintenance_queued = False

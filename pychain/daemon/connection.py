@@ -73,9 +73,9 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._outbox: deque[bytes | memoryview] = deque()
         self._in_transport = 0  # bytes given to the loop's transport and not yet reported as drained
-        self._full = False  # asyncio holds bytes that the kernel has not accepted yet
-        self._ending: str | None = None  # the reason, once the connection is ending
-        self._grace: asyncio.TimerHandle | None = None
+        self._write_blocked = False  # asyncio holds bytes that the kernel has not accepted yet
+        self._close_reason: str | None = None  # the reason, once the connection is ending
+        self._abort_timer: asyncio.TimerHandle | None = None
         self._discarded = 0
         self.is_inbound = dialled is None or as_listener
         self.peer: int | None = None
@@ -85,21 +85,21 @@ class Connection(asyncio.BufferedProtocol):
 
     def send(self, data: bytes) -> None:
         """Queue bytes for sending. Does nothing if the connection is closing or closed."""
-        if self._ending is None and self._transport is not None:
+        if self._close_reason is None and self._transport is not None:
             self._outbox.append(data)
-            self._pump()
+            self._flush()
 
     def hang_up(self, reason: str) -> None:
         """Close gracefully: send what is queued and wait for the peer to close, for at most `GRACE_S`."""
-        if self._ending is None and self._transport is not None:
-            self._end(reason)
+        if self._close_reason is None and self._transport is not None:
+            self._begin_close(reason)
             # Reading may be paused for congestion. It must resume, or we would never see the peer close.
             self._transport.resume_reading()
-            self._pump()
+            self._flush()
 
     def abort(self, reason: str) -> None:
         """Close now; unsent bytes are lost."""
-        self._ending = self._ending or reason
+        self._close_reason = self._close_reason or reason
         if self._transport is not None:
             self._transport.abort()
 
@@ -112,7 +112,7 @@ class Connection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Ask the owner to admit the new socket, and report `PeerOpened`. Aborts the socket if it is refused."""
         tcp = cast(asyncio.Transport, transport)
-        endpoint = self._dialled or _remote_end(tcp)
+        endpoint = self._dialled or _remote_endpoint(tcp)
         peer = None if endpoint is None else self._owner.admit(self)
         if endpoint is None or peer is None:
             tcp.abort()
@@ -132,7 +132,7 @@ class Connection(asyncio.BufferedProtocol):
         """Pass the bytes just read to the node, or discard them if the connection is closing."""
         if self.peer is None or self._transport is None:
             return
-        if self._ending is not None:
+        if self._close_reason is not None:
             self._discarded += nbytes
             if self._discarded > DISCARD_BYTES:
                 self._transport.abort()
@@ -144,38 +144,38 @@ class Connection(asyncio.BufferedProtocol):
 
     def eof_received(self) -> bool:
         """Drop the send queue and let asyncio close the socket, because the peer has closed its side."""
-        self._end("closed by the peer")
+        self._begin_close("closed by the peer")
         self._outbox.clear()
         return False
 
     def pause_writing(self) -> None:
-        self._full = True
+        self._write_blocked = True
 
     def resume_writing(self) -> None:
-        self._full = False
-        self._pump()
+        self._write_blocked = False
+        self._flush()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Unregister the connection and report `PeerClosed`, if it had been admitted."""
-        if self._grace is not None:
-            self._grace.cancel()
+        if self._abort_timer is not None:
+            self._abort_timer.cancel()
         if self.peer is None:
             return
         self._transport = None
         self._outbox.clear()
         self._owner.release(self)
-        reason = self._ending or (failure_text(exc) if exc is not None else "closed by the peer")
+        reason = self._close_reason or (failure_text(exc) if exc is not None else "closed by the peer")
         self._owner.feed(PeerClosed(self.peer, reason))
 
     # --- sending
 
-    def _pump(self) -> None:
+    def _flush(self) -> None:
         """Write queued data until the socket would block, and report the bytes that the kernel accepted.
 
         If the connection is closing, reports nothing, and sends the FIN once the queue is empty.
         """
         assert self._transport is not None
-        while self._outbox and not self._full and self._transport is not None:
+        while self._outbox and not self._write_blocked and self._transport is not None:
             piece = self._next_piece()
             self._in_transport += len(piece)
             self._transport.write(piece)
@@ -183,7 +183,7 @@ class Connection(asyncio.BufferedProtocol):
             return
         drained = self._in_transport - self._transport.get_write_buffer_size()
         self._in_transport -= drained
-        if self._ending is not None:
+        if self._close_reason is not None:
             if not self._outbox and not self._transport.is_closing():
                 self._half_close(self._transport)
         elif drained and self.peer is not None:
@@ -209,12 +209,12 @@ class Connection(asyncio.BufferedProtocol):
         except OSError:  # the peer closed first
             transport.abort()
 
-    def _end(self, reason: str) -> None:
+    def _begin_close(self, reason: str) -> None:
         """Mark the connection as closing, and schedule an abort after `GRACE_S`. The first reason is kept."""
-        if self._ending is None:
-            self._ending = reason
+        if self._close_reason is None:
+            self._close_reason = reason
             self._owner.ending(self)
-            self._grace = self._loop.call_later(GRACE_S, self.abort, reason)
+            self._abort_timer = self._loop.call_later(GRACE_S, self.abort, reason)
 
 
 def failure_text(error: BaseException) -> str:
@@ -228,7 +228,7 @@ def failure_text(error: BaseException) -> str:
     return str(error) or type(error).__name__
 
 
-def _remote_end(transport: asyncio.Transport) -> Endpoint | None:
+def _remote_endpoint(transport: asyncio.Transport) -> Endpoint | None:
     """Return the remote address of a socket, or None if the peer has already disconnected."""
     name = transport.get_extra_info("peername")
     return Endpoint(NetAddress.observed(name[0], name[1])) if name else None

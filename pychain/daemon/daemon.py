@@ -106,7 +106,7 @@ def run(settings: Settings) -> str | None:
             return str(error)
         except OSError as error:
             return fault_line(error)
-        fault = _run_told(settings, directory, stack.enter_context(Supervisor(log)))
+        fault = _run_event_loop(settings, directory, stack.enter_context(Supervisor(log)))
         if fault is not None:
             _log.error("%s", fault)
         return fault
@@ -122,7 +122,7 @@ def _require_core(settings: Settings) -> None:
     )
 
 
-def _run_told(settings: Settings, directory: DataDirectory, supervisor: Supervisor) -> str | None:
+def _run_event_loop(settings: Settings, directory: DataDirectory, supervisor: Supervisor) -> str | None:
     """Run the node on a new event loop, also logging to standard error unless the live view is shown.
 
     Returns None after a clean stop, or else a one-line error message.
@@ -164,7 +164,7 @@ async def _serve(
                 print(*banner(settings), sep="\n", end="", file=console)
             supervisor.ready()
             async with daemon.live_view() if console is None else nullcontext():
-                await daemon.until_told()
+                await daemon.wait_for_stop()
         finally:
             supervisor.stopping()
         return await daemon.end()
@@ -181,7 +181,7 @@ class Daemon:
         self._loop = asyncio.get_running_loop()
         self._stop_wanted = asyncio.Event()
         self._lookups: dict[asyncio.Task[None], None] = {}
-        self._loop.set_exception_handler(_log_stray)
+        self._loop.set_exception_handler(_log_loop_exception)
         if heeded([signal.SIGHUP]):
             self._loop.add_signal_handler(signal.SIGHUP, reopen_log)
         # Opening a long chain blocks the event loop for a while. Until then, let these signals raise
@@ -193,7 +193,7 @@ class Daemon:
             _log.warning("%s", line)
         identity = load_identity(directory.path, SystemEntropy())
         descriptors = raise_descriptor_limit()
-        self._api_room = descriptors // API_SHARE
+        self._max_api_connections = descriptors // API_SHARE
         # Ports are bound before the slow opening of the store, so that a port in use is reported at once.
         self._listeners = self._bind(settings.listen, settings.p2p_port)
         (self._api_listener,) = self._bind((settings.options.api_host,), settings.api_port)
@@ -208,15 +208,23 @@ class Daemon:
         config = _node_config(settings, self._bound, identity)
         limits = disk_limits(settings.options)
         engine = Engine(
-            directory.path, config, verifiers, limits, stack, meters, self._carry, ANSWERING, self._transport.hold_all
+            directory.path,
+            config,
+            verifiers,
+            limits,
+            stack,
+            meters,
+            self._execute_effect,
+            ANSWERING,
+            self._transport.hold_all,
         )
         for damage in engine.store.damaged:
             _log.warning("%s", damage)
         self._engine = engine
         self._driver = engine.driver
-        self._miner = Miner(settings.options.threads, engine.clock, self._mined, self._failed_elsewhere)
+        self._miner = Miner(settings.options.threads, engine.clock, self._on_block_mined, self._on_miner_failure)
         self._watchdog = LoopWatchdog(self._loop, meters.lag.observe)
-        self._stratum = self._stratum_server(descriptors // STRATUM_SHARE)
+        self._stratum = self._create_stratum_server(descriptors // STRATUM_SHARE)
         machine = ThisMachine(
             name=settings.datadir.name,
             node_id=identity.peer_id,
@@ -244,7 +252,7 @@ class Daemon:
             self._stack.callback(listener.close)
         return listeners
 
-    def _stratum_server(self, room: int) -> StratumServer | None:
+    def _create_stratum_server(self, room: int) -> StratumServer | None:
         """Create the Stratum server for at most `room` connections. Returns None if no Stratum port is configured."""
         if self._stratum_listener is None:
             return None
@@ -267,7 +275,7 @@ class Daemon:
         self._watchdog.start()
         self._stack.callback(self._watchdog.stop)
         self._stack.push_async_callback(self._engine.workers.close)
-        self._notify()
+        self._start_notifier()
         self._stack.callback(self._miner.close)
         self._stack.push_async_callback(self._transport.close, "this node is stopping")
         # Registered after the transport and the workers, so it runs before they close. The node needs them to send its
@@ -277,23 +285,23 @@ class Daemon:
         for damage in self._engine.store.damaged:
             self._driver.feed(BodyDamaged(damage.block_hash))
         await self._transport.serve(self._listeners)
-        await self._be_found()
+        await self._start_discovery()
         cookie = os.urandom(COOKIE_BYTES).hex()
         self._directory.write_cookie(cookie)
-        api = ApiServer(self._settings, self.context, cookie, self._api_room)
+        api = ApiServer(self._settings, self.context, cookie, self._max_api_connections)
         await api.start(self._api_listener)
         self._stack.push_async_callback(api.close)
         self._stack.callback(self._events.close)
         if self._stratum is not None and self._stratum_listener is not None:
             await self._stratum.start(self._stratum_listener)
             self._stack.push_async_callback(self._stratum.close)
-        ready = self._ready()
+        ready = self._ready_info()
         # This comes last, because other programs take `ready.json` as the sign that every port is served.
         self._directory.announce(ready)
         for line in places(ready, self._directory.path):
             _log.info("%s", line)
 
-    async def _be_found(self) -> None:
+    async def _start_discovery(self) -> None:
         """Start tracking this host's addresses, and start port mapping and mDNS if they are enabled.
 
         None of this runs behind a proxy, because it would reveal the node's address.
@@ -310,7 +318,7 @@ class Daemon:
         if options.mdns:
             await find_local_peers(self._bound, PeerId(machine.node_id), self._feed, self._stack)
 
-    def _notify(self) -> None:
+    def _start_notifier(self) -> None:
         """Start running the `blocknotify` and `walletnotify` commands, if either is configured."""
         options = self._settings.options
         if options.blocknotify is not None or options.walletnotify is not None:
@@ -331,9 +339,9 @@ class Daemon:
 
         log = self._directory.path / LOG_FILE
         interval_s = self.context.queries.mine_interval_s or 0
-        return LiveView(self.context, self._ready(), log, interval_s, self._engine.node.config.external)
+        return LiveView(self.context, self._ready_info(), log, interval_s, self._engine.node.config.external)
 
-    async def until_told(self) -> None:
+    async def wait_for_stop(self) -> None:
         """Wait until a stop is requested, or the node has stopped by itself."""
         wanted = self._loop.create_task(self._stop_wanted.wait())
         await asyncio.wait((wanted, self._driver.ended), return_when=asyncio.FIRST_COMPLETED)
@@ -355,15 +363,15 @@ class Daemon:
     def _feed(self, event: Input) -> None:
         self._driver.feed(event)
 
-    def _mined(self, block: Block) -> None:
+    def _on_block_mined(self, block: Block) -> None:
         """Pass a mined block to the node. Called on a mining thread."""
         self._loop.call_soon_threadsafe(self._feed, BlockMined(block.raw))
 
-    def _failed_elsewhere(self, error: BaseException) -> None:
+    def _on_miner_failure(self, error: BaseException) -> None:
         """Stop the node after a bug in the miner. Called on a mining thread."""
         self._loop.call_soon_threadsafe(self._driver.fail, error)
 
-    def _carry(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         """Execute a network, mining or event effect of the node."""
         match effect:
             case Send(peer, data):
@@ -375,7 +383,7 @@ class Daemon:
             case Dial(endpoint, from_listener, as_listener):
                 self._transport.dial(endpoint, from_listener=from_listener, as_listener=as_listener)
             case Resolve(name, port):
-                self._look_up(name, port)
+                self._start_lookup(name, port)
             case StartMining(template, recipient):
                 self._miner.start(template, recipient)
             case StopMining():
@@ -383,7 +391,7 @@ class Daemon:
             case _:
                 raise AssertionError("the driver and the engine handle the others")
 
-    def _look_up(self, name: str, port: int) -> None:
+    def _start_lookup(self, name: str, port: int) -> None:
         """Resolve a host name in the background, and feed the result to the node."""
 
         async def look_up() -> None:
@@ -393,7 +401,7 @@ class Daemon:
         self._lookups[task] = None
         task.add_done_callback(self._lookups.pop)
 
-    def _ready(self) -> Ready:
+    def _ready_info(self) -> Ready:
         """Return the contents of `ready.json`."""
         machine = self.context.machine
         listening = dialable(self._bound)
@@ -405,8 +413,8 @@ class Daemon:
             genesis=hash_hex(self._settings.spec.genesis_hash),
             node_id=machine.node_id,
             p2p=from_this_machine(self._bound[0]).host_port if self._bound else "",
-            api=f"http://{_local(self._api_listener)}",
-            stratum=None if self._stratum_listener is None else _local(self._stratum_listener),
+            api=f"http://{_local_host_port(self._api_listener)}",
+            stratum=None if self._stratum_listener is None else _local_host_port(self._stratum_listener),
             multiaddrs=tuple([str(Endpoint(each, PeerId(machine.node_id))) for each in (*external, *listening)]),
         )
 
@@ -440,12 +448,12 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
     )
 
 
-def _local(listener: socket.socket) -> str:
+def _local_host_port(listener: socket.socket) -> str:
     """Return the `host:port` at which a program on this machine reaches a listening socket."""
     return from_this_machine(NetAddress.observed(*listener.getsockname()[:2])).host_port
 
 
-def _log_stray(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+def _log_loop_exception(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Log an exception that the loop caught in a callback or a task."""
     _log.error(
         "in the event loop: %s", context.get("message", "an unhandled exception"), exc_info=context.get("exception")

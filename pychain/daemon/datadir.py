@@ -71,8 +71,8 @@ class DataDirectory:
         self.path = path
         try:
             make_directory(path)
-            self._lock = _take_lock(path)
-            self._withdraw()
+            self._lock = _acquire_lock(path)
+            self._remove_runtime_files()
         except OSError as error:
             raise ConfigError(f"{path} cannot be the data directory: {error.strerror}") from error
 
@@ -86,7 +86,7 @@ class DataDirectory:
 
     def close(self) -> None:
         """Delete `ready.json` and `.cookie`, and release the lock."""
-        self._withdraw()
+        self._remove_runtime_files()
         os.close(self._lock)
 
     def warnings(self) -> list[str]:
@@ -98,13 +98,13 @@ class DataDirectory:
         elif status.st_uid not in (0, os.geteuid()):
             owner = f"another user (uid {status.st_uid}), who may change it"
             lines.append(f"the data directory {self.path} belongs to {owner}")
-        kind = _file_system(status.st_dev)
+        kind = _file_system_type(status.st_dev)
         if kind in _REMOTE:
             where = f"on a network drive or shared folder ({kind}), which can damage the chain's index"
             lines.append(f"the data directory {self.path} is {where}: choose a local disk with --datadir")
         return lines
 
-    def _withdraw(self) -> None:
+    def _remove_runtime_files(self) -> None:
         for name in (_READY, _COOKIE):
             (self.path / name).unlink(missing_ok=True)
 
@@ -129,7 +129,7 @@ def is_in_use(path: Path) -> bool:
     return False
 
 
-def _file_system(device: int) -> str | None:
+def _file_system_type(device: int) -> str | None:
     """Return the file system type of a device number, such as "ext4", or None if it is unknown."""
     number = f"{os.major(device)}:{os.minor(device)}"
     try:
@@ -139,7 +139,7 @@ def _file_system(device: int) -> str | None:
     return next((row[row.index("-") + 1] for row in rows if row[2] == number), None)
 
 
-def _take_lock(path: Path) -> int:
+def _acquire_lock(path: Path) -> int:
     """Lock the data directory, write our pid to the lock file, and return the descriptor that holds the lock.
 
     Raises DirectoryInUseError if another process holds it. Child processes do not inherit the descriptor.

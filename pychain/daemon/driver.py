@@ -57,21 +57,21 @@ class Driver:
         self,
         node: Machine,
         clock: Clock,
-        carry: Callable[[Effect], None],
+        execute_effect: Callable[[Effect], None],
         advance: Callable[[], None],
         on_congestion: Callable[[bool], None] = lambda congested: None,
         on_turn: Callable[[int], None] = lambda took_ns: None,
     ) -> None:
         """Create a driver on the running event loop. None of the callbacks may block.
 
-        carry: executes one effect, and later passes its result, if any, to `feed`.
+        execute_effect: executes one effect, and later passes its result, if any, to `feed`.
         advance: makes the last commit visible to reads of the store.
         on_congestion: called with True when the queue gets long, and with False when it is empty again.
         on_turn: called with the nanoseconds that each input took.
         """
         self._node = node
         self._clock = clock
-        self._carry = carry
+        self._execute_effect = execute_effect
         self._advance = advance
         self._on_congestion = on_congestion
         self._on_turn = on_turn
@@ -81,10 +81,10 @@ class Driver:
         self._congested = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
-        self._asked: dict[int, asyncio.Future[Answer]] = {}
-        self._asking: list[Asked] = []
+        self._pending_answers: dict[int, asyncio.Future[Answer]] = {}
+        self._unsent_requests: list[Asked] = []
         """Requests that have not been fed to the node yet."""
-        self._gathered = 0
+        self._previous_request_count = 0
         """How many requests were waiting at the previous iteration of the event loop."""
         self._request_ids = itertools.count(1)
         self.ended: asyncio.Future[str | None] = self._loop.create_future()
@@ -99,7 +99,7 @@ class Driver:
             self._set_congested(True)
         if not self._busy:
             self._busy = True
-            self._work()
+            self._process_inputs()
 
     async def ask(self, request: Request) -> Answer:
         """Send a request to the node and return its answer. Raises NodeEndedError if the node stops first."""
@@ -107,34 +107,34 @@ class Driver:
             raise NodeEndedError("the node has stopped")
         request_id = next(self._request_ids)
         answer: asyncio.Future[Answer] = self._loop.create_future()
-        self._asked[request_id] = answer
+        self._pending_answers[request_id] = answer
         try:
-            if not self._asking:
-                self._loop.call_soon(self._feed_asked)
-            self._asking.append(Asked(request_id, request))
+            if not self._unsent_requests:
+                self._loop.call_soon(self._feed_requests)
+            self._unsent_requests.append(Asked(request_id, request))
             return await answer
         finally:
-            self._asked.pop(request_id, None)
+            self._pending_answers.pop(request_id, None)
 
-    def _feed_asked(self) -> None:
-        """Feed the waiting requests to the node, in batches of up to `ASKED_TOGETHER`."""
+    def _feed_requests(self) -> None:
+        """Feed the waiting requests to the node, in batches of up to `MAX_BATCHED_REQUESTS`."""
         # A batch costs the node only one turn, and an idle iteration of the event loop costs only microseconds. So keep
         # waiting as long as each iteration brings more requests.
-        if self._gathered < len(self._asking) < ASKED_TOGETHER:
-            self._gathered = len(self._asking)
-            self._loop.call_soon(self._feed_asked)
+        if self._previous_request_count < len(self._unsent_requests) < ASKED_TOGETHER:
+            self._previous_request_count = len(self._unsent_requests)
+            self._loop.call_soon(self._feed_requests)
             return
-        asking, self._asking, self._gathered = self._asking, [], 0
-        for start in range(0, len(asking), ASKED_TOGETHER):
-            some = asking[start : start + ASKED_TOGETHER]
-            self.feed(some[0] if len(some) == 1 else AskedTogether(tuple(some)))
+        unsent, self._unsent_requests, self._previous_request_count = self._unsent_requests, [], 0
+        for start in range(0, len(unsent), ASKED_TOGETHER):
+            batch = unsent[start : start + ASKED_TOGETHER]
+            self.feed(batch[0] if len(batch) == 1 else AskedTogether(tuple(batch)))
 
     def fail(self, error: BaseException) -> None:
         """Stop the node after a bug in it or in a worker. The store stays at its last commit."""
         _log.critical("internal error, the node stops", exc_info=error)
-        self._end(f"internal error: {type(error).__name__}: {error} (the log has the traceback)")
+        self._mark_stopped(f"internal error: {type(error).__name__}: {error} (the log has the traceback)")
 
-    def _work(self) -> None:
+    def _process_inputs(self) -> None:
         """Handle queued inputs for one time slice, and schedule another slice if some remain."""
         now_ns = time.monotonic_ns()
         until_ns = now_ns + SLICE_NS
@@ -149,7 +149,7 @@ class Driver:
             self.fail(error)
         if self._inputs:
             # `_busy` stays set, so that `feed` only appends and cannot start a second run ahead of the event loop.
-            self._loop.call_soon(self._work)
+            self._loop.call_soon(self._process_inputs)
             return
         self._busy = False
         # Reading resumes only when the queue is empty, so that sockets are not paused and resumed for every input.
@@ -164,19 +164,19 @@ class Driver:
             self._advance()
         for effect in self._node.handle(event, self._clock.now()):
             if isinstance(effect, Reply):
-                self._answer(effect)
+                self._deliver_reply(effect)
             elif isinstance(effect, Stopped):
-                self._end(effect.fault)
+                self._mark_stopped(effect.fault)
             else:
-                self._carry(effect)
+                self._execute_effect(effect)
 
-    def _answer(self, reply: Reply) -> None:
+    def _deliver_reply(self, reply: Reply) -> None:
         """Deliver the node's reply to the `ask` call that waits for it."""
-        answer = self._asked.get(reply.request_id)
+        answer = self._pending_answers.get(reply.request_id)
         if answer is not None and not answer.done():  # the caller may have given up
             answer.set_result(reply.answer)
 
-    def _end(self, fault: str | None) -> None:
+    def _mark_stopped(self, fault: str | None) -> None:
         """Mark the node as stopped: drop queued inputs, cancel the timer, and fail all unanswered requests."""
         if self.ended.done():
             return
@@ -184,7 +184,7 @@ class Driver:
         self._inputs.clear()
         if self._timer is not None:
             self._timer.cancel()
-        for answer in self._asked.values():
+        for answer in self._pending_answers.values():
             if not answer.done():
                 answer.set_exception(NodeEndedError("the node stopped before it answered"))
 

@@ -75,21 +75,21 @@ class Engine:
         limits: DiskLimits,
         stack: AsyncExitStack,
         meters: Meters,
-        carry: Callable[[Effect], None],
-        sharing: Sharing,
+        execute_effect: Callable[[Effect], None],
+        tuning: Sharing,
         on_congestion: Callable[[bool], None] = lambda congested: None,
     ) -> None:
         """Open the store and load the node from it.
 
         verifiers: the number of verification threads.
         stack: receives the callbacks that close the store and the pruner. The caller must close `workers` first.
-        carry: executes the effects that the engine does not handle itself (network, mining, events).
+        execute_effect: executes the effects that the engine does not handle itself (network, mining, events).
         on_congestion: see `Driver`.
 
         Raises StoreError or ConfigError if the directory holds another chain or cannot be used.
         """
         spec = config.rulebook.spec
-        self._carry_elsewhere = carry
+        self._execute_other_effect = execute_effect
         roll_bytes = min(ROLL_BYTES, max(MIN_ROLL_BYTES, limits.prune_bytes // 8)) if limits.prune_bytes else ROLL_BYTES
         self.store: WritableStore = LmdbStore(
             directory, spec.genesis_hash, cache_bytes=limits.cache_bytes, roll_bytes=roll_bytes
@@ -98,26 +98,28 @@ class Engine:
         self.prunes = limits.prune_bytes > 0
         self._pruner = Pruner(self.store, limits.prune_bytes)
         stack.push_async_callback(self._pruner.close)
-        known = KnownSignatures()
-        self.node = Node(replace(config, verified=known), self.store, SystemEntropy())
+        verified = KnownSignatures()
+        self.node = Node(replace(config, verified=verified), self.store, SystemEntropy())
         # Loading the node has read the whole header index. Those pages are not needed again.
         self.store.release_memory()
         native.release_memory()
         self.clock = Clock()
         turns = meters.turns.observe
-        self.driver = Driver(self.node, self.clock, self._carry, self.store.advance, on_congestion, turns)
-        self.workers = Workers(spec, self.store, self.driver.feed, self.driver.fail, verifiers, meters, sharing, known)
+        self.driver = Driver(self.node, self.clock, self._execute_effect, self.store.advance, on_congestion, turns)
+        self.workers = Workers(
+            spec, self.store, self.driver.feed, self.driver.fail, verifiers, meters, tuning, verified
+        )
 
     async def prune(self, below: int) -> None:
         """Delete the block files that hold only blocks below height `below`. The last `KEPT_BLOCKS` always stay."""
         await self._pruner.prune(min(below, self.node.queries.tip.height - KEPT_BLOCKS))
 
-    def _carry(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         """Execute an effect: pass verification and disk jobs to the workers, and everything else to the owner."""
         if type(effect) is Publish:  # tested first, because there is one for every transfer
             if type(effect.event) is NewTip:
                 self._pruner.tip_moved(effect.event.height)
-            self._carry_elsewhere(effect)
+            self._execute_other_effect(effect)
             return
         match effect:
             case VerifyBlocks():
@@ -129,4 +131,4 @@ class Engine:
             case Commit(job, batch):
                 self.workers.commit(job, batch)
             case _:
-                self._carry_elsewhere(effect)
+                self._execute_other_effect(effect)

@@ -15,7 +15,7 @@ _log = logging.getLogger(__name__)
 
 STRANGERS_LINES = Rate(tokens=1, period_ns=2 * NS, burst=100)
 """30 lines a minute, with bursts of 100. Even a busy node's peers change less often."""
-_BY_STRANGERS = (PeerUp, PeerDown, BlockRefused)
+_PEER_TRIGGERED = (PeerUp, PeerDown, BlockRefused)
 
 
 class EventLog:
@@ -25,15 +25,17 @@ class EventLog:
         """Create a log whose rate limit uses `clock`, which returns monotonic nanoseconds."""
         self._clock = clock
         self._lines = TokenBucket(STRANGERS_LINES, clock())
-        self._left_out = 0
+        self._suppressed = 0
 
     def log(self, event: Event) -> None:
         """Log an event, unless a peer triggered it and the rate limit is exceeded."""
-        if isinstance(event, _BY_STRANGERS):
+        if isinstance(event, _PEER_TRIGGERED):
             if not self._lines.take(1, self._clock()):
-                self._left_out += 1
+                self._suppressed += 1
                 return
-            if self._left_out:
-                _log.warning("%d lines about peers and their blocks were suppressed by the rate limit", self._left_out)
-                self._left_out = 0
+            if self._suppressed:
+                _log.warning(
+                    "%d lines about peers and their blocks were suppressed by the rate limit", self._suppressed
+                )
+                self._suppressed = 0
         log_event(event)

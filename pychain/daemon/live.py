@@ -70,7 +70,7 @@ class LiveView:
         self._funded = funded_accounts(context.spec)
         self._limit = native.search_bound()
         self._task: asyncio.Task[None] | None = None
-        context.backend.listen(self._note)
+        context.backend.listen(self._on_event)
 
     async def __aenter__(self) -> LiveView:
         self._screen = Screen(self.sections)
@@ -94,7 +94,7 @@ class LiveView:
             self._screen.draw()
             await asyncio.sleep(PERIOD_S)
 
-    def _note(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         """Update the reorganisation counters and the list of recent log lines from an event."""
         if isinstance(event, NewTip) and event.disconnected:
             self._reorganisations += 1
@@ -111,16 +111,16 @@ class LiveView:
         funded = self._funded if rows >= TALL_ROWS else self._funded[:1]
         return [
             title(f"pychain · {spec.name} · up {up}", "Ctrl-C stops the node", columns),
-            Section(0, facts(self._chain())),
+            Section(0, facts(self._chain_rows())),
             Section(0, Text("\n".join(f"! {line}" for line in self._context.warnings()), "bold yellow"), wraps=True),
-            Section(2, self._tree(columns)),
-            Section(1, facts(self._work())),
-            Section(3, facts(self._places())),
+            Section(2, self._fork_tree(columns)),
+            Section(1, facts(self._activity_rows())),
+            Section(3, facts(self._address_rows())),
             Section(5, facts([(f"dev key {index}", address) for index, address, _ in funded])),
             Section(4, Text("\n".join(self._recent), "dim")),
         ]
 
-    def _places(self) -> list[Fact]:
+    def _address_rows(self) -> list[Fact]:
         """Return the dashboard rows with the explorer, Stratum and P2P addresses and the log file."""
         machine = self._context.machine
         places: list[Fact] = [("explorer", self._ready.api)]
@@ -131,7 +131,7 @@ class LiveView:
         places.append(("listening", f"{listening} for peers" if listening else "off"))
         return [*places, ("log", str(self._log))]
 
-    def _chain(self) -> list[Fact]:
+    def _chain_rows(self) -> list[Fact]:
         """Return the dashboard rows with the height, the tip and the sync progress."""
         queries = self._context.queries
         tip = queries.tip
@@ -144,7 +144,7 @@ class LiveView:
             known.append(("syncing", so_far + ("" if left is None else f", {format_span(left)} left")))
         return known
 
-    def _tree(self, columns: int) -> Text:
+    def _fork_tree(self, columns: int) -> Text:
         """Draw the end of the active chain and the known forks next to it."""
         tip = self._context.queries.tip
         if time.monotonic() >= self._tips_due:
@@ -153,33 +153,33 @@ class LiveView:
             self._tips = [each for each in others if each.entry.height - each.branch_length != tip.height]
         if not tip.height:
             return Text()
-        chain = _row(tip.height, tip.height, ACTIVE, f"height {tip.height:,}, active")
+        chain = _branch_row(tip.height, tip.height, ACTIVE, f"height {tip.height:,}, active")
         return tree(
             chain,
-            [_row(each.entry.height, each.branch_length, COMPETING, _label(each)) for each in self._tips],
+            [_branch_row(each.entry.height, each.branch_length, COMPETING, _branch_label(each)) for each in self._tips],
             columns,
             BRANCHES,
         )
 
-    def _work(self) -> list[Fact]:
+    def _activity_rows(self) -> list[Fact]:
         """Return the dashboard rows about mining, peers, the mempool and reorganisations."""
         mempool = self._context.queries.mempool
         peers = [peer for peer in self._context.queries.peers() if peer.hello is not None]
         inbound = sum(peer.inbound for peer in peers)
         return [
-            ("mining", self._mining()),
+            ("mining", self._mining_status()),
             ("peers", f"{len(peers) - inbound} out, {inbound} in"),
             ("mempool", f"{len(mempool):,} transfers, {mempool.bytes:,} bytes"),
-            ("reorgs", self._forks()),
+            ("reorgs", self._reorg_summary()),
         ]
 
-    def _forks(self) -> str:
+    def _reorg_summary(self) -> str:
         """Describe the reorganisations since the node started."""
         if not self._reorganisations:
             return "none since the start"
         return f"{self._reorganisations}, the deepest of {self._deepest} blocks"
 
-    def _mining(self) -> str:
+    def _mining_status(self) -> str:
         """Describe what the miner is doing, in one line."""
         miner = self._context.machine.miner
         if self._context.queries.mining_to is not None and self._interval_s:
@@ -193,12 +193,12 @@ class LiveView:
         return f"{rate_text(rate, miner.threads, self._limit)}; block {miner.template.height:,}{wait and f', {wait}'}"
 
 
-def _row(top: int, length: int, block: Block, label: str) -> Row:
+def _branch_row(top: int, length: int, block: Block, label: str) -> Row:
     """Return the fork tree row of a branch that has `length` blocks and ends at height `top`."""
     drawn = min(length, MAX_DRAWN_BLOCKS)
     return Row(top - drawn + 1, [block] * drawn, label)
 
 
-def _label(tip: ChainTip) -> str:
+def _branch_label(tip: ChainTip) -> str:
     blocks = "1 block" if tip.branch_length == 1 else f"{tip.branch_length:,} blocks"
     return f"height {tip.entry.height:,}, {blocks}, {tip.status}"

@@ -50,7 +50,7 @@ class _Formatter(logging.Formatter):
     def message(self, record: logging.LogRecord) -> str:
         return printable(record.getMessage())
 
-    def moment(self, record: logging.LogRecord) -> str:
+    def timestamp(self, record: logging.LogRecord) -> str:
         return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created)) + f".{int(record.msecs):03d}Z"
 
     def traceback(self, record: logging.LogRecord) -> list[str]:
@@ -63,7 +63,7 @@ class TextFormatter(_Formatter):
     """`2026-11-20T12:00:00.000Z info    new tip at height 7 ...`; a traceback follows, indented."""
 
     def format(self, record: logging.LogRecord) -> str:
-        line = f"{self.moment(record)} {record.levelname.lower():<7} {self.message(record)}"
+        line = f"{self.timestamp(record)} {record.levelname.lower():<7} {self.message(record)}"
         return "\n    ".join([line, *self.traceback(record)])
 
 
@@ -72,7 +72,7 @@ class JsonFormatter(_Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         entry: dict[str, object] = {
-            "time": self.moment(record),
+            "time": self.timestamp(record),
             "level": record.levelname.lower(),
             "logger": record.name,
             "message": self.message(record),
@@ -179,9 +179,9 @@ def describe(event: Event) -> tuple[int, str, Fields]:
             fields: Fields = {"txid": txid, "reason": reason}
             return logging.DEBUG, f"transfer {txid} dropped: {reason}", fields
         case PeerUp(peer, address, inbound, agent):
-            way = "from" if inbound else "to"
+            direction = "from" if inbound else "to"
             fields = {"peer": peer, "address": address, "inbound": inbound, "agent": agent}
-            return logging.INFO, f"peer {peer} connected {way} {address}, {agent}", fields
+            return logging.INFO, f"peer {peer} connected {direction} {address}, {agent}", fields
         case PeerDown(peer, address, reason):
             fields = {"peer": peer, "address": address, "reason": reason}
             return logging.INFO, f"peer {peer} at {address} disconnected: {reason}", fields

@@ -77,12 +77,12 @@ class Notifier:
         self._running = 0
         self._slow = 0
         tip = backend.queries.tip
-        self._was_here = tip.height > 0 and backend.clock.now().wall_s - tip.header.time < MAX_ABSENCE_S
+        self._initial_sync_done = tip.height > 0 and backend.clock.now().wall_s - tip.header.time < MAX_ABSENCE_S
         """True once the initial sync is over, so that transactions in new blocks are notified."""
         self._blocks: deque[bytes] = deque()
         """The hashes of blocks that have not been scanned for watched transactions yet."""
         self._is_reading = False
-        backend.listen(self._note)
+        backend.listen(self._on_event)
 
     def close(self) -> None:
         """Drop the queued notifications, and log how many there were. Running commands are not stopped."""
@@ -95,22 +95,22 @@ class Notifier:
         self._waiting.clear()
         self._blocks.clear()
 
-    def _note(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         """Queue the commands that a new tip or an accepted transfer calls for."""
         is_syncing = self._backend.queries.sync().behind
-        self._was_here = self._was_here or not is_syncing
+        self._initial_sync_done = self._initial_sync_done or not is_syncing
         if isinstance(event, NewTip):
             if not is_syncing:
-                self._start(self._block, event.header.hash)
-            if self._transaction is not None and self._was_here:
+                self._enqueue(self._block, event.header.hash)
+            if self._transaction is not None and self._initial_sync_done:
                 self._blocks.extend(event.connected)
                 if not self._is_reading:
                     self._is_reading = True
-                    self._backend.spawn(self._read())
-        elif isinstance(event, TransferAccepted) and not self._watched.isdisjoint(_accounts(event.transfer)):
-            self._start(self._transaction, event.transfer.txid)
+                    self._backend.spawn(self._scan_blocks())
+        elif isinstance(event, TransferAccepted) and not self._watched.isdisjoint(_involved_accounts(event.transfer)):
+            self._enqueue(self._transaction, event.transfer.txid)
 
-    async def _read(self) -> None:
+    async def _scan_blocks(self) -> None:
         """Scan the queued blocks, and queue `walletnotify` for each transaction of a watched account."""
         while self._blocks:
             block_hash = self._blocks.popleft()
@@ -119,16 +119,16 @@ class Notifier:
             except OSError as error:
                 _log.warning("walletnotify is not run for the transactions of a block that cannot be read: %s", error)
                 continue
-            for txid in [] if raw is None else await self._backend.aside(partial(self._found, raw)):
-                self._start(self._transaction, txid)
+            for txid in [] if raw is None else await self._backend.aside(partial(self._watched_txids, raw)):
+                self._enqueue(self._transaction, txid)
         self._is_reading = False
 
-    def _found(self, raw: bytes) -> list[bytes]:
+    def _watched_txids(self, raw: bytes) -> list[bytes]:
         """Return the txids in a raw block that involve a watched account."""
         transactions = decode_block(raw).transactions
-        return [each.txid for each in transactions if not self._watched.isdisjoint(_accounts(each))]
+        return [each.txid for each in transactions if not self._watched.isdisjoint(_involved_accounts(each))]
 
-    def _start(self, command: _Command | None, name: bytes) -> None:
+    def _enqueue(self, command: _Command | None, name: bytes) -> None:
         """Queue a command for a block hash or txid.
 
         Does nothing if the command is None, and warns if the queue is full.
@@ -139,9 +139,9 @@ class Notifier:
             _log.warning("%d commands are waiting: %s is not run for %s", MAX_WAITING, command.setting, hash_hex(name))
             return
         self._waiting.append((command, name))
-        self._go_on()
+        self._start_queued()
 
-    def _go_on(self) -> None:
+    def _start_queued(self) -> None:
         """Start queued commands until `MAX_RUNNING` are running."""
         while self._waiting and self._running < MAX_RUNNING:
             command, name = self._waiting.popleft()
@@ -150,13 +150,13 @@ class Notifier:
 
     async def _run(self, command: _Command) -> None:
         """Run one command, killing it at the timeout. Its slot is freed when it exits or becomes slow."""
-        process = await _begun(command)
+        process = await _start_process(command)
         code = await wait_for_exit(process, min(SLOW_S, self._timeout_s))
         is_slow = code is None and self._timeout_s > SLOW_S and self._slow < MAX_SLOW
         if is_slow:
             _log.warning("%s is still running after %g s", command, SLOW_S)
             self._slow += 1
-            self._leave()
+            self._release_slot()
         if code is None:
             code = await wait_for_exit(process, max(0, self._timeout_s - SLOW_S))
         if code is None:
@@ -167,15 +167,15 @@ class Notifier:
         if is_slow:
             self._slow -= 1
         else:
-            self._leave()
+            self._release_slot()
 
-    def _leave(self) -> None:
+    def _release_slot(self) -> None:
         """Free a command's slot, and start the next queued command."""
         self._running -= 1
-        self._go_on()
+        self._start_queued()
 
 
-async def _begun(command: _Command) -> Process:
+async def _start_process(command: _Command) -> Process:
     """Start a shell command, retrying until the system can create the process."""
     while True:
         try:
@@ -185,7 +185,7 @@ async def _begun(command: _Command) -> Process:
             await asyncio.sleep(RETRY_S)
 
 
-def _accounts(transaction: Transaction) -> tuple[bytes, ...]:
+def _involved_accounts(transaction: Transaction) -> tuple[bytes, ...]:
     """Return the public keys that a transaction involves: the sender, if it has one, and the recipient."""
     if isinstance(transaction, Transfer):
         return transaction.sender, transaction.recipient

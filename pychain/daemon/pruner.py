@@ -26,17 +26,17 @@ class Pruner:
         self._store = store
         self._keep_bytes = keep_bytes
         self._next_height = 0
-        self._under_way: asyncio.Future[int] | None = None
+        self._running: asyncio.Future[int] | None = None
 
     def tip_moved(self, height: int) -> None:
         """Start pruning in the background if it is due, now that the durable tip is at `height`."""
         below = height - KEPT_BLOCKS
-        if not self._keep_bytes or below <= 0 or height < self._next_height or self._under_way is not None:
+        if not self._keep_bytes or below <= 0 or height < self._next_height or self._running is not None:
             return
         self._next_height = height + EVERY_BLOCKS
         loop = asyncio.get_running_loop()
-        self._under_way = loop.run_in_executor(None, self._store.prune, below, self._keep_bytes)
-        self._under_way.add_done_callback(self._done)
+        self._running = loop.run_in_executor(None, self._store.prune, below, self._keep_bytes)
+        self._running.add_done_callback(self._on_pruned)
 
     async def prune(self, below: int) -> None:
         """Delete the block files that hold only blocks below height `below`, regardless of the size limit."""
@@ -44,9 +44,9 @@ class Pruner:
         if below > 0:
             await asyncio.get_running_loop().run_in_executor(None, self._store.prune, below, 0)
 
-    def _done(self, pruning: asyncio.Future[int]) -> None:
+    def _on_pruned(self, pruning: asyncio.Future[int]) -> None:
         """Log the result of a background prune."""
-        self._under_way = None
+        self._running = None
         error = None if pruning.cancelled() else pruning.exception()
         if error is not None:
             _log.warning("old blocks could not be removed: %s", error)
@@ -55,5 +55,5 @@ class Pruner:
 
     async def close(self) -> None:
         """Wait for a running prune."""
-        if self._under_way is not None:
-            await asyncio.wait([self._under_way])
+        if self._running is not None:
+            await asyncio.wait([self._running])

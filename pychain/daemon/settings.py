@@ -272,25 +272,25 @@ def load_settings(
     chosen = {**variables, **given}
     if config is None and environ.get("PYCHAIN_CONFIG"):
         config = Path(environ["PYCHAIN_CONFIG"])
-    with _naming_variables(variables):
+    with _errors_name_variables(variables):
         if config is not None:
             return resolve(Options(**{**_from_file(config, required=True), **chosen}))
         # The file is in the data directory, which itself depends on the settings. So resolve once without the file to
         # find the directory, and again with it.
         settings = resolve(Options(**chosen))
-        place = settings.datadir
-        if written := _from_file(place / CONFIG_FILE, required=False):
+        config_dir = settings.datadir
+        if written := _from_file(config_dir / CONFIG_FILE, required=False):
             settings = resolve(Options(**{**written, **chosen}))
-    if settings.datadir != place:
+    if settings.datadir != config_dir:
         raise ConfigError(
-            f"{place / CONFIG_FILE} sets another data directory, {settings.datadir}: use --datadir to select it"
+            f"{config_dir / CONFIG_FILE} sets another data directory, {settings.datadir}: use --datadir to select it"
         )
     return settings
 
 
 def unknown_variables(environ: Mapping[str, str] = os.environ) -> list[str]:
     """Return the PYCHAIN_ environment variables that are not known, and so are probably typos."""
-    known = OTHER_VARIABLES.union(_variable(name) for name in _TYPES)
+    known = OTHER_VARIABLES.union(_variable_name(name) for name in _TYPES)
     return sorted(name for name in environ if name.startswith(ENVIRONMENT_PREFIX) and name not in known)
 
 
@@ -301,20 +301,20 @@ def resolve(options: Options) -> Settings:
     """
     spec = load_spec(options.network)
     _check_features(options, spec)
-    proxy = None if options.proxy is None else _proxy(options.proxy)
-    connect, relayed = _manual_peers(options.connect, spec)
-    seeds = _seeds(spec, has_proxy=proxy is not None)
+    proxy = None if options.proxy is None else _parse_proxy(options.proxy)
+    connect, relayed = _parse_manual_peers(options.connect, spec)
+    seeds = _parse_seeds(spec, has_proxy=proxy is not None)
     if proxy is None:
         _refuse_onion_peers(connect, relayed)
-    bootstrap = tuple(_endpoint("bootstrap", text, spec) for text in options.bootstrap)
-    relays = tuple(_endpoint("relay", text, spec) for text in options.relay)
+    bootstrap = tuple(_parse_endpoint("bootstrap", text, spec) for text in options.bootstrap)
+    relays = tuple(_parse_endpoint("relay", text, spec) for text in options.relay)
     _check_libp2p(options, spec, has_relayed_peers=bool(relayed))
     listen = _listen_hosts(options, spec)
     _check_allowed_hosts(options.api_allowed_hosts)
     return Settings(
         options=options,
         spec=spec,
-        datadir=_datadir(options.datadir, spec.name),
+        datadir=_resolve_datadir(options.datadir, spec.name),
         listen=listen,
         p2p_port=spec.p2p_port if options.p2p_port is None else options.p2p_port,
         api_port=spec.api_port if options.api_port is None else options.api_port,
@@ -323,12 +323,12 @@ def resolve(options: Options) -> Settings:
         bootstrap=bootstrap,
         relays=relays,
         seeds=seeds,
-        external=tuple(_external(text) for text in options.external),
+        external=tuple(_parse_external(text) for text in options.external),
         proxy=proxy,
-        mine_to=None if options.mine is None else _account("mine", spec, options.mine),
-        watched=tuple(_account("watch", spec, address) for address in options.watch),
+        mine_to=None if options.mine is None else _parse_account("mine", spec, options.mine),
+        watched=tuple(_parse_account("watch", spec, address) for address in options.watch),
         mempool=_mempool_limits(options, spec),
-        api_users=_users(options.api_users),
+        api_users=_parse_users(options.api_users),
     )
 
 
@@ -346,15 +346,15 @@ def _check_features(options: Options, spec: ChainSpec) -> None:
         _check_origins(options.api_allowed_origins, spec)
 
 
-def _manual_peers(texts: list[str], spec: ChainSpec) -> tuple[tuple[Endpoint, ...], tuple[RelayedEndpoint, ...]]:
+def _parse_manual_peers(texts: list[str], spec: ChainSpec) -> tuple[tuple[Endpoint, ...], tuple[RelayedEndpoint, ...]]:
     """Parse the `connect` entries. Returns the peers to dial directly, and the peers to dial through a relay."""
-    direct = tuple(_endpoint("connect", text, spec) for text in texts if not is_relayed(text))
-    return direct, tuple(_relayed_endpoint(text) for text in texts if is_relayed(text))
+    direct = tuple(_parse_endpoint("connect", text, spec) for text in texts if not is_relayed(text))
+    return direct, tuple(_parse_relayed_endpoint(text) for text in texts if is_relayed(text))
 
 
-def _seeds(spec: ChainSpec, *, has_proxy: bool) -> tuple[NetAddress, ...]:
+def _parse_seeds(spec: ChainSpec, *, has_proxy: bool) -> tuple[NetAddress, ...]:
     """Parse the chain spec's seeds. Onion seeds are skipped if there is no proxy to reach them."""
-    seeds = [_endpoint("the chain spec's seeds", text, spec).address for text in spec.seeds]
+    seeds = [_parse_endpoint("the chain spec's seeds", text, spec).address for text in spec.seeds]
     return tuple(seed for seed in seeds if has_proxy or not seed.is_onion)
 
 
@@ -456,7 +456,7 @@ def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
     """Return the options that are set in non-empty environment variables, converted to their types."""
     values = {}
     for name in _TYPES:
-        variable = _variable(name)
+        variable = _variable_name(name)
         if text := environ.get(variable):
             is_list = _TYPES[name] in (Texts, Texts | None, Accounts)
             value: object = [each.strip() for each in text.split(",") if each.strip()] if is_list else text
@@ -465,7 +465,7 @@ def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
 
 
 @contextmanager
-def _naming_variables(names: Container[str]) -> Iterator[None]:
+def _errors_name_variables(names: Container[str]) -> Iterator[None]:
     """Rewrite a ConfigError about one of the options in `names`, so that it names the environment variable."""
     try:
         yield
@@ -473,7 +473,7 @@ def _naming_variables(names: Container[str]) -> Iterator[None]:
         name, _, line = str(error).partition(": ")
         if name not in names:
             raise
-        raise ConfigError(f"{_variable(name)}: {line}") from None
+        raise ConfigError(f"{_variable_name(name)}: {line}") from None
 
 
 def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
@@ -488,13 +488,13 @@ def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
         raise ConfigError(f"{path}: {error}") from None
     values = {name: _convert(name, value, f"{path}: {name}", strict=True) for name, value in table.items()}
     if "network" in values:
-        values["network"] = _beside(path, values["network"])
+        values["network"] = _resolve_relative_path(path, values["network"])
     if "plugins" in values:
-        values["plugins"] = [_beside(path, each) for each in values["plugins"]]
+        values["plugins"] = [_resolve_relative_path(path, each) for each in values["plugins"]]
     return values
 
 
-def _beside(config: Path, named: str) -> str:
+def _resolve_relative_path(config: Path, named: str) -> str:
     """Resolve a `FILE` or `FILE:NAME` value from the configuration file `config`.
 
     If the file is not in the working directory but is next to `config`, returns that path. Otherwise returns the value
@@ -518,7 +518,7 @@ def _convert(name: str, value: object, label: str, *, strict: bool) -> Any:
         raise ConfigError(f"{label}: {expected(error, _TYPES[name])}") from None
 
 
-def _variable(name: str) -> str:
+def _variable_name(name: str) -> str:
     """Return the name of the environment variable for an option."""
     return ENVIRONMENT_PREFIX + name.upper()
 
@@ -526,7 +526,7 @@ def _variable(name: str) -> str:
 # --- parsers of single values
 
 
-def _datadir(chosen: str | None, network: str) -> Path:
+def _resolve_datadir(chosen: str | None, network: str) -> Path:
     """Return the absolute path of the chosen data directory, or the network's default one."""
     if chosen is None:
         return user_directory(APP_NAME, "--datadir") / network
@@ -536,7 +536,7 @@ def _datadir(chosen: str | None, network: str) -> Path:
         raise ConfigError(f"datadir {chosen!r} is not a path: {error}") from None
 
 
-def _users(lines: list[str]) -> dict[str, Credential]:
+def _parse_users(lines: list[str]) -> dict[str, Credential]:
     """Parse `api_users` entries (`name:salt$hmac`) into credentials by user name."""
     users = {}
     for text in lines:
@@ -550,7 +550,7 @@ def _users(lines: list[str]) -> dict[str, Credential]:
     return users
 
 
-def _endpoint(label: str, text: str, spec: ChainSpec) -> Endpoint:
+def _parse_endpoint(label: str, text: str, spec: ChainSpec) -> Endpoint:
     """Parse a peer address, defaulting to the network's port. Raises ConfigError starting with `label`."""
     try:
         return Endpoint.parse(visible(text).strip(), spec.p2p_port or None)
@@ -558,7 +558,7 @@ def _endpoint(label: str, text: str, spec: ChainSpec) -> Endpoint:
         raise ConfigError(f"{label}: {error}") from None
 
 
-def _external(text: str) -> NetAddress:
+def _parse_external(text: str) -> NetAddress:
     """Parse an `external` address, with port 0 if it has none. Raises ConfigError if peers could not dial it."""
     try:
         address = NetAddress.parse(visible(text).strip(), 0)
@@ -569,14 +569,14 @@ def _external(text: str) -> NetAddress:
     return address
 
 
-def _relayed_endpoint(text: str) -> RelayedEndpoint:
+def _parse_relayed_endpoint(text: str) -> RelayedEndpoint:
     try:
         return RelayedEndpoint.parse(visible(text).strip())
     except AddressError as error:
         raise ConfigError(f"connect: {error}") from None
 
 
-def _proxy(url: str) -> Proxy:
+def _parse_proxy(url: str) -> Proxy:
     from pychain.system.proxy import Proxy  # every command reads the settings, and few have a proxy
 
     try:
@@ -585,7 +585,7 @@ def _proxy(url: str) -> Proxy:
         raise ConfigError(f"proxy: {error}") from None
 
 
-def _account(name: str, spec: ChainSpec, address: str) -> bytes:
+def _parse_account(name: str, spec: ChainSpec, address: str) -> bytes:
     """Decode the address in option `name` to a public key. Raises ConfigError if it is invalid."""
     try:
         return decode_address(spec.hrp, pasted(address))

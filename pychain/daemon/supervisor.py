@@ -39,7 +39,7 @@ class Supervisor:
     def __enter__(self) -> Supervisor:
         if self._address:
             with suppress(RuntimeError):  # the thread limit is reached, which the node will report itself
-                threading.Thread(target=self._extend, name="supervisor", daemon=True).start()
+                threading.Thread(target=self._extend_start_timeout, name="supervisor", daemon=True).start()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -51,7 +51,7 @@ class Supervisor:
     def ready(self) -> None:
         """Report that the node is ready to serve."""
         self._is_ready.set()
-        self._tell("READY=1")
+        self._notify("READY=1")
 
     def stopping(self) -> None:
         """Report that the node is stopping. If it hangs for `MAX_STOP_S`, dump all threads to the log and exit."""
@@ -59,16 +59,16 @@ class Supervisor:
         self._output = os.dup(stream.fileno()) if stream else os.open(os.devnull, os.O_WRONLY)
         with suppress(RuntimeError):  # no thread is left
             faulthandler.dump_traceback_later(MAX_STOP_S, exit=True, file=self._output)
-        self._tell(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={MAX_STOP_S * 1_000_000}")
+        self._notify(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={MAX_STOP_S * 1_000_000}")
 
-    def _extend(self) -> None:
+    def _extend_start_timeout(self) -> None:
         """Keep extending the service manager's start timeout until the node is ready or `MAX_START_S` has passed."""
         for _ in range(int(MAX_START_S / EXTEND_EVERY_S)):
             if self._is_ready.wait(EXTEND_EVERY_S):
                 return
-            self._tell(f"EXTEND_TIMEOUT_USEC={3 * EXTEND_EVERY_S * 1e6:.0f}")
+            self._notify(f"EXTEND_TIMEOUT_USEC={3 * EXTEND_EVERY_S * 1e6:.0f}")
 
-    def _tell(self, state: str) -> None:
+    def _notify(self, state: str) -> None:
         """Send an sd_notify message to the service manager, if there is one. Errors are ignored."""
         if not self._address.startswith(("/", "\0")):  # unset, or not a Unix socket
             return

@@ -60,8 +60,8 @@ class Transport:
         self._servers: list[asyncio.Server] = []
         self._listeners: tuple[socket.socket, ...] = ()
         self._congested = False
-        self._held: list[Connection] = []
-        self._one_gone = asyncio.Event()
+        self._paused: list[Connection] = []
+        self._connection_closed = asyncio.Event()
         self._closing = False
 
     def __len__(self) -> int:
@@ -97,14 +97,16 @@ class Transport:
         connection = Connection(self, dialled=endpoint, as_listener=as_listener)
         reason = "this node is stopping"
         try:
-            if not self._closing and not (from_listener and await self._connect_beside(connection, endpoint.address)):
+            if not self._closing and not (
+                from_listener and await self._connect_from_listen_port(connection, endpoint.address)
+            ):
                 await self._connect(connection, endpoint.address)
         except (OSError, UnicodeError) as error:  # UnicodeError: a name that IDNA cannot encode
             reason = failure_text(error)
         if connection.peer is None:  # otherwise it opened, and reports its own close
             self.feed(DialFailed(endpoint, reason))
 
-    async def _connect_beside(self, connection: Connection, address: NetAddress) -> bool:
+    async def _connect_from_listen_port(self, connection: Connection, address: NetAddress) -> bool:
         """Connect from the node's listening port. Returns False if that port cannot be used for this address."""
         outgoing = None if self._proxy is not None or address.ip is None else socket_beside(self._listeners, address)
         if outgoing is None:
@@ -142,8 +144,8 @@ class Transport:
         """Pause or resume reading from all peers. Each connection pauses after its next read."""
         self._congested = congested
         if not congested:
-            held, self._held = self._held, []
-            for connection in held:
+            paused, self._paused = self._paused, []
+            for connection in paused:
                 connection.resume_reading()
 
     # --- called by connections
@@ -164,7 +166,7 @@ class Transport:
     def hold_reading(self, connection: Connection) -> bool:
         """Return True if the connection must pause reading, and if so remember to resume it after the congestion."""
         if self._congested:
-            self._held.append(connection)
+            self._paused.append(connection)
         return self._congested
 
     def ending(self, connection: Connection) -> None:
@@ -182,7 +184,7 @@ class Transport:
             del self._ending[connection]
         else:
             self._inbound -= connection.is_inbound
-        self._one_gone.set()
+        self._connection_closed.set()
 
     # --- closing
 
@@ -198,5 +200,5 @@ class Transport:
         for connection in list(self._connections.values()):
             connection.hang_up(reason)
         while self._connections:
-            self._one_gone.clear()
-            await self._one_gone.wait()
+            self._connection_closed.clear()
+            await self._connection_closed.wait()

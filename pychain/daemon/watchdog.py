@@ -21,10 +21,10 @@ BUSY_SHARE = 0.05
 class LoopWatchdog:
     """A repeating timer that measures how late it fires. Its statistics count from `start`."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, on_look: Callable[[int], None] = lambda late_ns: None) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, on_check: Callable[[int], None] = lambda late_ns: None) -> None:
         """Create a watchdog. The callback receives the lag of each check in nanoseconds."""
         self._loop = loop
-        self._on_look = on_look
+        self._on_check = on_check
         self._timer: asyncio.TimerHandle | None = None
         self._due_ns = 0
         self._used_ns = 0
@@ -39,28 +39,28 @@ class LoopWatchdog:
     def start(self) -> None:
         """Start checking. Call this on the event loop's thread."""
         self._used_ns = time.thread_time_ns()
-        self._plan(PERIOD_S)
+        self._schedule_check(PERIOD_S)
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _plan(self, period_s: float) -> None:
+    def _schedule_check(self, period_s: float) -> None:
         """Schedule the next check, and record when it is due."""
         self.period_s = period_s
         self._due_ns = time.monotonic_ns() + int(period_s * NS)
-        self._timer = self._loop.call_later(period_s, self._look)
+        self._timer = self._loop.call_later(period_s, self._check)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         """Record how late this check ran, and schedule the next one, backing off while the loop is idle."""
         late_ns = time.monotonic_ns() - self._due_ns
         late_s = late_ns / NS
-        self._on_look(max(0, late_ns))
+        self._on_check(max(0, late_ns))
         self.looks += 1
         self.stalls += late_s > STALL_S
         self.worst_s = max(self.worst_s, late_s)
         used_ns = time.thread_time_ns()
         is_busy = used_ns - self._used_ns > BUSY_SHARE * (self.period_s * NS + late_ns)
         self._used_ns = used_ns
-        self._plan(PERIOD_S if is_busy else min(2 * self.period_s, IDLE_PERIOD_S))
+        self._schedule_check(PERIOD_S if is_busy else min(2 * self.period_s, IDLE_PERIOD_S))

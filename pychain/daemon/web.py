@@ -44,7 +44,7 @@ class ApiServer:
             app = Origins(router, options.api_allowed_origins)
         self._server = HttpServer(app, min(MAX_CONNECTIONS, room))
         router.mount(routes(context, self._server))
-        router.mount(load_files(FILES, _directory))
+        router.mount(load_files(FILES, _package_directory))
 
     async def start(self, listener: socket.socket) -> None:
         """Serve on a bound socket."""
@@ -56,7 +56,7 @@ class ApiServer:
         await self._server.close()
 
 
-def _directory(package: str) -> Path:
+def _package_directory(package: str) -> Path:
     """Return the directory of an installed package. This avoids `importlib.resources`, which costs half a megabyte."""
     spec = find_spec(package)
     assert spec is not None

@@ -1,8 +1,8 @@
 """Worker threads: they verify blocks and transfers, read blocks, and commit, so that the event loop never blocks.
 
 Each job ends in exactly one call on the event loop's thread: `deliver` with its result, or `fail` with an exception
-that is a bug. Only `close` drops jobs. Workers share only the store and the signature cache with the node. Verification and read results may arrive
-in any order, so each carries its job id.
+that is a bug. Only `close` drops jobs. Workers share only the store and the signature cache with the node.
+Verification and read results may arrive in any order, so each carries its job id.
 
 Each kind of job has its own pool:
 
@@ -58,7 +58,7 @@ more, because two threads must wake up and wait for the GIL.
 """
 ALL_CORES = 0
 """The `threads` argument that lets the C core use every core. It is used while the event loop waits for the result."""
-LEAST_WITH_TRANSFER = HEADER_BYTES + 1 + MIN_TRANSACTION_BYTES + TRANSFER_BYTES
+MIN_BYTES_WITH_TRANSFER = HEADER_BYTES + 1 + MIN_TRANSACTION_BYTES + TRANSFER_BYTES
 """The size in bytes of the smallest block with a transfer.
 
 Smaller blocks have no signatures, so their checks are pure Python and could not run in parallel with the event loop
@@ -84,7 +84,7 @@ class Workers:
         fail: Callable[[BaseException], None],
         verifiers: int,
         meters: Meters,
-        sharing: Sharing,
+        tuning: Sharing,
         known: KnownSignatures,
     ) -> None:
         """Create the pools. Call this on the event loop's thread.
@@ -100,21 +100,21 @@ class Workers:
         self._fail = fail
         self._meters = meters
         self._loop = asyncio.get_running_loop()
-        self._known = known
-        self._verifiers = ThreadPoolExecutor(verifiers, "verify", sharing.begin_worker)
-        self._examining = threading.Lock()
+        self._signature_cache = known
+        self._verifiers = ThreadPoolExecutor(verifiers, "verify", tuning.begin_worker)
+        self._python_stage_lock = threading.Lock()
         self._readers = ThreadPoolExecutor(READERS, "read", show_name)
         self._prefetcher = ThreadPoolExecutor(1, "prefetch", show_name)
         self._committer = Committer(store, fail)
 
     def verify_blocks(self, effect: VerifyBlocks) -> None:
         """Verify raw blocks and deliver `BlocksVerified`. Blocks without transfers are verified before this returns."""
-        if max(map(len, effect.raws), default=0) < LEAST_WITH_TRANSFER:
-            self._done(*_timed(lambda: self._empty_verified(effect)), self._meters.block_checks)
+        if max(map(len, effect.raws), default=0) < MIN_BYTES_WITH_TRANSFER:
+            self._deliver_result(*_run_timed(lambda: self._verify_empty_blocks(effect)), self._meters.block_checks)
         else:
-            self._submit(self._verifiers, lambda: self._blocks_verified(effect), self._meters.block_checks)
+            self._submit(self._verifiers, lambda: self._run_block_checks(effect), self._meters.block_checks)
 
-    def _empty_verified(self, effect: VerifyBlocks) -> Input:
+    def _verify_empty_blocks(self, effect: VerifyBlocks) -> Input:
         """Verify blocks that are too small to contain a transfer."""
         return BlocksVerified(effect.job, tuple(verify_blocks(self._spec, effect.raws, heights=effect.heights)))
 
@@ -125,17 +125,17 @@ class Workers:
         """
         durations = self._meters.transfer_checks
         if len(transfers) <= FEW:
-            self._done(*_timed(lambda: self._transfers_verified(job, transfers, ALL_CORES)), durations)
+            self._deliver_result(*_run_timed(lambda: self._run_transfer_checks(job, transfers, ALL_CORES)), durations)
         else:
-            self._submit(self._verifiers, lambda: self._transfers_verified(job, transfers, 1), durations)
+            self._submit(self._verifiers, lambda: self._run_transfer_checks(job, transfers, 1), durations)
 
     def read_blocks(self, effect: ReadBlocks) -> None:
         """Read blocks from disk on a reader thread, and deliver `BlocksRead`."""
-        self._submit(self._readers, lambda: self._blocks_read(effect))
+        self._submit(self._readers, lambda: self._read_blocks(effect))
 
     def commit(self, job: int, batch: Batch) -> None:
         """Queue a batch for the commit thread, which delivers `CommitDone` or `CommitFailed`."""
-        self._committer.submit(lambda: self._run(lambda: self._committed(job, batch), self._meters.commits))
+        self._committer.submit(lambda: self._run(lambda: self._write_batch(job, batch), self._meters.commits))
 
     async def body(self, block_hash: bytes) -> bytes | None:
         """Read a raw block on a reader thread. Returns None if it is not stored. Raises OSError if it is damaged."""
@@ -160,29 +160,29 @@ class Workers:
     def _run(self, job: Callable[[], Input], durations: Distribution | None) -> None:
         """Run a job on the current worker thread, and pass its result or exception to the event loop."""
         try:
-            result, took_ns = _timed(job)
+            result, took_ns = _run_timed(job)
         except Exception as error:
             self._loop.call_soon_threadsafe(self._fail, error)
         else:
-            self._loop.call_soon_threadsafe(self._done, result, took_ns, durations)
+            self._loop.call_soon_threadsafe(self._deliver_result, result, took_ns, durations)
 
-    def _done(self, result: Input, took_ns: int, durations: Distribution | None) -> None:
+    def _deliver_result(self, result: Input, took_ns: int, durations: Distribution | None) -> None:
         """Record how long a job took, and deliver its result. Runs on the event loop's thread."""
         if durations is not None:
             durations.observe(took_ns)
         self._deliver(result)
 
-    def _blocks_verified(self, effect: VerifyBlocks) -> Input:
+    def _run_block_checks(self, effect: VerifyBlocks) -> Input:
         """Parse raw blocks and run all checks that need no chain state. Returns `BlocksVerified`."""
         # Two threads in this Python stage would only take turns on the GIL, and slow the event loop down.
-        with self._examining:
+        with self._python_stage_lock:
             results = parsed_blocks(self._spec, effect.raws, effect.heights)
             prefetch = self._begin_prefetch(
                 [block for block in results if isinstance(block, Block) and block.count > 1]
             )
             results = sound_blocks(self._spec, results, effect.heights)
         # Signatures are checked outside the lock, so that the next job's Python stage can run meanwhile.
-        results = signed_blocks(self._spec, results, self._known)
+        results = signed_blocks(self._spec, results, self._signature_cache)
         # The node connects these blocks as soon as it gets the result, so their accounts must be in memory by then.
         if prefetch is not None:
             prefetch.result()
@@ -199,17 +199,19 @@ class Workers:
                 keys.append(block.columns.keys)
         return self._prefetcher.submit(self._store.prefetch, keys) if keys else None
 
-    def _transfers_verified(self, job: int, transfers: tuple[Transfer, ...], threads: int) -> Input:
+    def _run_transfer_checks(self, job: int, transfers: tuple[Transfer, ...], threads: int) -> Input:
         """Check the signatures of transfers, and cache the valid ones. Returns `TransfersVerified`."""
         valid = check_strictly(self._spec, transfers, threads)
         # When these transfers arrive in a block, their signatures need not be checked again.
-        self._known.add(transfer.txid for transfer, holds in zip(transfers, valid, strict=True) if holds)
+        self._signature_cache.add(
+            transfer.txid for transfer, is_valid in zip(transfers, valid, strict=True) if is_valid
+        )
         return TransfersVerified(job, tuple(valid))
 
-    def _blocks_read(self, effect: ReadBlocks) -> Input:
-        return BlocksRead(effect.job, effect.blocks(self._block_read))
+    def _read_blocks(self, effect: ReadBlocks) -> Input:
+        return BlocksRead(effect.job, effect.blocks(self._read_block))
 
-    def _block_read(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
+    def _read_block(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
         """Read one block, decoded or raw. Returns None if it is missing, or if it is unreadable (which is logged)."""
         try:
             raw = self.read_body(block_hash)
@@ -229,7 +231,7 @@ class Workers:
             self._loop.call_soon_threadsafe(self._deliver, BodyDamaged(block_hash))
             raise
 
-    def _committed(self, job: int, batch: Batch) -> Input:
+    def _write_batch(self, job: int, batch: Batch) -> Input:
         """Write a batch to the store. Returns `CommitDone`, or `CommitFailed` after a disk error."""
         try:
             self._store.commit(batch)
@@ -238,7 +240,7 @@ class Workers:
         return CommitDone(job)
 
 
-def _timed(job: Callable[[], Input]) -> tuple[Input, int]:
+def _run_timed(job: Callable[[], Input]) -> tuple[Input, int]:
     """Run a job. Returns its result and the nanoseconds that it took."""
     began_ns = time.monotonic_ns()
     result = job()

@@ -61,7 +61,7 @@ def written(path: Path, *, private: bool = False, update: bool = False) -> Itera
     Raises FileExistsError if the file is irreplaceable and `update` is not set.
     """
     try:
-        with _opened(path, private, update) as out:
+        with _open_destination(path, private, update) as out:
             yield out
     except OSError as error:
         if error.strerror and error.filename in (None, os.path.realpath(path)):
@@ -69,13 +69,13 @@ def written(path: Path, *, private: bool = False, update: bool = False) -> Itera
         raise
 
 
-def _opened(path: Path, private: bool, update: bool) -> AbstractContextManager[BinaryIO]:
+def _open_destination(path: Path, private: bool, update: bool) -> AbstractContextManager[BinaryIO]:
     """Choose how to write `path`: through an open descriptor, by atomic replacement, or directly."""
-    descriptor = _descriptor(path, standard=1)
+    descriptor = _named_descriptor(path, standard=1)
     if descriptor is not None:
         return os.fdopen(os.dup(descriptor), "wb")
     target = Path(os.path.realpath(path))
-    before = _status(target)
+    before = _stat_or_none(target)
     if not update:
         refuse_irreplaceable(target)
     if before is None or (stat.S_ISREG(before.st_mode) and os.access(target.parent, os.W_OK)):
@@ -91,7 +91,7 @@ def replaced(path: Path, *, private: bool = True, mode: int | None = None) -> It
     mode: the permissions of a file that is not private. Default: those of the umask.
     """
     part = path.with_name(path.name + PART_SUFFIX)
-    with _explained(part, path, "; nothing was changed"):
+    with _explain_errors(part, path, "; nothing was changed"):
         part.unlink(missing_ok=True)  # left behind by a killed process
         try:
             descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600 if private else 0o666)
@@ -131,7 +131,7 @@ def write_whole(path: Path, data: bytes, *, private: bool = True, update: bool =
 
 def open_input(path: Path, buffer_bytes: int = -1) -> BinaryIO:
     """Open a path for binary reading. It may also be a device, a pipe, or a descriptor such as `/dev/stdin` or `-`."""
-    descriptor = _descriptor(path, standard=0)
+    descriptor = _named_descriptor(path, standard=0)
     return open(path if descriptor is None else os.dup(descriptor), "rb", buffer_bytes)
 
 
@@ -141,7 +141,7 @@ def open_own(path: Path, flags: int) -> int:
     Raises OSError if the path is a symlink or not a regular file.
     """
     try:
-        with _explained(path, path):
+        with _explain_errors(path, path):
             descriptor = os.open(path, flags | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, 0o600)
     except OSError as error:
         if error.errno != errno.ELOOP:
@@ -168,7 +168,7 @@ def make_directory(path: Path) -> None:
         return
     if not path.parent.exists():
         make_directory(path.parent)
-    with _explained(path, path):
+    with _explain_errors(path, path):
         path.mkdir(mode=0o700, exist_ok=True)
         sync_directory(path.parent)
 
@@ -198,7 +198,7 @@ def sync_directory(path: Path) -> None:
 
 
 @contextmanager
-def _explained(opened: Path, path: Path, outcome: str = "") -> Iterator[None]:
+def _explain_errors(opened: Path, path: Path, outcome: str = "") -> Iterator[None]:
     """Rewrite an OSError about the file `opened`, so that it names `path` and adds `outcome` and advice if there is
     any.
     """
@@ -212,7 +212,7 @@ def _explained(opened: Path, path: Path, outcome: str = "") -> Iterator[None]:
         raise
 
 
-def _descriptor(path: Path, *, standard: int) -> int | None:
+def _named_descriptor(path: Path, *, standard: int) -> int | None:
     """Return the open file descriptor that a path such as `/dev/fd/3` names, following symlinks, or None.
 
     `-` stands for the descriptor `standard`. Callers duplicate the descriptor, because reopening it by its path would
@@ -230,7 +230,7 @@ def _descriptor(path: Path, *, standard: int) -> int | None:
     return None
 
 
-def _status(path: Path) -> os.stat_result | None:
+def _stat_or_none(path: Path) -> os.stat_result | None:
     """Return the `stat` result of a path, or None if it does not exist."""
     try:
         return path.stat()
@@ -240,7 +240,7 @@ def _status(path: Path) -> os.stat_result | None:
 
 def _keep_owner(descriptor: int, path: Path) -> None:
     """If we are root, give the new file `descriptor` the owner of the file at `path` that it will replace."""
-    before = _status(path) if os.geteuid() == 0 else None
+    before = _stat_or_none(path) if os.geteuid() == 0 else None
     if before is not None:
         with suppress(PermissionError):  # a container's root may lack the right
             os.fchown(descriptor, before.st_uid, before.st_gid)

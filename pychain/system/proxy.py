@@ -61,7 +61,7 @@ class ProxyClient:
     def __init__(self, proxy: Proxy) -> None:
         self._proxy = proxy
         self.host_port = f"[{proxy.host}]:{proxy.port}" if ":" in proxy.host else f"{proxy.host}:{proxy.port}"
-        self._is_lost = False
+        self._is_unreachable = False
 
     async def connect(self, host: str, port: int) -> socket.socket:
         """Return a socket that is connected to `host` through the proxy. The proxy resolves host names.
@@ -80,12 +80,12 @@ class ProxyClient:
             stream = await client.connect(host, port, timeout=PROXY_TIMEOUT_S)
         except ProxyConnectionError as error:
             reason = f"no connection to the proxy {self.host_port}: {os.strerror(error.errno or 0).lower()}"
-            if not self._is_lost:
+            if not self._is_unreachable:
                 _log.warning("%s; nothing is dialled until it is back", reason)
-            self._is_lost = True
+            self._is_unreachable = True
             raise OSError(reason) from None
         except ProxyError as error:
-            self._is_lost = False
+            self._is_unreachable = False
             raise OSError(f"the proxy did not connect: {error}") from None
-        self._is_lost = False
+        self._is_unreachable = False
         return stream

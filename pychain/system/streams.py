@@ -50,7 +50,7 @@ def let_go() -> None:
 
 
 def say(stream: TextIO | None, text: str) -> None:
-    """Write text to a standard stream, waiting at most `PATIENCE_S` and ignoring errors."""
+    """Write text to a standard stream, waiting at most `DRAIN_TIMEOUT_S` and ignoring errors."""
     outlet = Outlet(stream)
     outlet.write(text)
     outlet.finish()
@@ -87,7 +87,7 @@ class Outlet(io.TextIOBase):
         return len(text)
 
     def drain(self) -> None:
-        """Wait up to `PATIENCE_S` for the queued text to be written."""
+        """Wait up to `DRAIN_TIMEOUT_S` for the queued text to be written."""
         if self._thread is not None:
             is_written = threading.Event()
             with suppress(Full):

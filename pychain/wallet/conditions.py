@@ -63,72 +63,76 @@ class _Parser:
 
     def read(self) -> list[Way]:
         """Returns the spending paths of the whole text."""
-        ways = self._condition()
+        ways = self._parse_condition()
         if self._peek():
-            raise self._unexpected()
+            raise self._unexpected_word_error()
         return ways
 
-    def _condition(self) -> list[Way]:
+    def _parse_condition(self) -> list[Way]:
         """Parses alternatives joined by `or`, and returns all their spending paths."""
-        left = self._alternative()
+        left = self._parse_alternative()
         ways = list(left.ways)
         while self._accept("or"):
-            right = self._alternative()
+            right = self._parse_alternative()
             self._require_one_reading(left, right)
             ways += right.ways
             left = right
         return ways
 
-    def _alternative(self) -> _Alternative:
+    def _parse_alternative(self) -> _Alternative:
         """Parses parts joined by `and`, followed by an optional timelock and hash lock."""
         parts, is_bracketed = [self._at], self._peek() == "("
-        ways = self._part()
+        ways = self._parse_part()
         while self._accept("and"):
             parts.append(self._at)
-            ways = _both(ways, self._part())
+            ways = _combine_paths(ways, self._parse_part())
         locks = self._at
         while self._peek() in ("after", "with"):
-            added = self._lock() if self._pop("") == "after" else Way(0, (), digest=_digest(self._pop("a hash")))
-            ways = [_joined(way, added) for way in ways]
+            added = (
+                self._parse_timelock()
+                if self._pop("") == "after"
+                else Way(0, (), digest=_parse_digest(self._pop("a hash")))
+            )
+            ways = [_merge_paths(way, added) for way in ways]
         is_bracketed = is_bracketed and len(parts) == 1 and locks == self._at
         return _Alternative(ways, parts[0], self._at, parts, locks, is_bracketed)
 
-    def _part(self) -> list[Way]:
+    def _parse_part(self) -> list[Way]:
         """Parses a name, an `N of` list or a bracketed condition, and returns its spending paths."""
         if self._accept("("):
-            ways = self._condition()
-            self._close()
+            ways = self._parse_condition()
+            self._expect_closing_bracket()
             return ways
         if not self._is_list(0):
-            return [Way(1, (self._key(),))]
+            return [Way(1, (self._parse_key(),))]
         start, needed = self._at, int(self._pop(""))
         self._pop("")
         is_bracketed = self._accept("(")
-        keys = self._members(start)
+        keys = self._parse_members(start)
         if is_bracketed:
-            self._close()
+            self._expect_closing_bracket()
         if not 1 <= needed <= len(keys):
             raise WalletError(
                 f"{needed} of {len(keys)} is not a possible threshold: write a number from 1 to {len(keys)}"
             )
         return [Way(needed, keys)]
 
-    def _members(self, start: int) -> tuple[bytes, ...]:
+    def _parse_members(self, start: int) -> tuple[bytes, ...]:
         """Parses the names after `N of`, and returns their keys. `start` is the position of N.
 
         Raises WalletError if a following `or` could be read as part of the list.
         """
-        keys = [self._key()]
+        keys = [self._parse_key()]
         while self._peek() == "," and self._peek(1) not in ("and", "or"):
             self._pop("")
-            keys.append(self._key())
+            keys.append(self._parse_key())
         end = self._at
         self._accept(",")
         # This `and` starts the next part. Any other `and` introduces the last member of the list.
         if self._peek() == "and" and (self._peek(1) == "(" or self._is_list(1)):
             return tuple(keys)
         if self._accept("and"):
-            keys.append(self._key())
+            keys.append(self._parse_key())
             end = self._at
             if self._peek() in ("and", ","):
                 raise WalletError("'and' ends a list of members: write 2 of alice, bob, carol")
@@ -137,7 +141,7 @@ class _Parser:
             before, listed, rest = self._words[:start], self._words[start:end], self._words[self._at + 1 :]
             one_list = ["," if word.lower() == "and" else word for word in listed]
             apart = listed if len(keys) > 1 or listed[0] != "1" else listed[2:]
-            raise _ambiguous([*before, *one_list, ",", *rest], [*before, "(", *apart, ")", "or", *rest])
+            raise _ambiguity_error([*before, *one_list, ",", *rest], [*before, "(", *apart, ")", "or", *rest])
         return tuple(keys)
 
     def _require_one_reading(self, left: _Alternative, right: _Alternative) -> None:
@@ -153,18 +157,20 @@ class _Parser:
         else:
             return
         words = self._words
-        raise _ambiguous(*([*words[:start], "(", *words[start:end], ")", *words[end:]] for start, end in readings))
+        raise _ambiguity_error(
+            *([*words[:start], "(", *words[start:end], ")", *words[end:]] for start, end in readings)
+        )
 
-    def _lock(self) -> Way:
+    def _parse_timelock(self) -> Way:
         """Reads what follows `after`, and returns a path that has only this timelock."""
         if self._accept("block"):
             height = self._pop("a height")
             if not _NUMBER.fullmatch(height) or int(height) > U32_MAX:
                 raise WalletError(f"'{height}' is not a valid block height")
             return Way(0, (), int(Lock.HEIGHT), int(height))
-        return Way(0, (), int(Lock.TIME), _seconds(self._pop("a date").strip('"')))
+        return Way(0, (), int(Lock.TIME), _parse_time(self._pop("a date").strip('"')))
 
-    def _key(self) -> bytes:
+    def _parse_key(self) -> bytes:
         """Consumes a name, and returns its public key."""
         if self._peek() in ("(", ")", ",", "or", "and"):
             raise WalletError(f"the condition has '{self._peek()}' where a name should be")
@@ -174,10 +180,10 @@ class _Parser:
             raise WalletError("the condition has an empty name; perhaps a shell variable is not set")
         return self._key_of(name)
 
-    def _close(self) -> None:
+    def _expect_closing_bracket(self) -> None:
         """Consumes a closing bracket. Raises WalletError if there is none."""
         if not self._accept(")"):
-            raise self._unexpected() if self._peek() else WalletError("a bracket is not closed")
+            raise self._unexpected_word_error() if self._peek() else WalletError("a bracket is not closed")
 
     def _is_list(self, ahead: int) -> bool:
         """Returns True if `N of` starts `ahead` words from here."""
@@ -204,7 +210,7 @@ class _Parser:
         self._at += 1
         return word
 
-    def _unexpected(self) -> WalletError:
+    def _unexpected_word_error(self) -> WalletError:
         forms = "alice and bob; 2 of alice, bob, carol; alice or (bob after 2027-06-01T12:00)"
         return WalletError(f"'{self._words[self._at]}' is not expected there. Examples of conditions: {forms}")
 
@@ -216,39 +222,39 @@ def read_condition(text: str, key_of: Callable[[str], bytes]) -> Condition:
     """
     ways = _Parser(text, key_of).read()
     if len(ways) > MAX_WAYS:
-        raise _too_many_ways()
+        raise _too_many_paths_error()
     if sum(len(way.keys) for way in ways) > MAX_KEYS:
         raise WalletError(f"a condition has at most {MAX_KEYS} keys in all its spending paths together")
     return new_condition(ways)
 
 
-def _ambiguous(*readings: Sequence[str]) -> WalletError:
+def _ambiguity_error(*readings: Sequence[str]) -> WalletError:
     """Returns the error for an ambiguous condition, which suggests both readings."""
     first, second = (re.sub(r"(?<=\() | (?=[,)])", "", " ".join(words)) for words in readings)
     return WalletError(f"the condition is ambiguous. Write either '{first}' or '{second}'")
 
 
-def _too_many_ways() -> WalletError:
+def _too_many_paths_error() -> WalletError:
     return WalletError(f"a condition has at most {MAX_WAYS} spending paths, and this one needs more")
 
 
-def _both(left: Sequence[Way], right: Sequence[Way]) -> list[Way]:
+def _combine_paths(left: Sequence[Way], right: Sequence[Way]) -> list[Way]:
     """Returns the spending paths of `left and right`: every path of one side combined with every path of the other.
 
     A path has only one threshold, so an `N of` list is first expanded into its combinations of N keys.
     """
 
-    def written_out(ways: Sequence[Way]) -> list[Way]:
+    def expand_thresholds(ways: Sequence[Way]) -> list[Way]:
         all_sign = (way._replace(keys=keys) for way in ways for keys in combinations(way.keys, way.needed))
         return list(islice(all_sign, MAX_WAYS + 1))
 
-    pairs = list(product(written_out(left), written_out(right)))
+    pairs = list(product(expand_thresholds(left), expand_thresholds(right)))
     if len(pairs) > MAX_WAYS:
-        raise _too_many_ways()
-    return [_joined(one, other) for one, other in pairs]
+        raise _too_many_paths_error()
+    return [_merge_paths(one, other) for one, other in pairs]
 
 
-def _joined(one: Way, other: Way) -> Way:
+def _merge_paths(one: Way, other: Way) -> Way:
     """Returns the path that needs the signatures and the locks of both."""
     if (one.lock and other.lock) or (one.digest and other.digest):
         raise WalletError("a spending path can have only one timelock ('after') and one hash lock ('with')")
@@ -256,7 +262,7 @@ def _joined(one: Way, other: Way) -> Way:
     return Way(one.needed + other.needed, one.keys + other.keys, timed.lock, timed.until, one.digest or other.digest)
 
 
-def _seconds(text: str) -> int:
+def _parse_time(text: str) -> int:
     """Parses an ISO date or time, in UTC unless it names a zone, into Unix seconds. Raises WalletError if invalid."""
     try:
         moment = datetime.fromisoformat(text)
@@ -270,7 +276,7 @@ def _seconds(text: str) -> int:
     return seconds
 
 
-def _digest(text: str) -> bytes:
+def _parse_digest(text: str) -> bytes:
     """Parses the SHA-256 digest of a hash lock from hex. Raises WalletError if it is invalid."""
     if not _HASH.fullmatch(text):
         raise WalletError(f"'{text}' is not a SHA-256 hash: expected 64 hex digits")

@@ -40,7 +40,7 @@ class ExtendedKey:
         """Derive the hardened child at `index`. Raises WalletError unless it is from 0 to 2^31 - 1."""
         if not 0 <= index <= MAX_INDEX:
             raise WalletError(f"a derivation index must be from 0 to {MAX_INDEX}, not {index}")
-        return _split(self.chain_code, b"\0" + self.seed + (index + _HARDENED).to_bytes(4, "big"))
+        return _hmac_key(self.chain_code, b"\0" + self.seed + (index + _HARDENED).to_bytes(4, "big"))
 
     def __repr__(self) -> str:
         return "<ExtendedKey>"
@@ -48,7 +48,7 @@ class ExtendedKey:
 
 def master_key(seed: bytes) -> ExtendedKey:
     """Derive the master key from a seed, such as the 64-byte seed of BIP 39."""
-    return _split(_CURVE, seed)
+    return _hmac_key(_CURVE, seed)
 
 
 def derive(seed: bytes, path: str) -> ExtendedKey:
@@ -86,7 +86,7 @@ def account_key(seed: bytes, index: int) -> PrivateKey:
     return derive(seed, account_path(index)).private_key
 
 
-def _split(key: bytes, data: bytes) -> ExtendedKey:
+def _hmac_key(key: bytes, data: bytes) -> ExtendedKey:
     """Compute HMAC-SHA512, and split the result into a key seed and a chain code."""
     digest = hmac.digest(key, data, "sha512")
     return ExtendedKey(digest[:32], digest[32:])

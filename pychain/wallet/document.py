@@ -154,12 +154,12 @@ class Draft:
         Raises WalletError if the key may not sign it, or if a multisig draft already has enough signatures.
         """
         if self.spend is not None:
-            return replace(self, spend=self._signed_by_member(self.spend, key, genesis_hash))
+            return replace(self, spend=self._add_member_signature(self.spend, key, genesis_hash))
         if key.public_key != self.sender:
             raise WalletError("this is not the key of the account that pays")
         return replace(self, signature=sign_transfer(key, genesis_hash, self.sequence, self.payment).signature)
 
-    def _signed_by_member(self, spend: Spend, key: Signer, genesis_hash: bytes) -> Spend:
+    def _add_member_signature(self, spend: Spend, key: Signer, genesis_hash: bytes) -> Spend:
         """Returns `spend` with one more member's signature. Raises WalletError if it is not allowed or needed."""
         if key.public_key not in spend.way.keys:
             raise WalletError("this key is not in the chosen spending path")
@@ -178,7 +178,7 @@ class Draft:
     def transfer(self, genesis_hash: bytes) -> Transfer:
         """Builds the final transfer. Raises WalletError if a signature is missing, or is invalid on this chain."""
         if self.spend is not None:
-            return self._shared_transfer(self.spend, genesis_hash)
+            return self._build_shared_transfer(self.spend, genesis_hash)
         if self.signature is None:
             raise WalletError("the transfer is not signed yet")
         pay = self.payment
@@ -187,7 +187,7 @@ class Draft:
             raise WalletError("the transfer's signature is not valid: the file was changed after signing")
         return new_transfer(body, self.signature)
 
-    def _shared_transfer(self, spend: Spend, genesis_hash: bytes) -> Transfer:
+    def _build_shared_transfer(self, spend: Spend, genesis_hash: bytes) -> Transfer:
         """Builds the final multisig transfer. Raises WalletError if a signature or the preimage is missing or wrong."""
         self.check_signatures(genesis_hash)
         if spend.lacks > 0:
@@ -267,7 +267,7 @@ def decode_draft(spec: ChainSpec, data: bytes) -> Draft:
         raise WalletError(f"the transfer is for the chain of genesis {document.genesis}, not for '{spec.name}'")
     try:
         sender, recipient = (decode_address(spec.hrp, text) for text in (document.sender, document.recipient))
-        spend = _spend_in(document, sender) if isinstance(document, _SharedDocument) else None
+        spend = _decode_spend(document, sender) if isinstance(document, _SharedDocument) else None
     except DecodeError as error:
         raise WalletError(f"not a transfer file: {error}") from None
     payment = Payment(recipient, document.amount, document.fee, bytes.fromhex(document.memo))
@@ -279,7 +279,7 @@ def decode_draft(spec: ChainSpec, data: bytes) -> Draft:
     return Draft(sender, document.sequence, payment, signature)
 
 
-def _spend_in(document: _SharedDocument, sender: bytes) -> Spend:
+def _decode_spend(document: _SharedDocument, sender: bytes) -> Spend:
     """Decode the multisig fields of a transfer file. Raises DecodeError if they do not match the sender."""
     condition = decode_condition(bytes.fromhex(document.condition))
     if condition.account != sender:

@@ -56,12 +56,12 @@ def parse_mnemonic(text: str) -> str:
     text = visible(text).lower()
     english = Mnemonic(_LANGUAGE)
     whole = {word[:_ABBREVIATED]: word for word in english.wordlist}
-    words = [whole.get(word, word) if len(word) == _ABBREVIATED else word for word in _in_order(_PART.findall(text))]
+    words = [whole.get(word, word) if len(word) == _ABBREVIATED else word for word in _order_words(_PART.findall(text))]
     known = set(english.wordlist)
-    unknown = [str(place) for place, word in enumerate(words, 1) if word not in known]
+    unknown = [str(position) for position, word in enumerate(words, 1) if word not in known]
     if unknown:
-        places = ", ".join(unknown if len(unknown) <= WORD_COUNTS[-1] else [*unknown[:3], "..."])
-        raise WalletError(f"not in the list of BIP 39's English words: word {places} of {len(words)}")
+        positions = ", ".join(unknown if len(unknown) <= WORD_COUNTS[-1] else [*unknown[:3], "..."])
+        raise WalletError(f"not in the list of BIP 39's English words: word {positions} of {len(words)}")
     if len(words) not in WORD_COUNTS:
         raise WalletError(f"a mnemonic has {', '.join(map(str, WORD_COUNTS))} words, not {len(words)}")
     if not english.check(" ".join(words)):
@@ -89,7 +89,7 @@ def _has_other_readings(text: str, words: list[str], is_mnemonic: Callable[[list
     return by_columns or (len(rows) > 1 and all(map(is_mnemonic, rows)))
 
 
-def _in_order(parts: Sequence[str]) -> list[str]:
+def _order_words(parts: Sequence[str]) -> list[str]:
     """Return the words from a list of words and numbers, in the order of the phrase.
 
     If every word has a number, the words are sorted by it. Otherwise the numbers are taken as row labels. Raises

@@ -93,10 +93,10 @@ def decode_shared_account(data: bytes) -> SharedAccount:
         condition = decode_condition(bytes.fromhex(document.condition))
     except DecodeError as error:
         raise WalletError(str(error)) from None
-    return SharedAccount(document.name, condition, dict(_answers(condition, document.members)))
+    return SharedAccount(document.name, condition, dict(_verify_confirmations(condition, document.members)))
 
 
-def _answers(condition: Condition, members: Mapping[str, str]) -> Iterator[tuple[bytes, bytes]]:
+def _verify_confirmations(condition: Condition, members: Mapping[str, str]) -> Iterator[tuple[bytes, bytes]]:
     """Yields (public key, signature) for each member that has confirmed.
 
     Raises WalletError if a signature is invalid, or if a listed member is not in the condition.

@@ -28,7 +28,7 @@ ENDPOINT = Endpoint(NetAddress("127.0.0.1", 1))
 
 def driver_of(node: ScriptedNode, carried: list[Effect] | None = None, **options: object) -> Driver:
     effects: list[Effect] = [] if carried is None else carried
-    parts = {"carry": effects.append, "advance": lambda: None, **options}
+    parts = {"execute_effect": effects.append, "advance": lambda: None, **options}
     return Driver(node, Clock(), **parts)  # type: ignore[arg-type]
 
 
@@ -59,13 +59,13 @@ def test_effects_are_carried_out_in_order_and_what_they_cause_waits(run: Run[Non
                 return [Send(1, b"one"), Send(1, b"three"), Dial(ENDPOINT)]
             return []
 
-        def carry(effect: Effect) -> None:
+        def execute_effect(effect: Effect) -> None:
             story.append(type(effect).__name__)
             if isinstance(effect, Send):
                 driver.feed(BytesDrained(1, len(effect.data)))
 
         node = ScriptedNode(script)
-        driver = driver_of(node, carry=carry)
+        driver = driver_of(node, execute_effect=execute_effect)
         driver.feed(BytesReceived(1, b"hello"))
         assert story == ["BytesReceived", "Send", "Send", "Dial", "BytesDrained", "BytesDrained"]
         assert [event.count for event in node.inputs if isinstance(event, BytesDrained)] == [3, 5]
@@ -304,11 +304,11 @@ def test_the_store_advances_just_before_the_commit_is_handled(run: Run[None]) ->
             story.append(type(event).__name__)
             return [Commit(7, Batch())] if isinstance(event, Tick) else []
 
-        def carry(effect: Effect) -> None:
+        def execute_effect(effect: Effect) -> None:
             driver.feed(BytesReceived(1, b"before"))
             driver.feed(CommitDone(7))
 
-        driver = driver_of(ScriptedNode(script), carry=carry, advance=lambda: story.append("advance"))
+        driver = driver_of(ScriptedNode(script), execute_effect=execute_effect, advance=lambda: story.append("advance"))
         driver.feed(Tick())
         assert story == ["Tick", "BytesReceived", "advance", "CommitDone"]
 
@@ -334,7 +334,7 @@ def test_a_node_that_stops_ends_the_driver(run: Run[None], fault: str | None) ->
     run(scenario())
 
 
-@pytest.mark.parametrize("where", ["node", "deadline", "carry", "job"])
+@pytest.mark.parametrize("where", ["node", "deadline", "execute_effect", "job"])
 def test_a_bug_ends_the_driver_with_a_line_and_a_traceback(
     run: Run[None], where: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -345,7 +345,7 @@ def test_a_bug_ends_the_driver_with_a_line_and_a_traceback(
         node = ScriptedNode(broken if where == "node" else lambda event, now: [Dial(ENDPOINT)])
         if where == "deadline":
             node.deadline = broken  # type: ignore[method-assign, assignment]
-        driver = driver_of(node, carry=broken if where == "carry" else lambda effect: None)
+        driver = driver_of(node, execute_effect=broken if where == "execute_effect" else lambda effect: None)
         if where == "job":
             driver.fail(KeyError("a bug"))
         driver.feed(Tick())

@@ -46,7 +46,7 @@ def test_a_node_that_hangs_ends_in_time(tmp_path: Path) -> None:
 from pychain.daemon import supervisor
 from pychain.daemon.store import LmdbStore
 supervisor.MAX_STOP_S = 1
-LmdbStore.close = lambda store: store._writing.acquire() and store._writing.acquire()
+LmdbStore.close = lambda store: store._write_lock.acquire() and store._write_lock.acquire()
 """
     with Daemon(tmp_path / "node", hanging, network="dev").wait_ready() as node:
         (mined,) = node.rpc("generatetoaddress", 1, MINER)

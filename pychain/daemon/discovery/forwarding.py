@@ -24,7 +24,7 @@ GIVE_BACK_S: Final = 2.0
 """The timeout for removing the mapping when the node stops."""
 
 
-class Way(Protocol):
+class PortMapper(Protocol):
     """A protocol client that can map one local port on the router."""
 
     async def map(self, external_port: int, lifetime_s: int) -> Mapping: ...
@@ -37,11 +37,11 @@ class Forwarding:
     an empty host and the local port.
     """
 
-    def __init__(self, port: int, ways: Sequence[Way], mapped: Callable[[str, int], None]) -> None:
+    def __init__(self, port: int, ways: Sequence[PortMapper], mapped: Callable[[str, int], None]) -> None:
         self._port = port
-        self._ways = ways
+        self._mappers = ways
         self._mapped = mapped
-        self._way: Way | None = None
+        self._mapper: PortMapper | None = None
         self._mapping: Mapping | None = None
         """The last mapping. Renewals ask for the same external port."""
         self._failures = 0
@@ -57,9 +57,9 @@ class Forwarding:
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait((self._task,))
-        if self._way is not None and self._mapping is not None:
+        if self._mapper is not None and self._mapping is not None:
             with suppress(MappingError, TimeoutError):
-                await asyncio.wait_for(self._way.map(self._mapping.port, 0), GIVE_BACK_S)
+                await asyncio.wait_for(self._mapper.map(self._mapping.port, 0), GIVE_BACK_S)
 
     async def _run(self) -> None:
         while True:
@@ -73,13 +73,13 @@ class Forwarding:
         """
         wanted = self._port if self._mapping is None else self._mapping.port
         reasons = []
-        for way in sorted(self._ways, key=lambda way: way is not self._way):
+        for mapper in sorted(self._mappers, key=lambda mapper: mapper is not self._mapper):
             try:
-                mapping = await way.map(wanted, LIFETIME_S)
+                mapping = await mapper.map(wanted, LIFETIME_S)
             except MappingError as error:
                 reasons.append(str(error))
                 continue
-            self._way = way
+            self._mapper = mapper
             if self._mapping is None or mapping[:2] != self._mapping[:2] or self._failures >= MAX_FAILURES:
                 _log.info("the router forwards %s port %d to this node", mapping.host, mapping.port)
                 self._mapped(mapping.host, mapping.port)

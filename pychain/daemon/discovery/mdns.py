@@ -57,7 +57,7 @@ class LocalPeers:
         multiaddrs: where this node accepts connections. If there are none, it only searches.
         """
         self._hosts = list(hosts)
-        self._text = _entries(multiaddrs)
+        self._text = _encode_txt(multiaddrs)
         self._found = found
         self._name = f"{secrets.token_hex(16)}.{SERVICE}"
         self._lookups: dict[asyncio.Task[None], None] = {}
@@ -71,7 +71,7 @@ class LocalPeers:
                 SERVICE, self._name, port=0, properties=self._text, parsed_addresses=self._hosts, server=self._name
             )
             await self._zeroconf.async_register_service(own)
-        self._browser = AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._changed])
+        self._browser = AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._on_service_change])
 
     async def close(self) -> None:
         """Withdraw the announcement and stop browsing."""
@@ -81,7 +81,9 @@ class LocalPeers:
         await self._zeroconf.async_unregister_all_services()
         await self._zeroconf.async_close()
 
-    def _changed(self, zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange) -> None:
+    def _on_service_change(
+        self, zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange
+    ) -> None:
         """Start a lookup when zeroconf reports a new peer, unless the rate limit is exceeded."""
         if state_change is not ServiceStateChange.Added or name == self._name:
             return
@@ -96,19 +98,19 @@ class LocalPeers:
         info = AsyncServiceInfo(SERVICE, name)
         # The result is ignored. It is False for js-libp2p, which sends no SRV record, but we only need the TXT record.
         await info.async_request(self._zeroconf.zeroconf, ANSWER_MS)
-        addresses = list(_multiaddrs(info.text))[:MAX_ENTRIES]
+        addresses = list(_decode_txt(info.text))[:MAX_ENTRIES]
         if addresses:
             _log.info("found in the local network: %s", addresses[0])
             self._found(addresses)
 
 
-def _entries(multiaddrs: Sequence[str]) -> bytes:
+def _encode_txt(multiaddrs: Sequence[str]) -> bytes:
     """Encode multiaddrs as the data of a TXT record. Entries over 255 bytes are left out."""
     entries = [_KEY + address.encode("ascii") for address in multiaddrs]
     return b"".join(bytes((len(entry),)) + entry for entry in entries if len(entry) <= _MAX_ENTRY_BYTES)
 
 
-def _multiaddrs(text: bytes) -> Iterator[str]:
+def _decode_txt(text: bytes) -> Iterator[str]:
     """Yield the multiaddrs in the data of a TXT record."""
     at = 0
     while at < len(text):

@@ -36,7 +36,7 @@ def address_answer(data: bytes) -> str:
 
     Raises RefusedError if the router reports an error, and DecodeError if this is not the response.
     """
-    return str(IPv4Address(_body(data, _ADDRESS, 4)))
+    return str(IPv4Address(_response_body(data, _ADDRESS, 4)))
 
 
 def map_answer(data: bytes, port: int) -> tuple[int, int]:
@@ -44,13 +44,13 @@ def map_answer(data: bytes, port: int) -> tuple[int, int]:
 
     Raises RefusedError if the router reports an error, and DecodeError if this is not the response for `port`.
     """
-    own_port, external_port, lifetime_s = _MAPPING.unpack(_body(data, _TCP, _MAPPING.size))
+    own_port, external_port, lifetime_s = _MAPPING.unpack(_response_body(data, _TCP, _MAPPING.size))
     if own_port != port:
         raise DecodeError("this answers another request")
     return external_port, lifetime_s
 
 
-def _body(data: bytes, operation: int, size: int) -> bytes:
+def _response_body(data: bytes, operation: int, size: int) -> bytes:
     """Check the header of a response to `operation`, and return the `size` bytes after it.
 
     Raises RefusedError for an error code, and DecodeError for a short or unrelated response.

@@ -53,7 +53,7 @@ class Router:
         self._host = host
         self._service_port = service_port
         self._nonce = secrets.token_bytes(pcp.NONCE_BYTES)
-        self._is_old = False
+        self._use_natpmp = False
 
     async def map(self, external_port: int, lifetime_s: int) -> Mapping:
         """Request a mapping, preferably from `external_port`. A lifetime of 0 removes the mapping.
@@ -67,15 +67,15 @@ class Router:
         except OSError as error:
             raise MappingError(f"the router {host} cannot be reached: {error.strerror}") from None
         try:
-            if not self._is_old:
+            if not self._use_natpmp:
                 try:
                     return await self._map_by_pcp(exchange, external_port, lifetime_s)
                 except OtherVersionError:
-                    self._is_old = True
+                    self._use_natpmp = True
             return await self._map_by_natpmp(exchange, external_port, lifetime_s)
         except TimeoutError:
-            protocol = "NAT-PMP" if self._is_old else "PCP"
-            self._is_old = False  # perhaps there is another router now
+            protocol = "NAT-PMP" if self._use_natpmp else "PCP"
+            self._use_natpmp = False  # perhaps there is another router now
             raise MappingError(f"the router {host} does not answer {protocol}") from None
         except OSError:  # its port is closed
             raise MappingError(f"the router {host} does not support PCP or NAT-PMP") from None
@@ -123,12 +123,12 @@ class _Exchange(asyncio.DatagramProtocol):
             self._transport.sendto(request)
             try:
                 async with asyncio.timeout(FIRST_WAIT_S * 2**attempt):
-                    return await self._answer(read)
+                    return await self._next_response(read)
             except TimeoutError:
                 continue
         raise TimeoutError
 
-    async def _answer(self, read: Callable[[bytes], T]) -> T:
+    async def _next_response(self, read: Callable[[bytes], T]) -> T:
         """Wait for a datagram that `read` can decode, and return the result. Raises a socket error if one arrives."""
         while True:
             answer = await self._answers.get()

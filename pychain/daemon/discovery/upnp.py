@@ -40,7 +40,7 @@ class UpnpRouter:
         """Add or remove the mapping, discovering the router first if needed. This blocks, so it runs on a thread."""
         try:
             if self._router is None:
-                self._router = self._find()
+                self._router = self._discover()
             if lifetime_s:
                 external_port = self._add(external_port, lifetime_s)
             else:
@@ -82,7 +82,7 @@ class UpnpRouter:
                 self._only_permanent = True
         self._router.addportmapping(*arguments, 0)
 
-    def _find(self) -> Any:
+    def _discover(self) -> Any:
         """Return a miniupnpc client for the router.
 
         Raises MappingError if miniupnpc is missing or no router answers.

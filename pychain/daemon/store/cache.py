@@ -39,7 +39,7 @@ class AccountCache:
         for start in range(0, len(rows), _SLICE):
             with self._lock:
                 if epoch == self.epoch:
-                    self._keep(rows[start : start + _SLICE])
+                    self._insert(rows[start : start + _SLICE])
 
     def swept(self, rows: bytes) -> None:
         """Overwrite cached accounts with the rows that a sweep has just written to the table."""
@@ -53,7 +53,7 @@ class AccountCache:
             self.epoch += 1
             self.generations = AccountTable(), AccountTable()
 
-    def _keep(self, rows: bytes) -> None:
+    def _insert(self, rows: bytes) -> None:
         """Add rows to the young generation, and rotate the generations if it is full. The caller holds the lock."""
         young = self.generations[0]
         young.table.put(rows)

@@ -49,7 +49,7 @@ _FULL_BELOW_BYTES = 1 << 20
 _MAX_UNUSED_BYTES = 64 << 20
 """An upper bound on the unwritten pages that a transaction can leave at the end of the file."""
 
-_UNFIT = (errno.EINVAL, errno.ENODEV, errno.ENOLCK, errno.EOPNOTSUPP)
+_UNSUPPORTED_FILE_SYSTEM = (errno.EINVAL, errno.ENODEV, errno.ENOLCK, errno.EOPNOTSUPP)
 """The errors of file systems that lack locks or shared memory maps, such as some network drives and VM shared folders.
 """
 
@@ -135,9 +135,9 @@ class Environment:
                 self._lmdb = self._open(min(map_bytes, SMALL_MAP_BYTES))
             with ExitStack() as stack:
                 stack.callback(self._lmdb.close)  # on failure, or this process could not open it again
-                self._complete()
+                self._extend_short_file()
                 self._lmdb.reader_check()
-                self._beside = threading.Lock()
+                self._concurrent_read_lock = threading.Lock()
                 self.pinned = Snapshot(self._lmdb, directory)
                 self.newest = Snapshot(self._lmdb, directory)
                 stack.pop_all()
@@ -155,7 +155,7 @@ class Environment:
             max_spare_txns=0,
         )
 
-    def _complete(self) -> None:
+    def _extend_short_file(self) -> None:
         """Extend a short data file with zeros, so that it has every page that LMDB's header counts.
 
         A healthy file can be short, because LMDB does not write unused pages at its end. A truncated file is dangerous:
@@ -230,7 +230,7 @@ class Environment:
         This uses a transaction of its own, so readers of the snapshots are not blocked while it waits for the disk.
         """
         try:
-            with self._beside, self._lmdb.begin(db=database) as transaction:
+            with self._concurrent_read_lock, self._lmdb.begin(db=database) as transaction:
                 return [transaction.get(key) for key in keys]
         except lmdb.Error as error:
             raise fault(error, self._directory) from error
@@ -243,7 +243,7 @@ class Environment:
 
     def close(self) -> None:
         """End the snapshots and close the environment. No write may be in progress."""
-        with self.pinned.lock, self.newest.lock, self._beside:
+        with self.pinned.lock, self.newest.lock, self._concurrent_read_lock:
             self.pinned.end()
             self.newest.end()
             self._lmdb.close()
@@ -252,7 +252,7 @@ class Environment:
         """Double the map, or grow it by less if address space is short. Raises StoreFullError if none is left."""
         size = self.map_bytes()
         extra = max(size, _MAP_STEP)
-        while not _address_space(extra + _SPARE_BYTES):
+        while not _can_map(extra + _SPARE_BYTES):
             if extra <= _MAP_STEP:
                 line = f"no address space is left to map more than {size} bytes of {self._directory}"
                 raise StoreFullError(line, errno.ENOMEM)
@@ -265,7 +265,7 @@ class Environment:
         Never pass 0. LMDB would then use the largest map size of any process, which may not fit in this one.
         """
         try:
-            with self.pinned.lock, self.newest.lock, self._beside:
+            with self.pinned.lock, self.newest.lock, self._concurrent_read_lock:
                 self.pinned.end()
                 self.newest.end()
                 self._lmdb.set_mapsize(size)
@@ -275,7 +275,7 @@ class Environment:
             raise fault(error, self._directory) from error
 
 
-def _address_space(count: int) -> bool:
+def _can_map(count: int) -> bool:
     """Return True if `count` more bytes can be mapped.
 
     Check this first, because a failed remap leaves LMDB unusable.
@@ -293,16 +293,16 @@ def fault(error: lmdb.Error, directory: Path) -> StoreError:
     if isinstance(error, _DAMAGE):
         return DamagedStoreError(f"{line}; move it and the blocks directory away to sync again")
     code = next((code for code in (*NO_ROOM, errno.EIO) if os.strerror(code) in str(error)), None)
-    if code == errno.EIO and _out_of_room(directory):
+    if code == errno.EIO and _is_out_of_space(directory):
         code = errno.ENOSPC
     if code in NO_ROOM:
         return StoreFullError(f"cannot write the index in {directory}: {os.strerror(code)}", code)
-    if any(os.strerror(unfit) in str(error) for unfit in _UNFIT):
+    if any(os.strerror(unsupported) in str(error) for unsupported in _UNSUPPORTED_FILE_SYSTEM):
         line += "; its file system may not support LMDB: choose a local disk"
     return StoreError(line, code)
 
 
-def _out_of_room(directory: Path) -> bool:
+def _is_out_of_space(directory: Path) -> bool:
     """Return True if the disk is nearly full, or a file in `directory` is near the process's file size limit."""
     disk = os.statvfs(directory)
     limit, _ = resource.getrlimit(resource.RLIMIT_FSIZE)

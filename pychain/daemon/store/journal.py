@@ -95,14 +95,14 @@ def replay(rows: Iterable[tuple[bytes, bytes]]) -> Layer:
         if len(key) != _KEY.size or expected not in (None, number):
             raise DamagedStoreError(f"the journal is damaged: found {what} instead of row {expected}")
         try:
-            _read(layer, Reader(unseal(row, what)))
+            _apply_row(layer, Reader(unseal(row, what)))
         except DecodeError as error:
             raise DamagedStoreError(f"{what} is damaged: {error}") from None
         expected = layer.end = number + 1
     return layer
 
 
-def _read(layer: Layer, reader: Reader) -> None:
+def _apply_row(layer: Layer, reader: Reader) -> None:
     """Decode one journal row, and apply it to `layer`. Raises DecodeError if it is malformed."""
     kind = reader.u8()
     if kind == _ACCOUNTS:

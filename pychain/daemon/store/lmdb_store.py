@@ -71,7 +71,7 @@ _INDEX_SLICE = 512
 _JOURNAL_SLICE = 32
 """Journal rows that are read at a time, which is a few megabytes."""
 
-_ENDED = object()
+_SWEEP_DONE = object()
 
 
 class LmdbStore:
@@ -96,13 +96,13 @@ class LmdbStore:
 
         Raises StoreRefusedError if the directory holds another chain or format, and StoreError if it cannot be used.
         """
-        with _named(f"cannot open the store in {directory}"):
+        with _as_store_error(f"cannot open the store in {directory}"):
             self._open(directory, genesis_hash, read_only, cache_bytes, map_bytes, roll_bytes)
         self._read_only = read_only
-        self._waiting_limit = cache_bytes // 2
+        self._memtable_limit = cache_bytes // 2
         self._pace = Pace()
         self._sweep: Iterator[None] | None = None
-        self._writing = threading.Lock()
+        self._write_lock = threading.Lock()
         self._failure = StoreError("the store is open for reading only") if read_only else None
 
     def _open(
@@ -138,11 +138,11 @@ class LmdbStore:
                 sync_directory(state)
                 # Anything after the committed end was appended by a commit that never reached its commit point.
                 self._files.cut(self._end)
-            recovered = replay(self._journal())
+            recovered = replay(self._journal_rows())
             self._state = State(self._environment, self._databases, recovered, cache_bytes // 2 // CACHED_BYTES)
             next_number = self._environment.pinned.get(self._databases.meta, NEXT)
             self._counters = Counters(0 if next_number is None else decode_number_key(next_number), recovered.end)
-            self.damaged = tuple(self._check(newest))
+            self.damaged = tuple(self._find_damaged(newest))
         except BaseException:
             self._environment.close()
             raise
@@ -199,7 +199,7 @@ class LmdbStore:
         self._environment.advance()
         if self._read_only:
             # The writer is another process, so its journal is the only way to learn of its latest changes.
-            self._state.memtable.replace(replay(self._journal()))
+            self._state.memtable.replace(replay(self._journal_rows()))
         else:
             self._state.memtable.advance()
 
@@ -222,12 +222,12 @@ class LmdbStore:
 
     def commit(self, batch: Batch) -> None:
         """Write a batch atomically and durably. Raises StoreError if this write fails, or if an earlier one did."""
-        with self._writing:
+        with self._write_lock:
             if self._failure is not None:
                 raise self._failure
             try:
                 # During a sync, commits can arrive faster than `tend` sweeps. Making the commit wait bounds the memory.
-                if self._state.memtable.size > self._waiting_limit:
+                if self._state.memtable.size > self._memtable_limit:
                     self._sweep_all()
                 self._commit(batch)
             except StoreError as error:
@@ -241,12 +241,12 @@ class LmdbStore:
 
         A StoreError is not raised here. The next commit raises it.
         """
-        with self._writing:
+        with self._write_lock:
             if self._failure is not None:
                 return False
             try:
                 # Starting at half the limit leaves the other half for the commits that arrive during the sweep.
-                return self._tend(1 if quiet else self._waiting_limit // 2)
+                return self._sweep_step(1 if quiet else self._memtable_limit // 2)
             except StoreError as error:
                 self._failure = error
                 return False
@@ -256,10 +256,10 @@ class LmdbStore:
 
         The file being appended to stays, and so does every file from the first with a block at height `below` or above.
         """
-        with self._writing:
+        with self._write_lock:
             if self._failure is not None:
                 return 0
-            with _named("cannot remove old blocks"):
+            with _as_store_error("cannot remove old blocks"):
                 return prune(self._files, self._environment, self._databases, self._end.file, below, keep_bytes)
 
     def release_memory(self) -> None:
@@ -268,7 +268,7 @@ class LmdbStore:
 
     def close(self) -> None:
         """Sweep the journal for up to `CLOSE_S`, and close the store. What is not swept stays in the journal."""
-        with self._writing:
+        with self._write_lock:
             if self._failure is None:
                 # Only visible layers are swept, and the node may have stopped before it advanced to the last commit.
                 self._state.memtable.advance()
@@ -294,35 +294,35 @@ class LmdbStore:
         if changes.rows:
             self._state.memtable.add(changes.layer)
 
-    def _tend(self, enough: int) -> bool:
-        """Run one step of the current sweep, or start one if at least `enough` visible bytes are waiting.
+    def _sweep_step(self, min_bytes: int) -> bool:
+        """Run one step of the current sweep, or start one if at least `min_bytes` visible bytes are waiting.
 
         Returns True if there is more to do.
         """
         memtable = self._state.memtable
         memtable.absorb()
         if self._sweep is None:
-            if memtable.active_size < enough:
+            if memtable.active_size < min_bytes:
                 return False
             self._sweep = sweep(self._environment, self._databases, memtable.freeze(), self._pace)
-        if next(self._sweep, _ENDED) is not _ENDED:
+        if next(self._sweep, _SWEEP_DONE) is not _SWEEP_DONE:
             return True
         self._sweep = None
         # The tables now hold the whole frozen layer, so reads no longer need it.
         self._state.swept()
-        return memtable.active_size >= enough
+        return memtable.active_size >= min_bytes
 
     def _sweep_all(self, within_s: float = inf) -> None:
         """Sweep all visible changes with the largest steps, stopping early after `within_s` seconds."""
         self._pace.hurried = True
         until = time.monotonic() + within_s
-        while self._tend(1) and time.monotonic() < until:
+        while self._sweep_step(1) and time.monotonic() < until:
             pass
         self._pace.hurried = False
 
     # --- helpers for opening
 
-    def _journal(self) -> Iterator[tuple[bytes, bytes]]:
+    def _journal_rows(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield the journal's rows (key, value) in order."""
         start = b"\0"
         while rows := self._environment.pinned.rows(self._databases.journal, start, _JOURNAL_SLICE):
@@ -334,7 +334,7 @@ class LmdbStore:
         row = self._environment.pinned.get(self._databases.meta, END)
         return (START, []) if row is None else decode_end(row)
 
-    def _check(self, newest: list[bytes]) -> Iterator[DamagedBlockError]:
+    def _find_damaged(self, newest: list[bytes]) -> Iterator[DamagedBlockError]:
         """Read the given blocks, and yield an error for each one that is damaged."""
         for block_hash in newest:
             try:
@@ -344,7 +344,7 @@ class LmdbStore:
 
 
 @contextmanager
-def _named(what: str) -> Iterator[None]:
+def _as_store_error(what: str) -> Iterator[None]:
     """Convert an OSError raised in the block to a StoreError whose message starts with `what`."""
     try:
         yield

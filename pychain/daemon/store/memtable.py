@@ -35,7 +35,7 @@ class Layer:
     """The changes of one commit, or of several consecutive commits.
 
     accounts: the new state of each changed account, `ABSENT` if it was deleted.
-    places: the latest location (an entry, see `entry_of`) of each txid.
+    locations: the latest location (an entry, see `entry_of`) of each txid.
     blocks: the connected blocks, ordered by connection number.
     end: the number of the first journal row that is newer than this layer.
     """

@@ -23,7 +23,7 @@ from pychain.daemon.store.records import decode_number_key, decode_place, number
 from pychain.daemon.store.schema import PRUNED, Databases
 
 
-class _Held(NamedTuple):
+class _StoredBlock(NamedTuple):
     """The hash and height of a block that was found in a block file."""
 
     block_hash: bytes
@@ -44,10 +44,10 @@ def prune(
     for number in files.numbers():
         if number >= current or total <= keep_bytes:
             break
-        held = list(_held(files, number))
-        if any(block.height >= below for block in held):
+        blocks = list(_blocks_in_file(files, number))
+        if any(block.height >= below for block in blocks):
             break
-        environment.write(partial(_forget, databases, number, held))
+        environment.write(partial(_delete_index_rows, databases, number, blocks))
         total -= files.remove(number)
         removed += 1
     return removed
@@ -60,23 +60,25 @@ def pruned_below(files: BlockFiles, newest: Snapshot, databases: Databases) -> i
         return decode_number_key(recorded)
     # Older versions did not store the height, so derive it from the first block of the oldest remaining file.
     first = next(iter(files.numbers()), 0)
-    return next((block.height for block in _held(files, first)), 0) if first else 0
+    return next((block.height for block in _blocks_in_file(files, first)), 0) if first else 0
 
 
-def _held(files: BlockFiles, number: int) -> Iterator[_Held]:
+def _blocks_in_file(files: BlockFiles, number: int) -> Iterator[_StoredBlock]:
     """Yield the hash and height of each block in a file, skipping blocks that cannot be decoded."""
     for head in files.heads(number, HEAD_BYTES):
         try:
-            yield _Held(native.sha256d(head[:HEADER_BYTES]), named_height(head))
+            yield _StoredBlock(native.sha256d(head[:HEADER_BYTES]), named_height(head))
         except DecodeError:
             continue
 
 
-def _forget(databases: Databases, number: int, held: list[_Held], transaction: lmdb.Transaction[bytes]) -> None:
+def _delete_index_rows(
+    databases: Databases, number: int, blocks: list[_StoredBlock], transaction: lmdb.Transaction[bytes]
+) -> None:
     """Delete the body locations and undo records of the blocks in file `number`, and update the prune height."""
     recorded = transaction.get(PRUNED, db=databases.meta)
     below = 0 if recorded is None else decode_number_key(recorded)
-    for block_hash, height in held:
+    for block_hash, height in blocks:
         row = transaction.get(block_hash, db=databases.bodies)
         # A block that was stored again, to repair a damaged copy, now lives in a later file and must stay.
         if row is not None and decode_place(row).file == number:

@@ -73,7 +73,7 @@ def open_databases(environment: Environment, directory: Path, genesis_hash: byte
         databases = Databases(**{name: environment.open_database(name, transaction) for name in _NAMES})
         version = transaction.get(_SCHEMA, db=databases.meta)
         if version is not None:
-            _check(directory, version, transaction.get(_GENESIS, db=databases.meta), genesis_hash)
+            _check_compatible(directory, version, transaction.get(_GENESIS, db=databases.meta), genesis_hash)
         elif orphans:
             # Starting with an empty index would truncate the block files to nothing.
             raise StoreRefusedError(f"{directory} has block files without their index; move them away to start again")
@@ -93,7 +93,7 @@ def find_databases(environment: Environment, directory: Path, genesis_hash: byte
         raise StoreRefusedError(f"{directory} holds no store: no node has used it as its data directory") from None
     environment.advance()
     version, stored_genesis = (environment.pinned.get(databases.meta, key) for key in (_SCHEMA, _GENESIS))
-    _check(directory, version, stored_genesis, genesis_hash)
+    _check_compatible(directory, version, stored_genesis, genesis_hash)
     return databases
 
 
@@ -102,7 +102,9 @@ def mark_upgraded(transaction: lmdb.Transaction[bytes], databases: Databases) ->
     transaction.put(_SCHEMA, _VERSION.pack(UPGRADED_SCHEMA), db=databases.meta)
 
 
-def _check(directory: Path, version: bytes | None, stored_genesis: bytes | None, genesis_hash: bytes) -> None:
+def _check_compatible(
+    directory: Path, version: bytes | None, stored_genesis: bytes | None, genesis_hash: bytes
+) -> None:
     """Raise StoreRefusedError unless the stored format version is supported and the genesis hash is ours."""
     number = _VERSION.unpack(version)[0] if version and len(version) == _VERSION.size else None
     if number not in (SCHEMA, UPGRADED_SCHEMA):

@@ -59,7 +59,7 @@ class State:
 
     def account_rows(self, keys: bytes) -> bytes:
         """Return the packed rows (key, balance, sequence) for concatenated keys. Caches the accounts read from disk."""
-        return self._rows(keys, self._environment.newest.get_many)
+        return self._look_up_accounts(keys, self._environment.newest.get_many)
 
     def scan(self, prefix: bytes) -> Iterator[Mapping[bytes, Account]]:
         """Yield, in batches, every account whose key starts with `prefix`: first from the memtable, then from disk."""
@@ -69,12 +69,12 @@ class State:
             for at in range(0, len(waiting), _SCANNED * ROW.size):
                 piece = dict(decode_rows(waiting[at : at + _SCANNED * ROW.size]))
                 accounts.update(piece)
-                yield _selected(piece, prefix, seen)
+                yield _filter_accounts(piece, prefix, seen)
             seen.append(accounts)
         start = prefix or b"\0"
         while rows := self._environment.newest.rows(self._databases.accounts, start, _SCANNED):
             keys, values = zip(*rows, strict=True)
-            yield _selected(dict(decode_rows(keyed_accounts(keys, values))), prefix, seen)
+            yield _filter_accounts(dict(decode_rows(keyed_accounts(keys, values))), prefix, seen)
             if not keys[-1].startswith(prefix):
                 return
             start = rows[-1][0] + b"\0"
@@ -83,11 +83,11 @@ class State:
         """Load accounts into the cache without blocking other readers. Each item is one or more concatenated keys."""
         joined = b"".join(keys)
         for start in range(0, len(joined), _PREFETCHED):
-            self._rows(joined[start : start + _PREFETCHED], self._environment.read_beside)
+            self._look_up_accounts(joined[start : start + _PREFETCHED], self._environment.read_beside)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
         """Return the block and position of a transaction, or None if it is not in the active chain."""
-        entry = self._entry(txid)
+        entry = self._find_entry(txid)
         return None if entry is None else next(places((entry,), 1, self._block_of), None)
 
     def history(self, key: bytes, limit: int, before: bytes | None) -> list[TransactionPlace]:
@@ -97,11 +97,11 @@ class State:
         """
         end = MAX_ENTRY
         if before is not None:
-            entry = self._entry(before)
+            entry = self._find_entry(before)
             if entry is None or self._block_of(entry >> 32) is None:
                 return []
             end = entry
-        return list(places(self._entries(key, end), limit, self._block_of))
+        return list(places(self._history_entries(key, end), limit, self._block_of))
 
     def swept(self) -> None:
         """Update the cache and retire the frozen layer, after its sweep has finished."""
@@ -118,7 +118,9 @@ class State:
 
     # --- helpers
 
-    def _rows(self, keys: bytes, read: Callable[[lmdb._Database, Sequence[bytes]], list[bytes | None]]) -> bytes:
+    def _look_up_accounts(
+        self, keys: bytes, read: Callable[[lmdb._Database, Sequence[bytes]], list[bytes | None]]
+    ) -> bytes:
         """Look up concatenated account keys in memory, and fetch the rest with `read` and cache them."""
         # Fetched before the read, so that the cache can reject our rows if a sweep finishes in between.
         epoch = self.cache.epoch
@@ -132,7 +134,7 @@ class State:
         in_memory = [*[layer.accounts for layer in self.memtable.layers], *self.cache.generations]
         return look_up(keys, [accounts.table for accounts in in_memory], stored)
 
-    def _entry(self, txid: bytes) -> int | None:
+    def _find_entry(self, txid: bytes) -> int | None:
         """Return the latest entry of a transaction, even if its block was disconnected since. None if it is unknown."""
         for layer in self.memtable.layers:
             place = layer.places.get(txid)
@@ -141,7 +143,7 @@ class State:
         row = self._environment.newest.get(self._databases.transactions, txid)
         return None if row is None else decode_entry(row)
 
-    def _entries(self, key: bytes, before: int) -> Iterator[int]:
+    def _history_entries(self, key: bytes, before: int) -> Iterator[int]:
         """Yield an account's history entries below `before`, newest first."""
         for members in self.memtable.blocks():
             if members.number <= before >> 32:
@@ -157,7 +159,7 @@ class State:
         return self._environment.pinned.get(self._databases.connections, number_key(number))
 
 
-def _selected(
+def _filter_accounts(
     piece: Mapping[bytes, Account], prefix: bytes, newer: Sequence[Mapping[bytes, Account]]
 ) -> dict[bytes, Account]:
     """Filter accounts by key prefix, leaving out deleted accounts and those that a `newer` layer overrides."""

@@ -44,7 +44,7 @@ MIN_ROWS, MAX_ROWS = 256, 32_768
 _START_ROWS = 1_024
 _TOUCHES_PER_STEP = 1 << 18
 """Bytes of history records collected in one step, which takes a millisecond or two."""
-_FORGET = 1.02
+_SYNC_ESTIMATE_GROWTH = 1.02
 """The factor by which the estimated sync time grows with each step, so that one unusually fast step is forgotten."""
 
 Rows = Sequence[tuple[bytes, bytes]]
@@ -68,7 +68,7 @@ class Pace:
     def took(self, rows: int, elapsed_ns: int) -> None:
         """Adjust the step size after a step that wrote `rows` rows in `elapsed_ns`."""
         # LMDB does not report its sync time. Every step includes one sync, so the fastest step is an estimate of it.
-        self._sync_ns = min(self._sync_ns * _FORGET, elapsed_ns)
+        self._sync_ns = min(self._sync_ns * _SYNC_ESTIMATE_GROWTH, elapsed_ns)
         if rows * 2 > self._rows:  # a short step, such as a table's last, is a poor sample
             wanted_ns = max(STEP_NS, SYNC_SHARE * self._sync_ns)
             fitting = int(rows * wanted_ns / max(elapsed_ns - self._sync_ns, 1))
@@ -81,42 +81,42 @@ def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pa
 
     def write(database: lmdb._Database, rows: Rows, gone: Sequence[bytes] = ()) -> None:
         start_ns = time.monotonic_ns()
-        environment.write(lambda transaction: _change(transaction, database, rows, gone))
+        environment.write(lambda transaction: _write_rows(transaction, database, rows, gone))
         pace.took(len(rows) + len(gone), time.monotonic_ns() - start_ns)
 
-    for rows in _in_order(layer.accounts.table, pace):
+    for rows in _sorted_chunks(layer.accounts.table, pace):
         gone = [key for key, row in rows if row == GONE]
         write(databases.accounts, [row for row in rows if row[1] != GONE] if gone else rows, gone)
         yield
-    for rows in _in_order(layer.places, pace):
+    for rows in _sorted_chunks(layer.places, pace):
         write(databases.transactions, rows)
         yield
     # A history row groups the entries of one account across blocks, so all of them are collected and sorted first.
     touches: list[bytes] = []
-    for part in _touches(layer.blocks):
+    for part in _collect_touches(layer.blocks):
         touches.append(part)
         yield
     for rows in _chunks(history_rows(sort_records(touches, TOUCH_BYTES)), pace):
         write(databases.history, rows)
         yield
     # This must come last. Until now the journal is the only complete durable copy of the layer.
-    environment.write(lambda transaction: _forget(transaction, databases.journal, layer.end))
+    environment.write(lambda transaction: _delete_journal_rows(transaction, databases.journal, layer.end))
 
 
-def _touches(blocks: Iterable[Members]) -> Iterator[bytes]:
+def _collect_touches(blocks: Iterable[Members]) -> Iterator[bytes]:
     """Yield the (account key, entry) records of the blocks, about `_TOUCHES_PER_STEP` bytes at a time."""
-    some: list[bytes] = []
+    parts: list[bytes] = []
     size = 0
     for members in blocks:
-        some.append(members.touches())
-        size += len(some[-1])
+        parts.append(members.touches())
+        size += len(parts[-1])
         if size >= _TOUCHES_PER_STEP:
-            yield b"".join(some)
-            some, size = [], 0
-    yield b"".join(some)
+            yield b"".join(parts)
+            parts, size = [], 0
+    yield b"".join(parts)
 
 
-def _in_order(table: Table, pace: Pace) -> Iterator[Rows]:
+def _sorted_chunks(table: Table, pace: Pace) -> Iterator[Rows]:
     """Yield the (key, value) rows of an in-memory table in key order, `pace.rows` at a time."""
     size = table.size
     data = sort_records([table.rows()], size)
@@ -134,7 +134,9 @@ def _chunks(rows: Iterator[tuple[bytes, bytes]], pace: Pace) -> Iterator[Rows]:
         yield chunk
 
 
-def _change(transaction: lmdb.Transaction[bytes], database: lmdb._Database, rows: Rows, gone: Sequence[bytes]) -> None:
+def _write_rows(
+    transaction: lmdb.Transaction[bytes], database: lmdb._Database, rows: Rows, gone: Sequence[bytes]
+) -> None:
     """Write `rows` to a table, and delete the keys in `gone`."""
     with transaction.cursor(database) as cursor:
         cursor.putmulti(rows)
@@ -142,7 +144,7 @@ def _change(transaction: lmdb.Transaction[bytes], database: lmdb._Database, rows
         transaction.delete(key, db=database)
 
 
-def _forget(transaction: lmdb.Transaction[bytes], journal: lmdb._Database, end: int) -> None:
+def _delete_journal_rows(transaction: lmdb.Transaction[bytes], journal: lmdb._Database, end: int) -> None:
     """Delete the journal rows with numbers below `end`."""
     with transaction.cursor(journal) as cursor:
         while cursor.first() and cursor.key() < row_key(end):

@@ -90,16 +90,16 @@ def write_batch(
     for record in batch.forgotten:
         for database in (databases.undo, databases.rewards, databases.bodies):
             transaction.delete(record.hash, db=database)
-    _reconnect(transaction, databases, batch.disconnected, batch.connected, changes.next.connection)
+    _update_connections(transaction, databases, batch.disconnected, batch.connected, changes.next.connection)
     with transaction.cursor(databases.journal) as cursor:
         # Row numbers only grow, so LMDB can append without searching.
         cursor.putmulti(changes.rows, append=True)
     with transaction.cursor(databases.headers) as cursor:
         cursor.putmulti(index_rows(batch.index))
-    _put(transaction, databases.undo, batch.undo, seal)
-    _put(transaction, databases.rewards, batch.rewards, encode_reward)
-    _put(transaction, databases.bodies, appended.places, encode_place)
-    _put(transaction, databases.tables, {name.encode(): table for name, table in batch.tables.items()}, seal)
+    _put_sorted(transaction, databases.undo, batch.undo, seal)
+    _put_sorted(transaction, databases.rewards, batch.rewards, encode_reward)
+    _put_sorted(transaction, databases.bodies, appended.places, encode_place)
+    _put_sorted(transaction, databases.tables, {name.encode(): table for name, table in batch.tables.items()}, seal)
     # The end of the block files is stored in the same transaction as the body locations, so truncating to it after a
     # crash cannot remove an indexed body.
     if appended.places:
@@ -112,29 +112,29 @@ def write_batch(
         transaction.put(TIP, batch.tip, db=databases.meta)
 
 
-def _reconnect(
+def _update_connections(
     transaction: lmdb.Transaction[bytes],
     databases: Databases,
     leaving: Collection[bytes],
     joining: Collection[bytes],
-    behind: int,
+    next_number: int,
 ) -> None:
     """Update the `connections` table: remove the `leaving` blocks from the end, and append the `joining` blocks.
 
-    behind: the next unused connection number after this batch. The joining blocks get the numbers just below it.
+    next_number: the next unused connection number after this batch. The joining blocks get the numbers just below it.
     """
     with transaction.cursor(databases.connections) as cursor:
         gone = set(leaving)
         while gone and cursor.last() and cursor.value() in gone:
             cursor.delete()
         if joining:
-            rows = enumerate(joining, behind - len(joining))
+            rows = enumerate(joining, next_number - len(joining))
             cursor.putmulti([(number_key(number), block_hash) for number, block_hash in rows], append=True)
             # The counter is stored by itself, because the last row of the table no longer shows it after a disconnect.
-            transaction.put(NEXT, number_key(behind), db=databases.meta)
+            transaction.put(NEXT, number_key(next_number), db=databases.meta)
 
 
-def _put(
+def _put_sorted(
     transaction: lmdb.Transaction[bytes],
     database: lmdb._Database,
     rows: Mapping[bytes, T],

@@ -56,7 +56,7 @@ class MinerConnection(asyncio.BufferedProtocol):
         self._waiting: deque[bytes] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._reason: str | None = None
-        self._has_spoken = False
+        self._has_received = False
         self.host = ""
         """The miner's IP address or subnet. Connection slots and CPU time are shared fairly by this key."""
         self.session: Session | None = None
@@ -84,10 +84,10 @@ class MinerConnection(asyncio.BufferedProtocol):
         if self._reason is not None or self._transport is None:
             return
         data = bytes(self._owner.buffer[:nbytes])
-        if not self._has_spoken and data[0] == TLS_HANDSHAKE:
+        if not self._has_received and data[0] == TLS_HANDSHAKE:
             self.abort("TLS is not supported")
             return
-        self._has_spoken = True
+        self._has_received = True
         is_waiting = bool(self._waiting)
         try:
             self._waiting.extend(self._framer.feed(data))

@@ -68,16 +68,16 @@ class StratumServer:
         self._ask = ask
         self._events = events
         self._max_connections = min(MAX_CONNECTIONS, room)
-        self._workbook = Workbook(entropy)
+        self._jobs = Workbook(entropy)
         self._registry = Registry(clock.now().mono_ns)
         self._extranonces = itertools.count(int.from_bytes(entropy.bytes(EXTRANONCE1_BYTES), "big"))
         self._connections: dict[MinerConnection, Session] = {}
-        self._places: Places[MinerConnection] = Places()
+        self._slots: Places[MinerConnection] = Places()
         self._turns: Turns[MinerConnection] = Turns()
         self._loop_time = TokenBucket(LOOP_TIME, clock.now().mono_ns)
         self._next_turn: asyncio.TimerHandle | None = None
-        self._wanted = asyncio.Event()
-        self._handed_out = asyncio.Condition()
+        self._template_wanted = asyncio.Event()
+        self._jobs_sent = asyncio.Condition()
         self._server: asyncio.Server | None = None
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._closing = False
@@ -87,8 +87,8 @@ class StratumServer:
         self.listening = NetAddress.observed(*listener.getsockname()[:2]).host_port
         self._events.listen(self._on_event)
         self._server = await asyncio.get_running_loop().create_server(lambda: MinerConnection(self), sock=listener)
-        self._begin(self._supply())
-        self._begin(self._sweep())
+        self._spawn(self._refresh_jobs())
+        self._spawn(self._tick_sessions())
 
     async def close(self) -> None:
         """Stop listening and close all connections."""
@@ -121,94 +121,94 @@ class StratumServer:
 
     def admit(self, connection: MinerConnection, host: str, port: int) -> Session | None:
         """Register a new connection and return its session, or None if no slot can be freed."""
-        if self._closing or not self._make_room(connection.host):
+        if self._closing or not self._make_free_slot(connection.host):
             _log.debug("stratum: %s refused, %d connections are open", host, len(self._connections))
             return None
         extranonce1 = (next(self._extranonces) % _EXTRANONCES).to_bytes(EXTRANONCE1_BYTES, "big")
         peer = NetAddress.observed(host, port).host_port
-        session = Session(self._queries.spec, self._workbook, self._registry, peer, extranonce1, self.clock.now())
+        session = Session(self._queries.spec, self._jobs, self._registry, peer, extranonce1, self.clock.now())
         self._connections[connection] = session
-        self._places.enter(connection.host, connection)
+        self._slots.enter(connection.host, connection)
         return session
 
     def wait_turn(self, connection: MinerConnection) -> None:
         """Queue a connection that has lines to serve, and serve it now unless a later run is already scheduled."""
         self._turns.add(connection.host, connection)
         if self._next_turn is None:
-            self._take_turns()
+            self._serve_queued()
 
     def solved(self, solved: Solved, connection: MinerConnection) -> None:
         """Submit a miner's solved block in the background."""
         assert connection.session is not None
-        self._begin(self._submit(solved, connection, connection.session))
+        self._spawn(self._submit(solved, connection, connection.session))
 
     def release(self, connection: MinerConnection, reason: str) -> None:
         """Free the slot of a closed connection, and end its session."""
         session = self._connections.pop(connection, None)
         if session is None:  # evicted before
             return
-        self._places.leave(connection.host, connection)
+        self._slots.leave(connection.host, connection)
         session.close()
         _log.debug("stratum: %s disconnected: %s", session.peer, reason)
 
-    def _make_room(self, host: str) -> bool:
+    def _make_free_slot(self, host: str) -> bool:
         """Make sure that there is a free slot for `host`, evicting another connection if allowed.
 
         Returns True if so.
         """
         if len(self._connections) < self._max_connections:
             return True
-        evicted = self._places.evicted_for(host)
+        evicted = self._slots.evicted_for(host)
         if evicted is None:
             return False
         evicted.abort("its place was needed")
         self.release(evicted, "its place was needed")
         return True
 
-    def _take_turns(self) -> None:
+    def _serve_queued(self) -> None:
         """Serve queued lines one at a time. If the time budget runs out, schedule another run for the rest."""
         self._next_turn = None
         began_ns = now_ns = self.clock.mono_ns()
         while self._turns:
             if not self._loop_time.take(1, now_ns) or now_ns - began_ns > TURN_NS:
-                self._next_turn = asyncio.get_running_loop().call_later(TURN_NS / NS, self._take_turns)
+                self._next_turn = asyncio.get_running_loop().call_later(TURN_NS / NS, self._serve_queued)
                 return
             connection = self._turns.next()
             if connection.serve(self.clock.now()):
                 self._turns.add(connection.host, connection)
-            self._heard(connection)
+            self._on_line_served(connection)
             before_ns, now_ns = now_ns, self.clock.mono_ns()
             self._loop_time.spend(now_ns - before_ns, now_ns)
 
-    def _heard(self, connection: MinerConnection) -> None:
+    def _on_line_served(self, connection: MinerConnection) -> None:
         """Update a connection's eviction rank after a line was served, and request a template if there is none yet."""
         session = self._connections.get(connection)
         if session is not None and session.is_ready:
             working = session.tally.accepted > 0
-            self._places.rise(connection.host, connection, Standing.WORKING if working else Standing.LOGGED_IN)
-            if self._workbook.template is None:
-                self._wanted.set()
+            self._slots.rise(connection.host, connection, Standing.WORKING if working else Standing.LOGGED_IN)
+            if self._jobs.template is None:
+                self._template_wanted.set()
 
     # --- templates
 
     def _on_event(self, event: Event) -> None:
         if isinstance(event, NewTip):
-            self._wanted.set()
+            self._template_wanted.set()
 
-    async def _supply(self) -> None:
+    async def _refresh_jobs(self) -> None:
         """Run forever: fetch a template on every new tip and at intervals, and send jobs to the miners."""
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(POLL_S if self._workbook.template is None else REFRESH_S):
-                    await self._wanted.wait()
-            self._wanted.clear()
+                async with asyncio.timeout(POLL_S if self._jobs.template is None else REFRESH_S):
+                    await self._template_wanted.wait()
+            self._template_wanted.clear()
             mines = any(session.is_ready for session in self._connections.values())
-            self._workbook.renew(await self._template() if mines and not self._queries.sync().behind else None)
-            await self._each(Session.offer)
-            async with self._handed_out:
-                self._handed_out.notify_all()
+            self._jobs.renew(await self._fetch_template() if mines and not self._queries.sync().behind else None)
+            await self._for_each_session(Session.offer)
+            async with self._jobs_sent:
+                self._jobs_sent.notify_all()
 
-    async def _template(self) -> BlockTemplate | None:
+    async def _fetch_template(self) -> BlockTemplate | None:
         """Request a block template. Returns None if the node has stopped or cannot provide one."""
         try:
             template = await self._ask(GetTemplate())
@@ -221,18 +221,18 @@ class StratumServer:
             await asyncio.to_thread(lambda: template.merkle_branch)
         return template
 
-    async def _sweep(self) -> None:
+    async def _tick_sessions(self) -> None:
         """Run forever, calling `Session.tick` on every session every `SWEEP_S` seconds."""
         while True:
             await asyncio.sleep(SWEEP_S)
-            await self._each(Session.tick)
+            await self._for_each_session(Session.tick)
 
-    async def _each(self, act: Callable[[Session, Now], list[Effect]]) -> None:
+    async def _for_each_session(self, act: Callable[[Session, Now], list[Effect]]) -> None:
         """Call `act` on every session and execute its effects, yielding to the event loop between slices."""
-        for place, connection in enumerate(list(self._connections), 1):
+        for served, connection in enumerate(list(self._connections), 1):
             if (session := self._connections.get(connection)) is not None:
                 connection.carry(act(session, self.clock.now()))
-            if place % SLICE_CONNECTIONS == 0:
+            if served % SLICE_CONNECTIONS == 0:
                 await asyncio.sleep(0)
 
     # --- blocks
@@ -249,21 +249,21 @@ class StratumServer:
                 tally.blocks += 1
             _log.info("stratum: %s mined block %s", solved.worker.user, name)
             # The reply waits for the next job, so that the miner does not go on working on the old tip.
-            await self._next_job(solved.block)
+            await self._wait_for_next_job(solved.block)
         elif refused == INCONCLUSIVE:
             _log.info("stratum: block %s of %s is valid, but another one came first", name, solved.worker.user)
         else:
-            self._workbook.release(solved.block.header.prev_hash)
+            self._jobs.release(solved.block.header.prev_hash)
             _log.warning("stratum: block %s of %s was refused: %s", name, solved.worker.user, refused)
         connection.say(solved.answer)
 
-    async def _next_job(self, block: Block) -> None:
+    async def _wait_for_next_job(self, block: Block) -> None:
         """Wait until the current jobs no longer build on this block's parent, for at most `NEXT_JOB_S`."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(NEXT_JOB_S), self._handed_out:
-                await self._handed_out.wait_for(lambda: not self._workbook.is_on(block.header.prev_hash))
+            async with asyncio.timeout(NEXT_JOB_S), self._jobs_sent:
+                await self._jobs_sent.wait_for(lambda: not self._jobs.is_on(block.header.prev_hash))
 
-    def _begin(self, work: Coroutine[None, None, None]) -> None:
+    def _spawn(self, work: Coroutine[None, None, None]) -> None:
         """Run a coroutine as a background task, which `close` cancels."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks[task] = None

@@ -40,7 +40,7 @@ class UserFile:
 
     def failure(self, name: str, error: BaseException) -> ConfigError:
         """Return a ConfigError with the file and line for an exception that was raised while using `name`."""
-        return _failure(self.module, self.path, error, self.lines.get(name, self.end))
+        return _to_config_error(self.module, self.path, error, self.lines.get(name, self.end))
 
 
 class Source(NamedTuple):
@@ -62,7 +62,7 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
 
     Raises ConfigError, with the file and line, if it cannot be read, compiled or executed.
     """
-    place_of, source = given or read_source(path, MAX_SOURCE_BYTES)
+    absolute_path, source = given or read_source(path, MAX_SOURCE_BYTES)
     digest = hashlib.sha256(source).hexdigest()
     try:
         tree = ast.parse(source, path)
@@ -71,7 +71,7 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
         raise ConfigError(f"{path}:{error.lineno or 1}: {type(error).__name__}: {error.msg}") from None
     except (ValueError, RecursionError, MemoryError) as error:  # NUL bytes, or thousands of nested brackets
         raise ConfigError(f"{path}:1: {type(error).__name__}: {error}") from None
-    place = hashlib.sha256(os.fsencode(place_of) + source).hexdigest()
+    place = hashlib.sha256(os.fsencode(absolute_path) + source).hexdigest()
     module = ModuleType(_MODULE_PREFIX + place[:16])
     if module.__name__ in sys.modules:
         module = sys.modules[module.__name__]
@@ -85,11 +85,11 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
             del sys.modules[module.__name__]
             if not isinstance(error, (Exception, SystemExit)):
                 raise
-            raise _failure(module, path, error, 1) from None
-    return UserFile(path, digest, module, dict(_bound(tree.body)), source.count(b"\n") + 1)
+            raise _to_config_error(module, path, error, 1) from None
+    return UserFile(path, digest, module, dict(_defined_names(tree.body)), source.count(b"\n") + 1)
 
 
-def _failure(module: ModuleType, path: str, error: BaseException, otherwise: int) -> ConfigError:
+def _to_config_error(module: ModuleType, path: str, error: BaseException, otherwise: int) -> ConfigError:
     """Convert a plug-in's exception to a one-line ConfigError that starts with the file and line.
 
     The line is the file's innermost one in the traceback, or `otherwise` if the file does not appear there.
@@ -101,7 +101,7 @@ def _failure(module: ModuleType, path: str, error: BaseException, otherwise: int
     return ConfigError(f"{path}:{lines[-1] if lines else otherwise}: {text}")
 
 
-def _bound(statements: list[ast.stmt]) -> Iterator[tuple[str, int]]:
+def _defined_names(statements: list[ast.stmt]) -> Iterator[tuple[str, int]]:
     """Yield (name, line) for each public name that the statements define, including inside `if`, `try` and `with`."""
     for statement in statements:
         names: list[str] = []
@@ -115,5 +115,5 @@ def _bound(statements: list[ast.stmt]) -> Iterator[tuple[str, int]]:
             case ast.If() | ast.Try() | ast.With():
                 for block in ("body", "handlers", "orelse", "finalbody"):
                     for each in getattr(statement, block, []):
-                        yield from _bound(each.body if isinstance(each, ast.ExceptHandler) else [each])
+                        yield from _defined_names(each.body if isinstance(each, ast.ExceptHandler) else [each])
         yield from ((name, statement.lineno) for name in names if not name.startswith("_"))

@@ -17,7 +17,7 @@ def is_reference(text: str) -> bool:
     """Return True if `text` names a plug-in file (`FILE.py`, `FILE.py:NAME` or `FILE.csv`) and not a registered
     name.
     """
-    return _is_program(text) or is_table(text) or _is_program(text.rpartition(":")[0])
+    return _is_python_file(text) or is_table(text) or _is_python_file(text.rpartition(":")[0])
 
 
 def load_plugins(references: Iterable[str], *registries: Registry[Any]) -> tuple[Plugin, ...]:
@@ -26,7 +26,7 @@ def load_plugins(references: Iterable[str], *registries: Registry[Any]) -> tuple
     `FILE.py:NAME` names one plug-in, and `FILE.py` names all that the file defines. Raises ConfigError if a reference
     has no matching plug-in, or if two plug-ins have the same name.
     """
-    return joined([plugin for each in references for plugin in _plugins(each, registries)], *registries)
+    return joined([plugin for each in references for plugin in _load_reference(each, registries)], *registries)
 
 
 def joined(plugins: Iterable[Plugin], *registries: Registry[Any]) -> tuple[Plugin, ...]:
@@ -40,7 +40,7 @@ def joined(plugins: Iterable[Plugin], *registries: Registry[Any]) -> tuple[Plugi
 
 def load_one(reference: str, registry: Registry[Any]) -> Plugin:
     """Load the plug-in that a reference names. Raises ConfigError unless there is exactly one."""
-    first, *more = plugins = _plugins(reference, (registry,))
+    first, *more = plugins = _load_reference(reference, (registry,))
     if more:
         names = ", ".join([plugin.origin.attribute for plugin in plugins if plugin.origin is not None])
         raise ConfigError(f"{reference} has more than one {registry.kind}: choose by {reference}:NAME among {names}")
@@ -54,33 +54,33 @@ def load_again(origin: Origin, *registries: Registry[Any], given: Source | None 
     """
     if is_table(origin.file):  # its columns may also match other kinds of table
         registries = tuple([each for each in registries if each.kind == origin.kind]) or registries
-    (plugin,) = joined(_plugins(str(origin), registries, given), *registries)
+    (plugin,) = joined(_load_reference(str(origin), registries, given), *registries)
     if plugin.origin != origin:
         raise ConfigError(f"{origin.file} has changed since {origin} was loaded from it")
     return plugin
 
 
 def source_of(origin: Origin) -> Source:
-    """Read a plug-in's file, so that `load_again` can load it on another machine."""
+    """Read a plug-in's file, so that `reload_plugin` can load it on another machine."""
     return read_source(origin.file, MAX_TABLE_BYTES if is_table(origin.file) else MAX_SOURCE_BYTES)
 
 
-def _plugins(reference: str, registries: Iterable[Registry[Any]], given: Source | None = None) -> list[Plugin]:
+def _load_reference(reference: str, registries: Iterable[Registry[Any]], given: Source | None = None) -> list[Plugin]:
     """Load the plug-ins of these registries that one reference names. Raises ConfigError if there are none."""
     if is_table(reference):
         return [read_table(reference, registries, given)]
-    path, _, name = (reference, "", "") if _is_program(reference) else reference.rpartition(":")
-    if not _is_program(path):
+    path, _, name = (reference, "", "") if _is_python_file(reference) else reference.rpartition(":")
+    if not _is_python_file(path):
         raise ConfigError(f"'{reference}' is not FILE{_ENDING}, FILE{_ENDING}:NAME or FILE{TABLE_ENDING}")
     file = read_file(path, given)
     kinds = " or ".join([registry.kind for registry in registries])
     if name and not hasattr(file.module, name):
-        raise ConfigError(f"{path}:{file.end}: '{name}' is not defined; {_defined(file)}")
+        raise ConfigError(f"{path}:{file.end}: '{name}' is not defined; {_describe_definitions(file)}")
     named = {each: getattr(file.module, each, None) for each in ([name] if name else file.lines)}
     values = {id(value): each for each, value in reversed(named.items())}  # an object with two names keeps the first
     plugins = []
     for each in reversed(values.values()):
-        plugins += [_plugin(file, each, registry) for registry in registries if registry.holds(named[each])]
+        plugins += [_make_plugin(file, each, registry) for registry in registries if registry.holds(named[each])]
     if not plugins and name:
         raise ConfigError(f"{path}:{file.lines.get(name, file.end)}: '{name}' is not a {kinds}")
     if not plugins:
@@ -88,11 +88,11 @@ def _plugins(reference: str, registries: Iterable[Registry[Any]], given: Source 
     return plugins
 
 
-def _is_program(path: str) -> bool:
+def _is_python_file(path: str) -> bool:
     return path.lower().endswith(_ENDING)
 
 
-def _plugin(file: UserFile, attribute: str, registry: Registry[Any]) -> Plugin:
+def _make_plugin(file: UserFile, attribute: str, registry: Registry[Any]) -> Plugin:
     """Return the plug-in that a file defines as `attribute`.
 
     Raises ConfigError if it cannot be instantiated or has no valid name.
@@ -106,5 +106,5 @@ def _plugin(file: UserFile, attribute: str, registry: Registry[Any]) -> Plugin:
     return Plugin(value, origin)
 
 
-def _defined(file: UserFile) -> str:
+def _describe_definitions(file: UserFile) -> str:
     return f"the file defines {', '.join(file.lines)}" if file.lines else "the file defines nothing"

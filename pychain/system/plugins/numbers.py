@@ -42,7 +42,7 @@ class Numbers:
         Returns None if the value depends on the decimal mark. Call `resolve_ambiguous` for it after the last cell.
         """
         if text.isdecimal():
-            return _finite(text, text)
+            return _parse_finite(text, text)
         if _AMBIGUOUS.fullmatch(text):
             return None
         if plain := _PLAIN.fullmatch(text):
@@ -55,7 +55,7 @@ class Numbers:
             raise ValueError(f"'{text[:_MAX_SHOWN]}' is not a number{odd}" if text else "the cell is empty")
         if mark:
             self._marks[mark] = None
-        return _finite(digits, text)
+        return _parse_finite(digits, text)
 
     def settle(self, text: str) -> float:
         """Returns the value of a number such as `1.200`, using the decimal mark that the file's other numbers show.
@@ -73,7 +73,7 @@ class Numbers:
         raise ValueError(f"'{text}' may mean {whole:g} or {fraction:g}: write {whole:g} or {decimal}")
 
 
-def _finite(digits: str, text: str) -> float:
+def _parse_finite(digits: str, text: str) -> float:
     number = float(digits)
     if not isfinite(number):
         raise ValueError(f"'{text[:_MAX_SHOWN]}' is too large")

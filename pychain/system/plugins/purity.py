@@ -18,15 +18,17 @@ from typing import Any, NoReturn
 
 from pychain.base.errors import ImpureError
 
-_CHANCE = "uses system randomness: use `host.random`, or `random.Random` with a seed"
+_RANDOMNESS = "uses system randomness: use `host.random`, or `random.Random` with a seed"
 _CLOCK = "reads the machine's clock: use `host.now`, or the times in headers"
 _THREAD = "depends on real time: use `host.after`"
 _IMPURE = {
-    "os": {"urandom": _CHANCE, "getrandom": _CHANCE},
-    "secrets": dict.fromkeys(("token_bytes", "token_hex", "token_urlsafe", "randbelow", "randbits", "choice"), _CHANCE),
+    "os": {"urandom": _RANDOMNESS, "getrandom": _RANDOMNESS},
+    "secrets": dict.fromkeys(
+        ("token_bytes", "token_hex", "token_urlsafe", "randbelow", "randbits", "choice"), _RANDOMNESS
+    ),
     "threading": {"Thread": _THREAD, "Timer": _THREAD},
     "time": dict.fromkeys(("time", "time_ns", "monotonic", "monotonic_ns"), _CLOCK) | {"sleep": _THREAD},
-    "uuid": {"uuid1": _CHANCE, "uuid4": _CHANCE},
+    "uuid": {"uuid1": _RANDOMNESS, "uuid4": _RANDOMNESS},
 }
 """The blocked names of each module, with the explanation for the error message."""
 
@@ -43,7 +45,7 @@ def _import(name: str, globals: Any = None, locals: Any = None, fromlist: Any = 
     return module if found is None or found.__name__ not in _PURE else _PURE[found.__name__]()
 
 
-def _refuse(what: str, why: str) -> Callable[..., NoReturn]:
+def _blocked_function(what: str, why: str) -> Callable[..., NoReturn]:
     """Return a function that raises ImpureError, naming the calling line, when it is called."""
 
     def refused(*_: object, **__: object) -> NoReturn:
@@ -55,13 +57,13 @@ def _refuse(what: str, why: str) -> Callable[..., NoReturn]:
     return refused
 
 
-def _without(name: str) -> ModuleType:
+def _restrict_module(name: str) -> ModuleType:
     """Return a copy of a module in which the names listed in `_IMPURE` are blocked."""
-    refused = {each: _refuse(f"{name}.{each}", why) for each, why in _IMPURE[name].items()}
-    return _copy(importlib.import_module(name), refused)
+    refused = {each: _blocked_function(f"{name}.{each}", why) for each, why in _IMPURE[name].items()}
+    return _copy_module(importlib.import_module(name), refused)
 
 
-def _copy(module: ModuleType, changed: dict[str, Any]) -> ModuleType:
+def _copy_module(module: ModuleType, changed: dict[str, Any]) -> ModuleType:
     """Return a shallow copy of a module, with the `changed` attributes replaced."""
     copy = ModuleType(module.__name__, module.__doc__)
     copy.__dict__.update({**vars(module), **changed})
@@ -74,28 +76,28 @@ def _pure_random() -> ModuleType:
     class Random(random.Random):
         def __new__(cls, *seed: Any) -> Random:
             if not seed or seed[0] is None:
-                _refuse("random.Random without a seed", _CHANCE)()
+                _blocked_function("random.Random without a seed", _RANDOMNESS)()
             return super().__new__(cls, *seed)
 
     shared = [name for name, value in vars(random).items() if getattr(value, "__self__", None) is random._inst]
-    refused = {name: _refuse(f"random.{name}", _CHANCE) for name in (*shared, "SystemRandom")}
-    return _copy(random, {**refused, "Random": Random})
+    refused = {name: _blocked_function(f"random.{name}", _RANDOMNESS) for name in (*shared, "SystemRandom")}
+    return _copy_module(random, {**refused, "Random": Random})
 
 
 def _pure_datetime() -> ModuleType:
     """Return a copy of `datetime` in which the functions that read the clock are blocked."""
 
     class Moment(datetime.datetime):
-        now = utcnow = today = staticmethod(_refuse("datetime.now", _CLOCK))
+        now = utcnow = today = staticmethod(_blocked_function("datetime.now", _CLOCK))
 
     class Day(datetime.date):
-        today = staticmethod(_refuse("date.today", _CLOCK))
+        today = staticmethod(_blocked_function("date.today", _CLOCK))
 
-    return _copy(datetime, {"datetime": Moment, "date": Day})
+    return _copy_module(datetime, {"datetime": Moment, "date": Day})
 
 
 _PURE: dict[str, Callable[[], ModuleType]] = {
     "random": _pure_random,
     "datetime": _pure_datetime,
-    **{name: (lambda name=name: _without(name)) for name in _IMPURE},
+    **{name: (lambda name=name: _restrict_module(name)) for name in _IMPURE},
 }

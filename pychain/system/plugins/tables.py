@@ -61,7 +61,7 @@ def read_table(path: str, registries: Iterable[Registry[Any]], given: Source | N
         rows = _read_rows(lines, header)
         if not rows:
             raise ConfigError("the table has no rows below its header")
-        value = header.table.build(_name(Path(path).stem), rows)
+        value = header.table.build(_plugin_name(Path(path).stem), rows)
         name = name_of(value)
     except DecodeError as error:
         raise ConfigError(f"{path} is not a table: {error}") from None
@@ -73,7 +73,7 @@ def read_table(path: str, registries: Iterable[Registry[Any]], given: Source | N
     return Plugin(value, Origin(kind=header.registry.kind, name=name, file=path, attribute="", digest=digest))
 
 
-def _name(stem: str) -> str:
+def _plugin_name(stem: str) -> str:
     """Converts a file's stem to a valid plug-in name. For example, "Réseau (2)" becomes `reseau-2`."""
     if re.match(NAME_PATTERN, stem):
         return stem
@@ -94,7 +94,7 @@ def _find_header(lines: Iterator[str], registries: Iterable[Registry[Any]]) -> _
     above: list[tuple[int, str]] = []
     for number, line in enumerate(islice(lines, MAX_TITLE_LINES + 1), 1):
         for separator in _SEPARATORS:
-            _, cells = next(_cells([line], separator, number - 1))
+            _, cells = next(_read_cells([line], separator, number - 1))
             names = [re.sub("[ -]", "_", same_name(cell).lstrip("# ")) for cell in cells]
             fitting = [(registry, table) for registry, table in known if all(each in names for each in table.columns)]
             if len(fitting) > 1:
@@ -112,7 +112,7 @@ def _find_header(lines: Iterator[str], registries: Iterable[Registry[Any]]) -> _
     raise _LineError(number, f"the first line has to be {wanted or 'something else: no table fits here'}, {instead}")
 
 
-def _cells(lines: Iterable[str], separator: str, before: int) -> Iterator[tuple[int, list[str]]]:
+def _read_cells(lines: Iterable[str], separator: str, before: int) -> Iterator[tuple[int, list[str]]]:
     """Yields the line number and the cells of each row. `before` is the number of lines that were consumed."""
     reader = csv.reader(lines, delimiter=separator or ";", skipinitialspace=True)
     try:
@@ -122,18 +122,18 @@ def _cells(lines: Iterable[str], separator: str, before: int) -> Iterator[tuple[
         raise _LineError(before + reader.line_num, str(error)) from None
 
 
-def _places(header: _Header) -> list[int]:
+def _column_positions(header: _Header) -> list[int]:
     """Returns the position of each column that the table needs, in the table's order."""
-    table, places = header.table, dict[str, int]()
-    for place, name in enumerate(header.names):
+    table, positions = header.table, dict[str, int]()
+    for position, name in enumerate(header.names):
         is_needed = name in table.columns or (table.further and name.startswith(table.further))
-        if is_needed and places.setdefault(name, place) != place:
+        if is_needed and positions.setdefault(name, position) != position:
             raise _LineError(header.line, f"there are two columns '{name}'")
-    further = [f"{table.further}{number}" for number in range(len(places) - len(table.columns))]
+    further = [f"{table.further}{number}" for number in range(len(positions) - len(table.columns))]
     for name in further:
-        if name not in places:
+        if name not in positions:
             raise _LineError(header.line, f"the first line has to be '{table}', and column '{name}' is missing")
-    return [places[name] for name in (*table.columns, *further)]
+    return [positions[name] for name in (*table.columns, *further)]
 
 
 def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]:
@@ -141,20 +141,20 @@ def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]
 
     Percentages are scaled to the column's unit. Raises _LineError for an invalid or ambiguous cell.
     """
-    places, numbers = _places(header), Numbers(header.separator)
-    needed = dict.fromkeys(places)
+    positions, numbers = _column_positions(header), Numbers(header.separator)
+    needed = dict.fromkeys(positions)
     rows: list[tuple[float, ...]] = []
     in_percent: dict[int, bool] = {}
     ambiguous: list[tuple[int, int, int, str]] = []
     """The line, row, column and text of each number that depends on the decimal mark."""
-    for line, cells in _cells(lines, header.separator, header.line):
+    for line, cells in _read_cells(lines, header.separator, header.line):
         if not any(cells):
             continue
-        if len(cells) > len(places):
+        if len(cells) > len(positions):
             _check_other_cells(line, cells, header.names, needed)
         row = []
-        for column, place in enumerate(places):
-            text, name = cells[place] if place < len(cells) else "", header.names[place]
+        for column, position in enumerate(positions):
+            text, name = cells[position] if position < len(cells) else "", header.names[position]
             try:
                 is_percent = text.endswith("%")
                 if is_percent and name not in header.table.percent:
@@ -174,8 +174,8 @@ def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]
         try:
             rows[at] = (*rows[at][:column], numbers.settle(text), *rows[at][column + 1 :])
         except ValueError as error:
-            raise _LineError(line, f"column '{header.names[places[column]]}': {error}") from None
-    divisors = [100 / header.table.percent[header.names[places[at]]] if it else 1 for at, it in in_percent.items()]
+            raise _LineError(line, f"column '{header.names[positions[column]]}': {error}") from None
+    divisors = [100 / header.table.percent[header.names[positions[at]]] if it else 1 for at, it in in_percent.items()]
     if all(divisor == 1 for divisor in divisors):
         return rows
     return [tuple([number / divisor for number, divisor in zip(row, divisors, strict=True)]) for row in rows]
@@ -184,11 +184,11 @@ def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]
 def _check_other_cells(line: int, cells: Sequence[str], names: Sequence[str], needed: dict[int, None]) -> None:
     """Refuses a row whose other cells show that its numbers would be misread. Only the first column may have values
     without a name, because pandas and R write their row numbers there."""
-    for place, cell in enumerate(cells):
-        if not cell or place in needed:
+    for position, cell in enumerate(cells):
+        if not cell or position in needed:
             continue
         if _TOTAL.fullmatch(cell):
             raise _LineError(line, f"this row is a total ('{cell}') and would count like the others: remove it")
-        if place >= len(names) or (place and not names[place]):
+        if position >= len(names) or (position and not names[position]):
             advice = "a number with a comma needs quotes, or semicolons between the columns"
-            raise _LineError(line, f"'{cell[:_MAX_SHOWN]}' is in column {place + 1}, which has no name; {advice}")
+            raise _LineError(line, f"'{cell[:_MAX_SHOWN]}' is in column {position + 1}, which has no name; {advice}")

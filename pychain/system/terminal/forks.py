@@ -52,16 +52,16 @@ def tree(chain: Row, branches: Sequence[Row], columns: int, most: int) -> Text:
     room = max(MIN_BLOCKS, (columns - min(LABEL_COLUMNS, columns // 2)) // CELL)
     top = max(row.top for row in (chain, *branches))
     first = max(top - room + 1, min(row.height for row in (chain, *branches)))
-    there = [row for row in branches if row.is_used or row.top > first]
-    shown = sorted(sorted(there, key=lambda row: (not row.is_used, -row.height))[:most], key=lambda row: -row.height)
-    lines = [_line(chain, first, top, [], "")]
-    for place, row in enumerate(shown):
-        later = [each.height - 1 for each in shown[place + 1 :]]
-        lines.append(_line(row, first, top, later, "├" if row.height - 1 in later else "└"))
+    visible = [row for row in branches if row.is_used or row.top > first]
+    shown = sorted(sorted(visible, key=lambda row: (not row.is_used, -row.height))[:most], key=lambda row: -row.height)
+    lines = [_draw_row(chain, first, top, [], "")]
+    for index, row in enumerate(shown):
+        later = [each.height - 1 for each in shown[index + 1 :]]
+        lines.append(_draw_row(row, first, top, later, "├" if row.height - 1 in later else "└"))
     return Text("\n").join(lines)
 
 
-def _line(row: Row, first: int, top: int, later: Sequence[int], joint: str) -> Text:
+def _draw_row(row: Row, first: int, top: int, later: Sequence[int], joint: str) -> Text:
     """Draw one row for the heights `first` to `top`.
 
     later: the fork heights of the rows below, at which a vertical line passes through this row.

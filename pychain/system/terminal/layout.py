@@ -44,21 +44,21 @@ def fitted(console: Console, sections: Sequence[Section], rows: int) -> list[str
 
     Sections are separated by blank lines if there is room.
     """
-    drawn = [(section.rank, _drawn(console, section)) for section in sections]
+    drawn = [(section.rank, _render_section(console, section)) for section in sections]
     drawn = [(rank, each) for rank, each in drawn if each]
     while len(drawn) > 1 and sum(len(each) for _, each in drawn) > rows and max(rank for rank, _ in drawn):
-        last = max(range(len(drawn)), key=lambda place: (drawn[place][0], place))
+        last = max(range(len(drawn)), key=lambda index: (drawn[index][0], index))
         del drawn[last]
     spare = rows - sum(len(each) for _, each in drawn)
     found: list[str] = []
-    for place, (_, each) in enumerate(drawn):
-        if place and spare >= len(drawn) - 1:
+    for index, (_, each) in enumerate(drawn):
+        if index and spare >= len(drawn) - 1:
             found.append("")
         found.extend(each)
     return found[:rows]
 
 
-def _drawn(console: Console, section: Section) -> list[str]:
+def _render_section(console: Console, section: Section) -> list[str]:
     """Render one section to lines. An empty section has none."""
     with console.capture() as captured:
         if section.wraps:

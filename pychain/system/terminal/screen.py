@@ -30,7 +30,7 @@ LEAVE_PATIENCE_S = 1.0
 """Seconds to wait for the terminal to accept the sequence that restores it."""
 MIN_COLUMNS, MIN_ROWS = 8, 1
 """Smaller terminals are drawn as if they had this size."""
-_DEADLY = (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM)
+_FATAL_SIGNALS = (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM)
 """Signals that end the program at once, unless it handles them itself."""
 
 Picture = Callable[[int, int], list[Section]]
@@ -58,13 +58,13 @@ class Screen:
 
     def __enter__(self) -> Screen:
         self._shell = sys.stdout.fileno()
-        self._terminal = _open_again(self._shell)
+        self._terminal = _reopen_nonblocking(self._shell)
         if signal.getsignal(signal.SIGTSTP) != signal.SIG_IGN:  # ignored under shells without job control
-            self._handle(signal.SIGTSTP, self._suspend)
-        self._handle(signal.SIGWINCH, self.draw)
-        for number in _DEADLY:
+            self._install_handler(signal.SIGTSTP, self._suspend)
+        self._install_handler(signal.SIGWINCH, self.draw)
+        for number in _FATAL_SIGNALS:
             if signal.getsignal(number) == signal.SIG_DFL:
-                self._handle(number, partial(self._die, number))
+                self._install_handler(number, partial(self._restore_and_terminate, number))
         return self
 
     def __exit__(
@@ -72,7 +72,7 @@ class Screen:
     ) -> None:
         for number, handler in self._handlers.items():
             signal.signal(number, handler)
-        self._leave()
+        self._restore_terminal()
         os.close(self._terminal)
 
     def draw(self) -> None:
@@ -88,7 +88,7 @@ class Screen:
 
     def _draw(self) -> None:
         """Render and send one frame, unless the process is in the background or the last frame is still unsent."""
-        if not self._is_in_front():
+        if not self._is_foreground():
             self._is_shown = False  # the shell has left the alternate screen, or `_suspend` has
             return
         if self._unsent:
@@ -113,7 +113,7 @@ class Screen:
             columns, rows = shutil.get_terminal_size()
         return max(columns, MIN_COLUMNS), max(rows, MIN_ROWS)
 
-    def _is_in_front(self) -> bool:
+    def _is_foreground(self) -> bool:
         """Return True unless this process is a background job of its terminal."""
         try:
             return os.tcgetpgrp(self._shell) == os.getpgrp()
@@ -132,7 +132,7 @@ class Screen:
             data = b""
         self._unsent = data
 
-    def _leave(self) -> None:
+    def _restore_terminal(self) -> None:
         """Switch back to the normal screen, and discard keys that were typed while the dashboard was shown."""
         if not self._is_shown:
             return
@@ -148,7 +148,7 @@ class Screen:
 
     # --- signals
 
-    def _handle(self, number: signal.Signals, action: Callable[[], None]) -> None:
+    def _install_handler(self, number: signal.Signals, action: Callable[[], None]) -> None:
         """Install a signal handler that runs `action`, deferring it until the current frame is finished."""
 
         def handler(_: int, frame: FrameType | None) -> None:
@@ -161,20 +161,20 @@ class Screen:
 
     def _suspend(self) -> None:
         """Handle Ctrl-Z: restore the terminal, suspend the process, and redraw when it is resumed."""
-        self._leave()
+        self._restore_terminal()
         handler = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGTSTP)
         signal.signal(signal.SIGTSTP, handler)
         self.draw()
 
-    def _die(self, number: signal.Signals) -> None:
+    def _restore_and_terminate(self, number: signal.Signals) -> None:
         """Restore the terminal, and then let the signal terminate the process."""
-        self._leave()
+        self._restore_terminal()
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
 
 
-def _open_again(terminal: int) -> int:
+def _reopen_nonblocking(terminal: int) -> int:
     """Return a new, non-blocking descriptor for a terminal. Falls back to a blocking duplicate.
 
     The terminal is reopened because setting O_NONBLOCK on the inherited descriptor would affect the shell too.

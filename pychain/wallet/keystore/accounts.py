@@ -78,7 +78,7 @@ class OpenWallet:
     def with_derived(self, label: str) -> OpenWallet:
         """Return a wallet with one more account, derived from the recovery phrase at `next_index`."""
         path = account_path(self.next_index)
-        return self._with(AccountName(label, derive(self._seed(), path).private_key.public_key, path))
+        return self._with_account(AccountName(label, derive(self._seed(), path).private_key.public_key, path))
 
     def with_derived_up_to(self, count: int) -> OpenWallet:
         """Return a wallet with the derived accounts from `next_index` to `count - 1` added, labelled `account-N`.
@@ -104,25 +104,25 @@ class OpenWallet:
 
     def with_imported(self, label: str, key: PrivateKey) -> OpenWallet:
         """Return a wallet with one more account, which uses an imported key."""
-        wallet = self._with(AccountName(label, key.public_key))
+        wallet = self._with_account(AccountName(label, key.public_key))
         return replace(wallet, imported={**self.imported, label: key})
 
     def with_watched(self, label: str, public_key: bytes) -> OpenWallet:
         """Return a wallet with one more watch-only account."""
-        return self._with(AccountName(label, public_key, watched=True))
+        return self._with_account(AccountName(label, public_key, watched=True))
 
     def with_shared(self, label: str, condition: Condition, *, agreed: bool) -> OpenWallet:
         """Return a wallet with a multisig account added.
 
         If it is there already, its condition and `agreed` are updated.
         """
-        there = next((each for each in self.accounts if each.public_key == condition.account), None)
-        if there is None:
-            return self._with(AccountName(label, condition.account, None, True, condition.raw, agreed))
-        known = replace(there, condition=condition.raw, agreed=agreed or there.agreed)
-        return replace(self, accounts=tuple(known if each is there else each for each in self.accounts))
+        existing = next((each for each in self.accounts if each.public_key == condition.account), None)
+        if existing is None:
+            return self._with_account(AccountName(label, condition.account, None, True, condition.raw, agreed))
+        known = replace(existing, condition=condition.raw, agreed=agreed or existing.agreed)
+        return replace(self, accounts=tuple(known if each is existing else each for each in self.accounts))
 
-    def _with(self, account: AccountName) -> OpenWallet:
+    def _with_account(self, account: AccountName) -> OpenWallet:
         """Return a wallet with `account` appended.
 
         Raises KeystoreError for a duplicate, a bad label or a full wallet.

@@ -74,21 +74,21 @@ def socket_name(wallet: str) -> str:
 class Agent:
     """Serves signing requests for one wallet until it times out or is locked."""
 
-    def __init__(self, keys: Mapping[bytes, PrivateKey], timeout_s: float, vanish: Callable[[], None]) -> None:
+    def __init__(self, keys: Mapping[bytes, PrivateKey], timeout_s: float, remove_socket: Callable[[], None]) -> None:
         """Start the timeout.
 
         keys: the private keys by public key.
-        vanish: removes the socket. It is called before `Lock` is answered, so the client can start a new agent at once.
+        remove_socket: removes the socket. It runs before `Lock` is answered, so a new agent can start at once.
         """
         self._keys = keys
-        self._vanish = vanish
+        self._remove_socket = remove_socket
         self._ends_ns = time.monotonic_ns() + round(timeout_s * 1e9)
         self._until = round(time.time() + timeout_s)
         self._locked = False
 
     def serve(self, listener: socket.socket) -> None:
         """Answer connections one after the other. Returns when the time is up or the wallet is to be locked."""
-        while (left := self._left_s()) > 0:
+        while (left := self._seconds_left()) > 0:
             listener.settimeout(left)
             try:
                 connection, _ = listener.accept()
@@ -99,12 +99,12 @@ class Agent:
                 line = connection.makefile("rb").readline(MAX_LINE_BYTES)
                 answer = self.answer(line)
                 if self._locked:
-                    self._vanish()
+                    self._remove_socket()
                 connection.sendall(msgspec.json.encode(answer) + b"\n")
 
     def answer(self, line: bytes) -> Answer:
         """Handle one request line, and return the reply. A bad request gets a reply with `error` set."""
-        if self._left_s() <= 0:
+        if self._seconds_left() <= 0:
             return Answer(error="the time is up")
         try:
             request = msgspec.json.decode(line, type=Request)
@@ -132,7 +132,7 @@ class Agent:
             return Answer(error="only transfers of the account itself are signed")
         return Answer(self._until, key.sign(message).hex())
 
-    def _left_s(self) -> float:
+    def _seconds_left(self) -> float:
         """Return the seconds until the agent must exit, which is 0 or less once it is locked or has timed out."""
         # The wall clock is checked too, because the monotonic clock may stand still while the machine sleeps.
         if self._locked or time.time() >= self._until:
@@ -156,7 +156,7 @@ def main(directory: Path, name: str, timeout_s: float) -> None:
         listener.listen()
         inode = os.stat(socket_name(name)).st_ino
 
-        def vanish() -> None:
+        def remove_socket() -> None:
             with suppress(FileNotFoundError):
                 if os.stat(socket_name(name)).st_ino == inode:  # a newer agent may have replaced our socket
                     os.unlink(socket_name(name))
@@ -164,9 +164,9 @@ def main(directory: Path, name: str, timeout_s: float) -> None:
         try:
             print("ready", flush=True)
             sys.stdout.close()
-            Agent(keys, timeout_s, vanish).serve(listener)
+            Agent(keys, timeout_s, remove_socket).serve(listener)
         finally:
-            vanish()
+            remove_socket()
 
 
 if __name__ == "__main__":

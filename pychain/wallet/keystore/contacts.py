@@ -59,7 +59,7 @@ class Contacts:
         check_label(name)
 
         def added(contacts: Mapping[str, str]) -> dict[str, str]:
-            for other in _alike(name, contacts):
+            for other in _matching_names(name, contacts):
                 raise KeystoreError(f"there is a contact '{other}' already: {contacts[other]}")
             if len(contacts) >= MAX_CONTACTS:
                 raise KeystoreError(f"an address book has at most {MAX_CONTACTS} contacts")
@@ -71,7 +71,7 @@ class Contacts:
         """Remove a contact. Raises KeystoreError if there is none of that name."""
 
         def removed(contacts: Mapping[str, str]) -> dict[str, str]:
-            alike = _alike(name, contacts)
+            alike = _matching_names(name, contacts)
             if not alike:
                 raise KeystoreError(f"there is no contact '{name}'")
             gone = name if name in contacts else alike[0]
@@ -87,6 +87,6 @@ class Contacts:
                 out.write(encode_document(file))
 
 
-def _alike(name: str, contacts: Iterable[str]) -> list[str]:
+def _matching_names(name: str, contacts: Iterable[str]) -> list[str]:
     """Return the contact names that equal `name` after normalisation by `same_name`."""
     return [other for other in contacts if same_name(other) == same_name(name)]

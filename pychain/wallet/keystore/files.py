@@ -59,19 +59,19 @@ class Keystore:
     def restore(self, name: str, data: bytes) -> SealedWallet:
         """Create a wallet from the bytes of a backup. Raises KeystoreError if they are invalid or the name is taken."""
         wallet = decode(data)
-        with self._new(name) as path:
+        with self._lock_unused_name(name) as path:
             write_whole(path, data)
         return wallet
 
     def create(self, name: str, password: str, wallet: OpenWallet, cost: KdfCost = DEFAULT_COST) -> SealedWallet:
         """Encrypt `wallet` and save it under a new name. Raises KeystoreError if the name is taken."""
-        with self._new(name) as path:
+        with self._lock_unused_name(name) as path:
             sealed = seal(wallet, password, cost)
             write_whole(path, encode(sealed))
         return sealed
 
     @contextmanager
-    def _new(self, name: str) -> Iterator[Path]:
+    def _lock_unused_name(self, name: str) -> Iterator[Path]:
         """Lock a wallet name and yield its path. Raises KeystoreError if that wallet already exists."""
         path = self.path(name)
         with self.locked(name):

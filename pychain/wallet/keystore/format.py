@@ -116,8 +116,8 @@ def decode(data: bytes) -> SealedWallet:
         raise KeystoreError(f"a wallet file has at most {MAX_FILE_BYTES} bytes")
     try:
         file = decode_document(data, "pychain-wallet", "a wallet file", *_VERSIONS)
-        wallet = SealedWallet(tuple(row.account for row in file.accounts), _box_in(file))
-        _check(wallet.accounts)
+        wallet = SealedWallet(tuple(row.account for row in file.accounts), _box_of_file(file))
+        _check_accounts(wallet.accounts)
     except WalletError as error:
         raise KeystoreError(f"not a wallet file: {error}") from None
     except DecodeError as error:
@@ -127,7 +127,7 @@ def decode(data: bytes) -> SealedWallet:
     return wallet
 
 
-def _box_in(file: _AnyVersion) -> Box | None:
+def _box_of_file(file: _AnyVersion) -> Box | None:
     """Return the encrypted box of a file of any version, or None for a watch-only wallet."""
     if isinstance(file, _Version1):
         return _box(file.kdf, file.box, 1)
@@ -138,7 +138,7 @@ def _box(kdf: _Kdf, sealed: str, version: int) -> Box:
     return Box(KdfCost(kdf.operations, kdf.memory), bytes.fromhex(kdf.salt), bytes.fromhex(sealed), version)
 
 
-def _check(accounts: Sequence[AccountName]) -> None:
+def _check_accounts(accounts: Sequence[AccountName]) -> None:
     """Validate the labels, derivation paths and conditions of a file's accounts, raising an error for the first bad
     one.
     """

@@ -26,13 +26,13 @@ def exclusive(path: Path, what: str) -> Iterator[None]:
     make_directory(path.parent)
     descriptor = open_own(path, os.O_RDWR)
     try:
-        _wait(descriptor, what)
+        _acquire(descriptor, what)
         yield
     finally:
         os.close(descriptor)  # which releases the lock
 
 
-def _wait(descriptor: int, what: str) -> None:
+def _acquire(descriptor: int, what: str) -> None:
     """Acquire an exclusive `flock`, retrying for up to `LOCK_WAIT_S`. Raises KeystoreError if that fails."""
     give_up = time.monotonic() + LOCK_WAIT_S
     while True:

@@ -114,7 +114,7 @@ class SealedWallet:
             wallet = OpenWallet(self.accounts)
         else:
             try:
-                wallet = _opened(self.box, password)
+                wallet = _decrypt_box(self.box, password)
             except (msgspec.MsgspecError, UnicodeDecodeError, WalletError):
                 raise KeystoreError("the wallet's decrypted secrets are malformed: restore it from a backup") from None
         wallet.check(self.accounts)
@@ -143,7 +143,7 @@ def seal(wallet: OpenWallet, password: str, cost: KdfCost = DEFAULT_COST) -> Sea
     return SealedWallet(wallet.accounts, Box(cost, salt, bytes(sealed)))
 
 
-def _opened(box: Box, password: str) -> OpenWallet:
+def _decrypt_box(box: Box, password: str) -> OpenWallet:
     """Decrypt and decode a box of either version. Raises WrongPasswordError if decryption fails."""
     try:
         content = SecretBox(box_key(password, box.salt, box.cost)).decrypt(box.sealed)

@@ -38,14 +38,14 @@ class SignedPayments:
 
     def other(self, account: bytes, sequence: int, digest: bytes) -> bool:
         """Return True if a payment other than `digest` was signed for this account and sequence."""
-        return self._load().get(_place(account, sequence), digest.hex()) != digest.hex()
+        return self._load().get(_record_key(account, sequence), digest.hex()) != digest.hex()
 
     def add(self, account: bytes, sequence: int, digest: bytes) -> None:
         """Record that the payment `digest` was signed, dropping the oldest record if there are too many."""
         with exclusive(self._path.with_suffix(".lock"), "the list of signed payments"):
             signed = self._load()
-            signed.pop(_place(account, sequence), None)
-            signed[_place(account, sequence)] = digest.hex()
+            signed.pop(_record_key(account, sequence), None)
+            signed[_record_key(account, sequence)] = digest.hex()
             kept = dict(list(signed.items())[-MAX_SIGNED:])
             with replaced(self._path) as out:
                 out.write(encode_document(_File("pychain-signed", 1, kept)))
@@ -62,5 +62,5 @@ class SignedPayments:
             raise KeystoreError(f"{self._path}: {error}") from None
 
 
-def _place(account: bytes, sequence: int) -> str:
+def _record_key(account: bytes, sequence: int) -> str:
     return f"{account.hex()}/{sequence}"

@@ -79,9 +79,9 @@ def unlock(directory: Path, name: str, keys: Iterable[PrivateKey], timeout_s: in
     with agent.stdin, agent.stdout:
         agent.stdin.write(msgspec.json.encode([key.seed.hex() for key in keys]))
         agent.stdin.close()
-        said = agent.stdout.readline()
+        first_line = agent.stdout.readline()
     until = unlocked_until(directory, name)
-    if said != b"ready\n" or until is None:
+    if first_line != b"ready\n" or until is None:
         raise KeystoreError(f"the agent of wallet '{name}' did not start")
     agent.returncode = 0  # the agent is detached, so suppress Popen's "still running" warning
     return until
