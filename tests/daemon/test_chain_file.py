@@ -42,7 +42,7 @@ def test_a_file_that_was_cut_says_so(blocks: list[bytes], data: st.DataObject) -
 
 
 def test_what_is_not_of_this_network_says_so() -> None:
-    with pytest.raises(ChainFileError, match="not a chain of this network: .*00010203.*706b6c21"):
+    with pytest.raises(ChainFileError, match=r"not a chain of this network: .*00010203.*706b6c21"):
         read(b"pkl!" + bytes(100))
     with pytest.raises(ChainFileError, match=r"record 2 \(at byte 11\) is damaged"):
         read(written([b"one"]) + bytes(8))

@@ -132,7 +132,7 @@ def test_a_whole_wallet_can_be_watched() -> None:
 
 def test_a_command_for_transactions_needs_accounts() -> None:
     for settings in ({"walletnotify": "true"}, {"watch": [PAYEE]}):
-        with pytest.raises(ConfigError, match="walletnotify.*watch"):
+        with pytest.raises(ConfigError, match=r"walletnotify.*watch"):
             load_settings({"network": "dev", **settings}, {})
     with pytest.raises(ConfigError, match=r"^watch: "):
         load_settings({"network": "dev", "walletnotify": "true", "watch": ["nobody"]}, {})
