@@ -12,6 +12,7 @@ from bisect import bisect_right
 from msgspec import Struct
 
 from pychain.base.errors import DecodeError
+from pychain.base.time import Now
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.consensus.accounts import ROW
@@ -357,8 +358,13 @@ class Finality:
         fork = self._tree.fork_point(tip, target)
         return fork is tip or self.undo(tip.ancestor(fork.height + 1)) is not None
 
-    def watch(self) -> None:
-        """The best header may have changed: see to it that it can be followed, before its blocks are fetched."""
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
+        """Check the best header again if this turn has processed headers."""
+        if outcomes.headers:
+            self.check_best_header()
+
+    def check_best_header(self) -> None:
+        """Make sure that the chain can move to the best header, so that no blocks are downloaded in vain."""
         while not self.allows(self._tree.best_header):
             pass  # each refusal leaves another best header
         self._tell()

@@ -101,7 +101,7 @@ class Ledger:
         for verification, error in [(each.verification, each.result) for each in self.outcomes.bodies]:
             if isinstance(error, RuleError) and error.rule.blame is Blame.BODY:  # a peer could send the right one
                 self.outbox.publish(BlockRefused(verification.entry.hash, error.rule.code, str(error)))
-        self.tell()
+        self.on_outcomes(self.outcomes, now)
         self.deadlines.poll(now)
         self.commit()
         return self.outbox.take()
@@ -123,8 +123,7 @@ class Ledger:
     def check_headers(self, now: Now) -> Sequence[HeaderList]:
         """Check the next headers. Returns the lists that are done."""
         self.headers.work(now)
-        if self.outcomes.headers:
-            self.finality.watch()
+        self.finality.on_outcomes(self.outcomes, now)
         return self.outcomes.headers
 
     def came_along(self, checked: Sequence[HeaderList]) -> list[tuple[Entry, bytes, int | None]]:
@@ -141,13 +140,16 @@ class Ledger:
         self.bodies.flush()
         if moving:
             self.activation.work()
-            if self.outcomes.tips:
-                self.stored_rules.follow(self.outcomes.tips)
+            self.stored_rules.on_outcomes(self.outcomes, now)
         if self.transfers.has_work:
             self.transfers.work(now, self.activation.idle, self.commits.idle)
 
-    def tell(self) -> None:
-        """Publish which blocks are invalid or damaged, and clear the outcomes."""
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
+        """Publish the events for this turn's outcomes. This clears them, so call it after their other readers."""
+        self.publish_events()
+
+    def publish_events(self) -> None:
+        """Publish an event for each invalid or lost block of this turn, and clear the outcomes."""
         for headers in self.outcomes.headers:
             error = headers.error
             if error is None or headers.is_presync:

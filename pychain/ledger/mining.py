@@ -143,7 +143,7 @@ class Mining:
             self._on = None
             self._outbox.emit(StopMining())
 
-    def follow(self, outcomes: Outcomes, now: Now) -> None:
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """The chain or the mempool may have changed: check at the end of this turn if the template must change."""
         if outcomes.tips:
             self._pace.tip_moved(now)

@@ -20,6 +20,7 @@ import msgspec
 
 from pychain.base.errors import ConfigError
 from pychain.base.formats import NewerFormatError
+from pychain.base.time import Now
 from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import SHARED_TYPE
@@ -28,7 +29,7 @@ from pychain.consensus.contextual import check_header_in_context
 from pychain.consensus.rules import RuleError
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.entry import Entry, EntryBranch
-from pychain.ledger.outcomes import TipChange
+from pychain.ledger.outcomes import Outcomes
 from pychain.ledger.overlay import Overlay
 from pychain.ledger.store import DamagedBlockError, Status, Store
 from pychain.ledger.tree import BlockTree
@@ -109,13 +110,13 @@ class StoredRules:
 
     # --- what older versions can follow
 
-    def follow(self, changes: Iterable[TipChange]) -> None:
-        """Note the newly connected blocks that versions 0.2 or 0.3 refuse, on a network with an optional mark."""
-        if self._upgrades.shared_accounts_mark is None:
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
+        """Record the newly connected blocks that versions 0.2 or 0.3 reject, on a network with an optional mark."""
+        if not outcomes.tips or self._upgrades.shared_accounts_mark is None:
             return
         record = self._record
         noted = record.unmarked, record.first_shared
-        for block in [block for change in changes for block in change.connected]:
+        for block in [block for change in outcomes.tips for block in change.connected]:
             assert block.coinbase is not None
             if block.coinbase.height == self._upgrades.optional_mark:
                 record.unmarked = None if block.is_marked else block.hash

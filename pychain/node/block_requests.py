@@ -99,7 +99,7 @@ class BlockRequests:
         if request_id is not None:
             self._reply(request_id, answer)
 
-    def react(self, outcomes: Outcomes) -> None:
+    def answer_checked(self, outcomes: Outcomes) -> None:
         """Answer requests whose header was checked, or whose block turned out to break a rule."""
         if outcomes.tips:
             self._release()  # another block came first
@@ -134,8 +134,12 @@ class BlockRequests:
     def await_rest(self, request_id: int, request: AwaitRest, now: Now) -> None:
         self._resting.append(request_id)
 
-    def settle(self) -> None:
-        """Answer the requests that can be answered now: for durable blocks, and those that waited for the chain."""
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
+        """Answer the requests that waited for the chain or the disk. The node calls this at the end of every turn."""
+        self.answer_durable()
+
+    def answer_durable(self) -> None:
+        """Answer the requests whose block is durable or cannot become the tip, or that waited for an idle chain."""
         if not (self._submitted or self._settling or self._resting):
             return
         at_rest: bool | None = None
@@ -256,7 +260,7 @@ class BlockRequests:
     def _validity_changed(self, request_id: int, invalidated: Entry | None = None) -> None:
         """Choose the tip again, and answer once it is durable."""
         self._ledger.activation.abandon()
-        self._ledger.finality.watch()
+        self._ledger.finality.check_best_header()
         self._sync.replan()
         self._settling[request_id] = invalidated
 

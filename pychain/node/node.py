@@ -160,17 +160,17 @@ class Node:
             parts.gossip.react(outcomes, now)
             parts.transfer_gossip.react(outcomes, now)
             if parts.bridge is not None:
-                parts.bridge.react(outcomes, now)
-            parts.mining.follow(outcomes, now)
-            parts.requests.react(outcomes)
-            ledger.tell()
+                parts.bridge.on_outcomes(outcomes, now)
+            parts.mining.on_outcomes(outcomes, now)
+            parts.requests.on_outcomes(outcomes, now)
+            ledger.on_outcomes(outcomes, now)
         if not self._stopping:
             self._deadlines.poll(now)
             self._talk_deadlines.poll(now)
-        parts.tables.turned(now)
+        parts.tables.on_outcomes(outcomes, now)
         ledger.commit(at_once=self._stopping)
         if not self._stopping:
-            parts.blocks.settle()
+            parts.blocks.on_outcomes(outcomes, now)
         elif ledger.commits.idle:
             self._end(None)
         self._turn_ns = now.mono_ns if ledger.wants_turn else None
@@ -182,7 +182,7 @@ class Node:
         for notice in parts.tables.load(now):
             parts.outbox.publish(Notice("warning", notice))
         self._update_hello()
-        self._ledger.finality.watch()
+        self._ledger.finality.check_best_header()
         parts.sync.look()
         parts.fees.set_floor(config.mempool.relay_fee, now)
         parts.mining.start(now)
@@ -216,7 +216,7 @@ class Node:
     def _end(self, fault: str | None) -> None:
         self._stopping = self._stopped = True
         self._parts.requests.close(self._ledger.outcomes)
-        self._ledger.tell()
+        self._ledger.publish_events()
         self._parts.outbox.emit(Stopped(fault))
 
     # --- inputs that concern several parts

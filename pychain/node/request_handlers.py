@@ -112,9 +112,9 @@ class RequestHandlers:
         """Refuse a request because the node is stopping."""
         self._reply(request_id, Refused("stopping", "the node is stopping"))
 
-    def react(self, outcomes: Outcomes) -> None:
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Answer requests that a turn's outcomes decide."""
-        self._blocks.react(outcomes)
+        self._blocks.answer_checked(outcomes)
         for refusal in outcomes.refused:
             if refusal.request is not None:
                 self._reply(refusal.request, refused(refusal.error))
@@ -128,8 +128,8 @@ class RequestHandlers:
         `outcomes` are those of a turn that a fault has cut short. Its accepted transfers are refused, because they may
         not have reached the disk.
         """
-        self._blocks.react(outcomes)
-        self._blocks.settle()
+        self._blocks.answer_checked(outcomes)
+        self._blocks.answer_durable()
         decided = [each.request for each in outcomes.refused] + [each.request for each in outcomes.accepted]
         for request_id in (*decided, *self._blocks.waiting(), *self._transfers.requests()):
             if request_id is not None:

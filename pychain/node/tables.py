@@ -12,6 +12,7 @@ from pychain.base.errors import DecodeError
 from pychain.base.formats import NewerFormatError
 from pychain.base.time import NS, Now
 from pychain.ledger.ledger import Ledger
+from pychain.ledger.outcomes import Outcomes
 from pychain.ledger.transfers import TransferIntake
 from pychain.node.own_table import OwnTable
 from pychain.p2p import saved
@@ -125,7 +126,7 @@ class Tables:
             if self._ledger.transfers.own.unmined_bytes <= MAX_POOL_BYTES_A_TURN:
                 self._save_own()
 
-    def turned(self, now: Now) -> None:
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """The node has had a turn, in which tables may have changed: save them within a minute. A node that only saves
         has nothing to save."""
         self.own.write_log()

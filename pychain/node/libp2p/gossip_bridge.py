@@ -189,7 +189,7 @@ class GossipBridge(Manager):
 
     # --- to gossip
 
-    def react(self, outcomes: Outcomes, now: Now) -> None:
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Judge what the mempool has decided about, and publish what is new."""
         if not self._links:
             return
