@@ -1,7 +1,7 @@
-"""The ledger of a node: its chain, and the transfers that wait to enter it. It knows no peers.
+"""The ledger of a node: its chain and its mempool. The ledger knows nothing about peers.
 
 Nothing here does I/O, waits or reads a clock. A transfer's `sequence` is its sender's nonce: 0 for an account's first
-transfer, 1 for the second, and so on.
+transfer, 1 for the second, and so on. Start reading at `pychain.ledger.ledger`.
 """
 
 from __future__ import annotations

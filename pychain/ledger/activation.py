@@ -1,8 +1,19 @@
-"""Activation: making the best candidate the tip, in slices, by disconnecting and connecting blocks.
+"""Activation: moves the tip to the best candidate by disconnecting and connecting blocks.
 
-Blocks that extend the chain are connected as they come, several per turn. A reorganisation is prepared in a layer of
-its own and enters the overlay as a whole, so it is one commit and readers never see a part of it. A block that turns
-out invalid here (level 3) is marked invalid, and the next best candidate is tried.
+This is Bitcoin Core's ActivateBestChain, split into slices so that no turn blocks the event loop. The block tree
+proposes the best candidate, `plan_reorg` lists the blocks to disconnect and to connect, and a `_Transition` applies
+them to a private layer of accounts. Only `_finish` copies that layer into the overlay and moves the tip.
+
+Invariants:
+
+- The overlay always holds the state after a whole block. Dropping a transition needs no rollback, because only its
+  private layer has changed.
+- A reorganisation enters the overlay as a whole, so it is one commit and readers never see a part of it. Blocks that
+  only extend the chain may enter several at a time.
+- The tip never moves to a lighter chain, unless blocks of the active chain were marked invalid.
+- A block that breaks a rule here (level 3) is marked invalid, and the next best candidate is tried. A local fault, such
+  as a damaged body, never makes a block invalid.
+- A block without a readable undo record is final: it is never disconnected (see `Finality`).
 """
 
 from __future__ import annotations
@@ -38,22 +49,29 @@ from pychain.ledger.store import DamagedStoreError
 from pychain.ledger.tree import BlockTree, Entry
 
 WORK_A_TURN = 4_096
-"""Accounts read or restored in one turn: under a millisecond from memory, a few from the store's tables."""
+"""The work budget of one turn, in accounts read or restored.
+
+It takes under a millisecond from memory, and a few from the store.
+"""
 BLOCK_WORK = 32
-"""Cost of a block besides its accounts, in accounts."""
+"""The fixed cost of a block, in the units of `WORK_A_TURN`."""
 TRANSFERS_AN_ACCOUNT = 4
-"""Transfers that cost as much to apply as an account to read."""
+"""Applying this many transfers costs as much as reading one account."""
 MAX_UNCOMMITTED_TRANSACTIONS = 50_000
 MAX_UNCOMMITTED_BYTES = 64 * 1024 * 1024
-"""Activation waits for the disk while this much is connected but not sealed into a commit."""
+"""Activation waits for the disk while more than this (or `MAX_UNCOMMITTED_TRANSACTIONS`) waits for a commit."""
 
 
 class _Undone(Struct):
+    """A block that a transition has disconnected. `block` is None if its body is damaged."""
+
     entry: Entry
     block: Block | None
 
 
 class _Connected(Struct, gc=False):
+    """A block that a transition has connected, with its undo record and its coinbase reward."""
+
     entry: Entry
     block: Block
     undo: bytes
@@ -67,30 +85,36 @@ class _Transition:
         self.plan = plan
         self.to_undo = list(plan.disconnect)
         self.to_connect = list(reversed(plan.connect))
-        """Blocks left, the next one last."""
+        """The blocks that remain to be connected. As in `to_undo`, the next block is the last item."""
         self.layer = AccountLayer(overlay)
         self.undone: list[_Undone] = []
-        """Lowest block first: where several undo records have an account, the lowest block's value counts."""
+        """The blocks disconnected so far, the lowest first."""
         self.connected: list[_Connected] = []
         self.rewards: dict[bytes, Reward] = {}
-        """Those of the blocks in `connected`, by block hash."""
+        """The rewards of the blocks in `connected`, by block hash."""
         self.connection: BlockConnection | None = None
+        """The progress within the block `connecting`, which may take several turns."""
         self.connecting: Block | None = None
 
     def add(self, block: Block, undo: bytes) -> None:
-        """The next block is connected."""
+        """Record that the next block of the plan has been connected."""
         reward = self.rewards[block.hash] = reward_of(coinbase_of(block))
         self.connected.append(_Connected(self.to_connect.pop(), block, undo, reward))
 
     @property
     def is_invalid(self) -> bool:
-        """Whether a block to connect has turned out invalid, and with it the last one."""
+        """Whether a block of the plan has been marked invalid.
+
+        Checking the last is enough, as descendants inherit it.
+        """
         return bool(self.plan.connect) and self.plan.connect[-1].invalid
 
     @property
     def extends_by_whole_blocks(self) -> bool:
-        """Whether the blocks connected so far may enter the overlay already: none was disconnected, and none is half
-        applied."""
+        """Whether the blocks connected so far may enter the overlay before the plan is finished.
+
+        That is the case if the plan disconnects nothing and no block is half applied.
+        """
         return not self.plan.disconnect and bool(self.connected) and self.connection is None
 
     @property
@@ -132,7 +156,7 @@ class Activation:
         )
 
     def work(self) -> None:
-        """Do one turn of at most about `WORK_A_TURN`."""
+        """Move the tip towards the best candidate, doing about `WORK_A_TURN` of work at most."""
         self._waiting = False
         budget = WORK_A_TURN
         while budget > 0 and not self._waiting and not self.is_held_up:
@@ -140,13 +164,16 @@ class Activation:
                 target = self._tree.best_candidate()
                 if target is None:
                     return
+                # A refusal makes a block final, which removes this candidate, so the loop cannot spin.
                 if not self._finality.allows(target):
                     continue
                 self._transition = _Transition(plan_reorg(self._tree, target), self._overlay)
+            # A transition spans turns, and its blocks may have become invalid or final in between.
             elif self._transition.is_invalid or self._is_too_late(self._transition.plan):
                 self._transition = None
                 continue
             budget -= self._advance(self._transition, budget)
+        # The budget is spent or a body is missing. Let the tip advance by the blocks that are already connected.
         transition = self._transition
         if transition is not None and transition.extends_by_whole_blocks:
             self._finish(transition)
@@ -156,35 +183,48 @@ class Activation:
         self._transition = None
 
     def _advance(self, transition: _Transition, budget: int) -> int:
-        """Do one step; returns its cost, or sets `_waiting` where a body is not in memory."""
+        """Do the next step of a transition and return its cost.
+
+        Sets `_waiting` if a body must be read from disk first.
+        """
         if transition.to_undo:
             cost = self._undo(transition, transition.to_undo[-1])
         elif transition.to_connect:
             cost = self._connect(transition, budget)
         else:
             cost = BLOCK_WORK
+        # The step may itself have finished or dropped the transition.
         if transition.done and self._transition is transition:
             self._finish(transition)
         return cost
 
     def _is_too_late(self, plan: ReorgPlan) -> bool:
-        """Whether a block to disconnect has become final meanwhile."""
+        """Whether the plan would disconnect a block that has become final since the plan was made."""
         return bool(plan.disconnect) and self._tree.is_final(plan.disconnect[-1])
 
     def _undo(self, transition: _Transition, entry: Entry) -> int:
+        """Disconnect one block by applying its undo record to the transition's layer. Returns the cost."""
         rows = self._finality.undo(entry)
         if rows is None:
             self._transition = None
             return BLOCK_WORK
+        # The body is needed only to return its transfers to the mempool, so a damaged body does not stop the
+        # reorganisation.
         block = self._bodies.recent(entry.hash)
         if block is None and not self._bodies.is_damaged(entry):
             self._wait_for(transition.to_undo)
             return 0
+        # Undo records are applied from the lowest block up, and the first value of an account is kept, because the
+        # lowest block's record has the account's state at the fork point.
         transition.layer.changes.table.put(rows, replace=False)
         transition.undone.append(_Undone(transition.to_undo.pop(), block))
         return BLOCK_WORK + len(rows) // ROW.size
 
     def _connect(self, transition: _Transition, budget: int) -> int:
+        """Connect the next blocks of the plan, or a slice of a large block. Returns the cost.
+
+        A block that breaks a rule is marked invalid, and the transition is dropped.
+        """
         block = transition.connecting or self._bodies.recent(transition.to_connect[-1].hash)
         if block is None:
             self._await_body(transition, transition.to_connect[-1])
@@ -192,19 +232,22 @@ class Activation:
         try:
             if block.count == 1:
                 return self._connect_empty(transition, budget)
+            # A large block may take several turns, and the tip cannot move while it is half applied. So move the tip to
+            # the blocks before it first.
             if transition.extends_by_whole_blocks and 2 * block.count > WORK_A_TURN:
-                self._finish(transition)  # which it could not while this one is half read
+                self._finish(transition)
                 return BLOCK_WORK
             return self._connect_full(transition, block)
         except RuleError as error:
             self._transition = None
+            # A block that needs a newer version is not stored as invalid, so that an updated node checks it again.
             is_newer = error.rule.blame is Blame.VERSION
             (self._tree.leave_to_newer if is_newer else self._tree.invalidate)(transition.to_connect[-1])
             self._outcomes.invalid.append(InvalidBlock(transition.to_connect[-1], error))
             return BLOCK_WORK
 
     def _connect_full(self, transition: _Transition, block: Block) -> int:
-        """Go on with a block that has transfers."""
+        """Start or continue connecting a block that has transfers. Returns the cost."""
         if transition.connection is None:
             entry = transition.to_connect[-1]
             check_rules_of_height(self._spec, block, entry.height)  # it may have been stored under another spec
@@ -217,7 +260,7 @@ class Activation:
             transition.connection = BlockConnection(self._spec, block, entry.height, transition.layer, matured)
         connection = transition.connection
         before = connection.work_done
-        # Slices are whole, whatever is left of the turn: one that ends within a block cannot move the tip.
+        # Use a full slice, however little budget is left, because the tip cannot move while a block is half applied.
         if connection.advance(WORK_A_TURN):
             transition.layer.changes.table.put(connection.rows)
             transition.add(block, connection.undo_record)
@@ -225,7 +268,7 @@ class Activation:
         return BLOCK_WORK + connection.work_done - before + block.count // TRANSFERS_AN_ACCOUNT
 
     def _connect_empty(self, transition: _Transition, budget: int) -> int:
-        """Connect blocks as long as they have no transfers."""
+        """Connect consecutive blocks that have only a coinbase, within the budget. Returns the cost."""
         blocks, cost = EmptyBlocks(self._spec, transition.layer), 0
         while transition.to_connect and cost < budget:
             entry = transition.to_connect[-1]
@@ -239,7 +282,10 @@ class Activation:
         return cost
 
     def _await_body(self, transition: _Transition, entry: Entry) -> None:
-        """Wait for the disk to read a body; a damaged one must come from the network again."""
+        """Wait until a body has been read from disk.
+
+        If it is damaged, drop the transition and report the body as lost.
+        """
         if self._bodies.is_damaged(entry):
             self._transition = None
             self._tree.body_lost(entry)
@@ -249,15 +295,20 @@ class Activation:
         self._wait_for(transition.to_connect)
 
     def _wait_for(self, entries: list[Entry]) -> None:
-        """Wait for the bodies of these blocks, the last one first."""
+        """Start reading the bodies of the next blocks, which are at the end of `entries`, and end this turn's work."""
         self._bodies.prefetch(entries[: -READ_BLOCKS - 1 : -1])
         self._waiting = True
 
     def _maturing_reward(self, transition: _Transition, entry: Entry) -> Reward | None:
+        """Returns the earlier coinbase reward that becomes spendable at this block, or None if there is none.
+
+        Raises OSError if the store has lost the reward.
+        """
         height = maturing_height(self._spec, entry.height)
         if height is None or height == entry.height:
             return None
         matures = entry.ancestor_hash(height)
+        # The block that earned the reward may be part of this transition, and so not be in the overlay yet.
         reward = transition.rewards.get(matures) or self._overlay.reward(matures)
         if reward is None:
             raise OSError(f"the reward of block {height} is not in the store")
@@ -288,14 +339,15 @@ class Activation:
 # A reorganisation as data: what to disconnect, what to connect, in order.
 
 EXTENSION_STEP = WORK_A_TURN // BLOCK_WORK
-"""Blocks of a plain extension planned at once: as many empty ones as a turn connects."""
+"""The most blocks in a plan that only extends the chain. One turn can connect this many empty blocks."""
 
 
 class ReorgPlan(Struct, frozen=True):
-    """The steps from the active tip to `target`.
+    """The steps from the active tip to a better one.
 
-    disconnect: blocks to disconnect, the tip first. connect: blocks to connect, the lowest first. Both are empty for
-    the tip itself; `disconnect` is empty if `target` extends the chain.
+    fork: the last block that both branches share.
+    disconnect: the blocks to disconnect, the tip first. Empty if the plan only extends the chain.
+    connect: the blocks to connect, the lowest first.
     """
 
     fork: Entry
@@ -304,12 +356,13 @@ class ReorgPlan(Struct, frozen=True):
 
 
 def plan_reorg(tree: BlockTree, target: Entry) -> ReorgPlan:
-    """The shortest plan that reaches a better tip on `target`'s branch.
+    """Returns the shortest plan that reaches a better tip on `target`'s branch.
 
-    If blocks must be disconnected, the plan ends at the first block of the branch that outweighs the valid part of the
-    active chain, so that the single commit of the reorganisation stays small; the rest is plain extension.
+    If blocks must be disconnected, the plan ends at the first block that outweighs the valid part of the active chain.
+    This keeps the single commit of the reorganisation small. Later plans connect the rest.
     """
     tip = tree.tip
+    # During a sync the target can be far ahead. Plan only the next stretch, so that planning stays cheap.
     if target.height > tip.height + EXTENSION_STEP:
         ahead = target.ancestor(tip.height + EXTENSION_STEP)
         if ahead.descends_from(tip):
@@ -326,21 +379,24 @@ def plan_reorg(tree: BlockTree, target: Entry) -> ReorgPlan:
 # Finality: the blocks that can no longer be disconnected, since their undo records are pruned or damaged.
 #
 # A branch that leaves the chain below such a block cannot be followed, however heavy it is. The node then stays on its
-# own branch and tells the operator. Nothing of this is stored: the same records are missing after a restart.
+# own branch and warns the operator. Finality is not stored, because the same records are missing after a restart.
 
 
 class Finality:
-    """Finds out which blocks are final, and keeps the chain within what can be disconnected."""
+    """Detects blocks that can no longer be disconnected, and rejects reorganisations below them."""
 
     def __init__(self, tree: BlockTree, overlay: Overlay, outbox: Outbox) -> None:
         self._tree = tree
         self._overlay = overlay
         self._outbox = outbox
         self._told: Entry | None = None
-        """The first block of the branch that the operator was last told about."""
+        """The first block of the branch that the last warning was about."""
 
     def undo(self, entry: Entry) -> bytes | None:
-        """The rows of an active block's undo record. None if it is missing or damaged: then the block is final."""
+        """Returns the account rows of an active block's undo record.
+
+        If the record is missing or damaged, marks the block as final and returns None.
+        """
         try:
             record = self._overlay.undo(entry.hash)
             if record is not None:
@@ -352,8 +408,10 @@ class Finality:
         return None
 
     def allows(self, target: Entry) -> bool:
-        """Whether the chain can move to `target`, as far as the lowest block to disconnect tells: pruning begins at the
-        bottom. If not, that block is final from now on."""
+        """Whether the chain can be reorganised to `target`. If not, the block in the way is marked as final.
+
+        Only the lowest block to disconnect is checked, because pruning removes the oldest undo records first.
+        """
         tip = self._tree.tip
         fork = self._tree.fork_point(tip, target)
         return fork is tip or self.undo(tip.ancestor(fork.height + 1)) is not None
@@ -370,7 +428,7 @@ class Finality:
         self._tell()
 
     def warnings(self) -> list[str]:
-        """A line for the operator while there is a heavier branch that cannot be followed."""
+        """Returns a warning for the operator if there is a heavier branch that the node cannot switch to."""
         missed = self._tree.missed
         if missed is None:
             return []
@@ -383,7 +441,7 @@ class Finality:
         return [text]
 
     def _tell(self) -> None:
-        """Publish the warning, once for each branch."""
+        """Publish the warning about a heavier branch that cannot be followed, once for each branch."""
         missed = self._tree.missed
         first = None if missed is None else missed.ancestor(self._tree.fork_point(self._tree.tip, missed).height + 1)
         if first is not None and first is not self._told:
@@ -392,5 +450,5 @@ class Finality:
 
 
 def why_final(height: int) -> str:
-    """A clause for the operator about a final block."""
+    """Returns the explanation, for messages, of why the block at this height cannot be disconnected."""
     return f"block {height} can no longer be disconnected, as its undo record is pruned or damaged"

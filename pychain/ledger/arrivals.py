@@ -1,4 +1,4 @@
-"""Queues of raw transfers that have arrived and not been processed yet, bounded per peer and served in turn."""
+"""Queues of raw transfers that have not been processed yet. They are bounded per peer and served round-robin."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ only what it was asked for, which is less."""
 
 
 class Arrivals:
-    """Queues by sender, None for our own disk; the first one is served next."""
+    """One queue of raw transfers for each peer. The key None is for transfers without a peer, such as stored ones."""
 
     def __init__(self) -> None:
         self._queues: dict[int | None, deque[bytes]] = {}
@@ -22,8 +22,7 @@ class Arrivals:
         return bool(self._queues)
 
     def put(self, raws: Sequence[bytes], peer: int | None) -> bool:
-        """Queue transfers from a peer as far as there is room, or all transfers from our own disk (None). Returns
-        whether all were queued."""
+        """Queue transfers up to the peer's limit. There is no limit for None. Returns True if all were queued."""
         queue = self._queues.get(peer) or deque()
         room = len(raws) if peer is None else MAX_ARRIVED - len(queue)
         queue += raws[:room]
@@ -32,19 +31,19 @@ class Arrivals:
         return len(raws) <= room
 
     def forget(self, peer: int) -> None:
-        """Drop the queue of a peer that is gone; its transfers can be requested from others."""
+        """Drop the queue of a disconnected peer. Its transfers can be requested from other peers."""
         self._queues.pop(peer, None)
 
     def count(self, peer: int | None) -> int:
-        """Length of a peer's queue."""
+        """Returns the number of queued transfers from a peer."""
         return len(self._queues.get(peer, ()))
 
     def own(self) -> Iterable[bytes]:
-        """The queued transfers from our own disk."""
+        """Returns the queued transfers that did not come from a peer."""
         return self._queues.get(None, ())
 
     def take(self, budget: int) -> list[tuple[int | None, list[bytes]]]:
-        """Take up to `budget` transfers, some from each peer in turn."""
+        """Remove and return up to `budget` transfers as (peer, transfers) batches, serving the peers round-robin."""
         batches = []
         while self._queues and budget > 0:
             peer = next(iter(self._queues))
@@ -54,6 +53,7 @@ class Arrivals:
                 taken = list(queue)
             else:
                 taken = [queue.popleft() for _ in range(count)]
+                # Inserting the queue again moves it to the end of the dictionary, behind the other peers.
                 self._queues[peer] = queue
             budget -= len(taken)
             batches.append((peer, taken))

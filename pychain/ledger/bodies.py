@@ -1,7 +1,16 @@
-"""Bodies: blocks under verification, recently used blocks in memory, and all others on disk.
+"""Block bodies: their verification, a cache of recent blocks, and reads from disk.
 
-Verification (levels 1 and 2) is a job for the runtime; its result comes back as an input. A body is stored only after
-verification, so a stored body is always the one that its header commits to, signatures included.
+    missing ──> being verified ──> stored ──> damaged on disk ──> missing again
+
+Verification (structure and signatures, levels 1 and 2) is a job for the runtime, and its result comes back as an input.
+A body is verified only after its header is in the block tree.
+
+Invariants:
+
+- A body is stored only after verification, so a stored body is the one that its header commits to, signatures included.
+- A body that does not match its header never makes the block invalid. Anyone can attach junk to a valid header, and
+  could otherwise make this node reject the real block.
+- The cache is bounded, and may drop any block, because each block is also in the overlay or on disk.
 """
 
 from __future__ import annotations
@@ -18,23 +27,29 @@ from pychain.ledger.overlay import Overlay
 from pychain.ledger.tree import BlockTree, Entry
 
 RECENT_BYTES = 32 * 1024 * 1024
-"""Decoded blocks kept for connecting, serving and reorganising; older ones are read from disk."""
+"""The size of the cache of decoded blocks, which serves connecting, reorganising and peers' requests."""
 DECODED_BYTES = 1_000
-"""Memory of a decoded block beside its bytes: six times what an empty one has."""
+"""The memory that a decoded block needs on top of its raw bytes. It is six times the size of an empty block."""
 BATCH_BLOCKS = 128
 BATCH_BYTES = 2 * 1024 * 1024
-"""Blocks verified by one job: small ones share its overhead and a batch of signatures, large ones get separate jobs."""
+"""The limits of one verification job.
+
+Small blocks share a job and a signature batch, and large blocks get their own.
+"""
 MAX_READS = 64
 """Concurrent disk reads of blocks to connect."""
 READ_BLOCKS = 256
 READ_BYTES = 8 * 1024 * 1024
-"""The most that one job reads. A job costs several times as much as connecting a small block, so blocks share it."""
+"""The limits of one read job.
+
+Blocks share a job because a job costs several times as much as connecting a small block.
+"""
 MAX_REPAIRS = 256
-"""Damaged bodies that are fetched again at the same time; more are reported again by their next reader."""
+"""The most damaged bodies that are downloaded again at a time. Further ones are reported again by their next reader."""
 
 
 class Bodies:
-    """Verifies, keeps and reads the bodies of blocks."""
+    """Verifies, caches and reads the bodies of blocks."""
 
     def __init__(self, tree: BlockTree, overlay: Overlay, outbox: Outbox, outcomes: Outcomes) -> None:
         self._tree = tree
@@ -55,9 +70,12 @@ class Bodies:
         self._in_repair: dict[bytes, None] = {}
 
     def verify(self, entry: Entry, raw: bytes, peer: int | None, asked: bool) -> None:
-        """Verify a body, unless it is here or under verification. Our own body is verified even in the latter case: the
-        one from a peer may be wrong.
+        """Queue a body for verification, unless it is stored or already being verified.
+
+        peer: the peer that sent it, or None for a block that was mined or submitted here.
+        asked: whether this node requested the block.
         """
+        # A local body is verified even while a peer's copy is being verified, because the peer's copy may be wrong.
         if self._is_here(entry) or (peer is not None and entry.hash in self._under_verification):
             return
         self._under_verification[entry.hash] = self._under_verification.get(entry.hash, 0) + 1
@@ -67,7 +85,7 @@ class Bodies:
             self.flush()
 
     def flush(self) -> None:
-        """Verify the bodies gathered in this turn, as one job."""
+        """Emit one verification job for all queued bodies."""
         if self._gathered:
             job = self._outbox.new_job()
             self._verifying[job] = [verification for verification, _ in self._gathered]
@@ -77,11 +95,11 @@ class Bodies:
             self._gathered_bytes = 0
 
     def is_settled(self, entry: Entry) -> bool:
-        """Whether the body is here or under verification: it need not be fetched."""
+        """Whether the body is stored or being verified, so that it need not be downloaded."""
         return self._is_here(entry) or entry.hash in self._under_verification
 
     def expect(self, block_hash: bytes) -> None:
-        """A body is being made from a compact block: it need not be fetched, until `no_longer_expect`."""
+        """Record that a body is being rebuilt from a compact block. It is not downloaded until `no_longer_expect`."""
         self._expected[block_hash] = None
 
     def no_longer_expect(self, block_hash: bytes) -> None:
@@ -92,13 +110,15 @@ class Bodies:
         return not self.is_settled(entry) and entry.hash not in self._expected
 
     def _is_here(self, entry: Entry) -> bool:
+        """Whether the body is stored and not waiting for a repair."""
         return entry.has_body and entry.hash not in self._in_repair
 
     def repair(self, entry: Entry) -> bool:
-        """Fetch a damaged body again: it counts as missing, and is stored again when it comes. False where that was
-        known, where there is no room for another one, and for genesis. Genesis is part of the rules and is stored again
-        at once; from a peer it would fail the check of its proof of work.
+        """Treat a damaged body as missing, so that it is downloaded and stored again.
+
+        Returns False if the body is missing already, if `MAX_REPAIRS` are in progress, or if the block is genesis.
         """
+        # Genesis is rewritten from the chain spec, because a peer's copy would fail the proof-of-work check.
         if entry is self._tree.genesis:
             genesis = self._tree.rulebook.spec.genesis
             self._overlay.put_body(genesis.hash, genesis.raw)
@@ -115,12 +135,14 @@ class Bodies:
 
     @property
     def verifying(self) -> int:
-        """Blocks under verification."""
+        """The number of blocks that are being verified."""
         return len(self._under_verification)
 
     def verified(self, incoming: BlocksVerified) -> None:
-        """Process the results of a job. A valid body enters the tree and the overlay; a block that breaks a rule is
-        marked invalid, unless the fault is a body that does not belong to its header.
+        """Process the results of a verification job.
+
+        A valid body is added to the tree and the overlay. A block that breaks a rule is marked invalid, unless the
+        fault is that the body does not match its header.
         """
         verified = list(map(BodyVerified, self._verifying.pop(incoming.job), incoming.results))
         arrived: dict[int, None] = {}
@@ -130,26 +152,32 @@ class Bodies:
             if (pending := self._under_verification.pop(entry.hash)) > 1:
                 self._under_verification[entry.hash] = pending - 1
             if isinstance(result, RuleError):
+                # `Blame.BODY` proves nothing about the block, because the real body may still arrive from another peer.
                 if result.rule.blame is not Blame.BODY:
                     invalid.append(InvalidBlock(entry, result))
                 continue
             if not entry.has_body:
                 arrived[entry.row] = None
             elif entry.hash not in self._in_repair:
+                # Another copy was verified first and is stored already.
                 continue
             self._in_repair.pop(entry.hash, None)
             self._overlay.put_body(result.hash, result.raw)
             self._keep(result)
         self._tree.bodies_arrived(arrived)
         for broken in invalid:
+            # A block that needs a newer version is not stored as invalid, so that an updated node checks it again.
             is_newer = broken.error.rule.blame is Blame.VERSION
             (self._tree.leave_to_newer if is_newer else self._tree.invalidate)(broken.entry)
         self._outcomes.bodies += verified
         self._outcomes.invalid += invalid
 
     def prefetch(self, entries: Sequence[Entry]) -> None:
-        """Read the first of these stored bodies, and in the same job as many of the others as it allows. Does nothing
-        if the first needs no read, or `MAX_READS` are pending. In a later turn they are `recent` or `is_damaged`."""
+        """Start a job that reads these stored bodies into the cache, as many as fit into one job.
+
+        Does nothing if the first body needs no read, or if `MAX_READS` jobs are pending. Once the job is done, `recent`
+        returns the blocks, or `is_damaged` is true for them.
+        """
         if self._needs_read(entries[0].hash) and len(self._reading) < MAX_READS:
             hashes = tuple([entry.hash for entry in entries if self._needs_read(entry.hash)])
             job = self._outbox.new_job()
@@ -161,16 +189,16 @@ class Bodies:
         return not (block_hash in self._recent or block_hash in self._being_read or block_hash in self._damaged)
 
     def recent(self, block_hash: bytes) -> Block | None:
-        """A verified block that is in memory."""
+        """Returns a verified block from the cache, or None if it is not cached."""
         return self._recent.get(block_hash)
 
     def raw(self, entry: Entry) -> bytes | None:
-        """The raw body if it is in memory."""
+        """Returns the serialised block if it is in memory, or None if it must be read from disk."""
         block = self._recent.get(entry.hash)
         return block.raw if block else self._overlay.body(entry.hash)
 
     def read(self, result: BlocksRead) -> bool:
-        """Process the result of a read; False where the job is not one of ours."""
+        """Cache the blocks that a read job returned. Returns False if another part of the node started the job."""
         hashes = self._reading.pop(result.job, None)
         if hashes is None:
             return False
@@ -189,10 +217,11 @@ class Bodies:
         return entry.hash in self._damaged
 
     def forget_damage(self, entry: Entry) -> None:
-        """The body will be fetched again."""
+        """Clear the record of a failed read, because the body will be downloaded again."""
         self._damaged.pop(entry.hash, None)
 
     def _keep(self, block: Block) -> None:
+        """Add a block to the cache, and evict the oldest blocks while the cache is too large."""
         if block.hash in self._recent:
             return
         self._recent[block.hash] = block

@@ -1,7 +1,16 @@
-"""Commits: writing the overlay to the disk, one batch at a time, and tracking the durable tip.
+"""Commits: writes the overlay to disk in atomic batches, and tracks the durable tip.
 
-While one batch is being written the next one gathers, so batches grow with the load, and at the tip each block gets its
-own: its header and body are written together with its state, since the block would have to wait for a commit of them.
+    working changes ──seal──> batch being written ──CommitDone──> durable
+
+While one batch is being written, the next one accumulates. So batches grow with the load during a sync, and at the tip
+each block gets a commit of its own. A new block's header and body are held back until it is connected, because its
+state would otherwise have to wait for their commit.
+
+Invariants:
+
+- At most one commit is in progress, so batches become durable in order.
+- A batch has every change up to its tip, the changed headers included, so the store is consistent after any crash.
+- The durable tip moves, and `NewTip` is published, only after the runtime has reported the commit as done.
 """
 
 from __future__ import annotations
@@ -13,24 +22,27 @@ from pychain.ledger.overlay import Overlay
 from pychain.ledger.tree import BlockTree, Entry
 
 GATHERED = 500
-"""Changed headers that are encoded at once, some milliseconds of work. Headers soon change again, when their bodies
-come and when they connect, so encoding few of them early saves work."""
+"""Changed headers are encoded once there are this many, which takes some milliseconds.
+
+Encoding them earlier would waste work, because a header changes again when its body arrives and when it is connected.
+"""
 HELD_BYTES = 8 * 1024 * 1024
-"""Bodies that wait for one of them to be connected; after a crash they have to be fetched again."""
+"""The most bytes of bodies that are held back for a block to be connected. A crash loses them."""
 
 
 class Commits:
-    """Seals batches and follows them to the disk."""
+    """Turns the overlay's changes into commit jobs, one at a time, and tracks their completion."""
 
     def __init__(self, tree: BlockTree, overlay: Overlay, outbox: Outbox) -> None:
         self._tree = tree
         self._overlay = overlay
         self._outbox = outbox
         self._under_way: tuple[int, Entry] | None = None
+        """The job id and the tip of the commit in progress."""
         self.durable: Entry = tree.tip
-        """The durable tip, which readers see: the last one committed."""
+        """The durable tip: the tip of the last finished commit. Queries show this tip."""
         self.has_state = overlay.empty
-        """Whether readers see the state at that tip: a new store has none until genesis is committed."""
+        """Whether the store has the account state at that tip. A new store has none until genesis is committed."""
 
     @property
     def idle(self) -> bool:
@@ -38,8 +50,11 @@ class Commits:
         return self._under_way is None and self._overlay.empty and not self._tree.changed
 
     def work(self, block_follows: bool) -> None:
-        """Seal the gathered changes, unless a batch is being written, or a block is about to be connected and there are
-        only headers and bodies yet."""
+        """Start a commit of the accumulated changes, unless one is in progress.
+
+        block_follows: whether a block is about to be connected. If so, a small batch that does not move the tip waits
+            for it.
+        """
         overlay = self._overlay
         if (
             block_follows
@@ -48,10 +63,12 @@ class Commits:
             and self._tree.changed < GATHERED
         ):
             return
+        # Headers are also encoded while a commit is in progress, so that a large backlog does not stall a single turn.
         if self._under_way is None or self._tree.changed >= GATHERED:
             self._overlay.put_index(self._tree.take_changes())
         if self._under_way is None and not self._overlay.empty:
             job = self._outbox.new_job()
+            # Remember the tip now, because the working tip may move on while the batch is being written.
             self._under_way = (job, self._tree.tip)
             self._outbox.emit(Commit(job, self._overlay.seal()))
 
@@ -60,7 +77,7 @@ class Commits:
         self._overlay.forget(self._tree.forget(count))
 
     def done(self, job: int) -> NewTip | None:
-        """The batch is durable. Returns the change of the durable tip, None if it is the same."""
+        """Record that a commit is durable. Returns the `NewTip` event, or None if the durable tip has not moved."""
         assert self._under_way is not None
         expected, tip = self._under_way
         assert job == expected, "a commit was reported out of order"
@@ -70,6 +87,7 @@ class Commits:
         before, self.durable = self.durable, tip
         if tip is before:
             return None
+        # One batch may cover several tip changes. The event describes only their net effect.
         fork = self._tree.fork_point(before, tip)
         return NewTip(tip.header, tip.height, self._hashes_above(fork, before)[::-1], self._hashes_above(fork, tip))
 

@@ -1,4 +1,4 @@
-"""One header's entry in the block tree, and the chain that ends there as the contextual rules read it."""
+"""`Entry`, a header in the block tree, and `EntryBranch`, the chain up to an entry as consensus rules read it."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from pychain.ledger.store import Status
 
 
 class Entries(Protocol):
-    """The tree that entries belong to."""
+    """The part of the block tree that an `Entry` needs."""
 
     headers: PackedHeaders
 
     def entry(self, row: int) -> Entry:
-        """The entry of a row: the same object as long as anyone holds it."""
+        """Returns the entry of a row. It is the same object for as long as anyone holds a reference to it."""
         ...
 
 
@@ -28,11 +28,13 @@ _REMEMBERED = 4096
 
 
 class Entry:
-    """One header in the tree: a handle on a row of the packed index. The tree makes entries, and they are compared by
-    identity.
+    """A known block header and its position in the block tree, like Bitcoin Core's CBlockIndex.
 
-    linked: all bodies from genesis to this block are stored. invalid: it or an ancestor is invalid. arrival: the order
-    in which blocks became linked, since the first seen wins a tie.
+    The tree creates entries, and they are compared by identity.
+
+    hash: the block's hash.
+    height: the block's height, 0 for genesis.
+    row: the block's row in the header index.
     """
 
     __slots__ = ("__weakref__", "_header", "_tree", "_work", "hash", "height", "row")
@@ -47,6 +49,7 @@ class Entry:
 
     @property
     def index(self) -> PackedHeaders:
+        """The header index that holds this entry's data."""
         return self._tree.headers
 
     @property
@@ -62,57 +65,62 @@ class Entry:
 
     @property
     def work(self) -> int:
-        """Chain work from genesis to here."""
+        """The cumulative chain work from genesis up to and including this block."""
         if self._work is None:
             self._work = self._tree.headers.work(self.row)
         return self._work
 
     @property
     def status(self) -> Status:
+        """The block's validation status, as it is stored."""
         return self._tree.headers.status(self.row)
 
     @property
     def has_body(self) -> bool:
-        """Whether its body is stored."""
+        """Whether the block's body has been stored."""
         return self._tree.headers.has(self.row, _BODY)
 
     @property
     def linked(self) -> bool:
+        """Whether the bodies of this block and of all its ancestors have been stored."""
         return self._tree.headers.has(self.row, LINKED)
 
     @property
     def invalid(self) -> bool:
+        """Whether this block or one of its ancestors is invalid."""
         return self._tree.headers.has(self.row, INVALID_BRANCH)
 
     @property
     def needs_newer(self) -> bool:
-        """Whether it is invalid only because it or an ancestor needs a newer version."""
+        """Whether the block counts as invalid only because it or an ancestor needs a newer version of pychain."""
         return self._tree.headers.has(self.row, NEWER_BRANCH)
 
     @property
     def arrival(self) -> int:
+        """The order in which blocks became `linked`. Between chains of equal weight, the lower number wins."""
         return self._tree.headers.arrival(self.row)
 
     @property
     def parent(self) -> Entry | None:
+        """The previous block, or None for genesis."""
         return self._tree.entry(self._tree.headers.parent(self.row)) if self.row else None
 
     @property
     def children(self) -> list[Entry]:
-        """In the order in which they became known."""
+        """The blocks that build directly on this block, in the order in which they became known."""
         return [self._tree.entry(row) for row in self._tree.headers.children(self.row)]
 
     def ancestor(self, height: int) -> Entry:
-        """The block at `height` (0 to this one's own) on the way to genesis, in a logarithmic number of steps."""
+        """Returns the ancestor at `height`, which must be between 0 and this block's height. Takes logarithmic time."""
         return self._tree.entry(self._tree.headers.ancestor(self.row, height))
 
     def ancestor_hash(self, height: int) -> bytes:
-        """The hash of `ancestor`."""
+        """Returns the hash of the ancestor at `height`."""
         headers = self._tree.headers
         return headers.hash(headers.ancestor(self.row, height))
 
     def descends_from(self, other: Entry) -> bool:
-        """Is `other` this block or an ancestor of it?"""
+        """Whether `other` is this block or one of its ancestors."""
         return self.height >= other.height and self._tree.headers.ancestor(self.row, other.height) == other.row
 
     def __repr__(self) -> str:
@@ -120,8 +128,10 @@ class Entry:
 
 
 class EntryBranch:
-    """The chain from genesis to one entry, as the contextual rules read it. It may grow. It caches headers: when a run
-    of headers is checked one after the other, each check reads the same ones but one.
+    """The chain from genesis to an entry, as the contextual consensus rules read it.
+
+    The branch can be extended by headers that are not in the index yet. It caches headers, because the checks of
+    consecutive headers read almost the same ancestors.
     """
 
     def __init__(self, entry: Entry) -> None:
@@ -129,7 +139,7 @@ class EntryBranch:
         self._known: dict[int, Header] = {}
         self._last_times: deque[int] = deque(maxlen=MEDIAN_TIME_SPAN)
         self.row = entry.row
-        """The last header's in the packed index, or that of the one before the first that is not there yet."""
+        """The row of the branch's last header that is in the index."""
         self.height = self._indexed = entry.height
 
     @property
@@ -137,15 +147,18 @@ class EntryBranch:
         return self.header(self.height).hash
 
     def header(self, height: int) -> Header:
+        """Returns the branch's header at a height."""
         known = self._known.get(height)
         if known is None:
             if len(self._known) >= _REMEMBERED:
+                # Headers that are not in the index yet exist only in this cache, so they must stay.
                 self._known = {above: each for above, each in self._known.items() if above > self._indexed}
             known = self._known[height] = self._index.header(self._index.ancestor(self.row, height))
         return known
 
     @property
     def last_times(self) -> Sequence[int]:
+        """The timestamps of the last `MEDIAN_TIME_SPAN` headers, oldest first."""
         times = self._last_times
         if not times:
             is_indexed = self.height == self._indexed
@@ -153,17 +166,17 @@ class EntryBranch:
         return times
 
     def grow(self, header: Header) -> None:
-        """Extend the chain by this header; `settle` follows once it is in the index."""
+        """Append a header to the branch. Call `mark_indexed` once it has been added to the index."""
         self.height += 1
         self._known[self.height] = header
         if self._last_times:
             self._last_times.append(header.time)
 
     def settle(self, row: int) -> None:
-        """The last header is in the index, at this row."""
+        """Record that the branch's last header is now in the index, at this row."""
         self.row, self._indexed = row, self.height
 
 
 def median_time(entry: Entry) -> int:
-    """Median time past of the chain that ends here."""
+    """Returns the median time past of the chain that ends at `entry`."""
     return median_time_past(EntryBranch(entry))

@@ -11,8 +11,11 @@ from pychain.chain.transaction import Transfer
 
 
 class NewTip(Struct, frozen=True, gc=False):
-    """The durable tip changed. `disconnected` (old tip first) is empty except in a reorganisation; `connected` is
-    lowest first.
+    """The durable tip has changed.
+
+    header, height: the new tip.
+    disconnected: hashes of the blocks that left the chain, the old tip first. Empty except in a reorganisation.
+    connected: hashes of the blocks that joined the chain, the lowest first.
     """
 
     header: Header
@@ -22,7 +25,7 @@ class NewTip(Struct, frozen=True, gc=False):
 
 
 class BlockRefused(Struct, frozen=True, gc=False):
-    """A block or header is invalid."""
+    """A block or header was rejected as invalid. `code` names the broken rule, and `detail` explains it."""
 
     block_hash: bytes
     code: str
@@ -36,15 +39,17 @@ class TransferAccepted(Struct, frozen=True, gc=False):
 
 
 class TransferDropped(Struct, frozen=True, gc=False):
-    """A transfer left the mempool without being mined; the reason is one of the mempool's codes. A transfer that was
-    submitted to this node is reported only when the node gives it up."""
+    """A transfer left the mempool without being mined. `reason` is a code of the mempool's `Policy`.
+
+    A transfer that was submitted to this node is reported only when the node stops retrying it.
+    """
 
     transfer: Transfer
     reason: str
 
 
 class Notice(Struct, frozen=True, gc=False):
-    """One line for the operator."""
+    """A log message for the operator."""
 
     level: Literal["info", "warning", "error"]
     text: str

@@ -22,7 +22,7 @@ MAX_UNRANKED = 16
 """
 
 _End = tuple[int, bytes, bytes]
-"""The rate of a queue's last chunk, the txid of its last transfer, and the sender."""
+"""A heap entry: the fee rate of a queue's last chunk, the txid of its last transfer, and the sender."""
 
 
 class Victim(NamedTuple):
@@ -33,8 +33,9 @@ class Victim(NamedTuple):
 
 
 class QueueEnds:
-    """A heap of the queues' last transfers. An entry becomes stale when its queue changes, which is checked when it
-    is popped.
+    """A min-heap of the last transfer of each queue, by fee rate.
+
+    An entry becomes stale when its queue changes. Stale entries are skipped when they are popped.
     """
 
     def __init__(self, queues: Mapping[bytes, Queue]) -> None:
@@ -62,6 +63,7 @@ class QueueEnds:
                 self._push(queue)
 
     def _push(self, queue: Queue) -> None:
+        """Add a queue's last transfer to the heap, and start or continue a rebuild if many entries are stale."""
         end = _end(queue)
         heapq.heappush(self._heap, end)
         if self._sweep:
@@ -71,6 +73,7 @@ class QueueEnds:
             self._sweep = list(self._queues)
 
     def _take_over(self) -> None:
+        """Move `STEP` accounts to the new heap, and switch to that heap once all have been moved."""
         for _ in range(min(STEP, len(self._sweep))):
             queue = self._queues.get(self._sweep.pop())
             if queue:
@@ -113,7 +116,7 @@ class QueueEnds:
 
 
 def _end(queue: Queue) -> _End:
-    """The heap entry of a queue. Its last chunk is the suffix with the lowest fee rate."""
+    """Returns the heap entry of a queue. The queue's last chunk is its suffix with the lowest fee rate."""
     fees = size = 0
     rates = []
     for pending in reversed(queue):

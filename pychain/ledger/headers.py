@@ -1,8 +1,19 @@
-"""Header intake: all header rules are checked here, in slices, before anything else is done with a block.
+"""Header intake: checks every header rule before anything else is done with a block.
 
-Headers come in lists (sync, announcements) that may be long; a bounded number is processed per turn. A long chain must
-show its work in a first pass (presync) before any of it is stored. Headers with a time too far ahead of our clock are
-set aside and retried later.
+Headers arrive in lists, from sync, from announcements and from local blocks. A list may be long, so a bounded number of
+headers is checked per turn. Each finished list becomes an outcome, from which `pychain.p2p` decides what to request
+next and whom to penalise.
+
+Headers stay in memory for ever, and headers at a low difficulty are cheap to make. A peer's chain with too little work
+must therefore prove its total work in a first pass before any of it is stored (see `Presync`).
+
+Invariants:
+
+- A header enters the tree only after its parent, and only if it passes all header rules.
+- A list is checked in order up to its first fault. The valid headers before the fault are kept.
+- A header whose time is too far ahead of our clock is never marked invalid, because our clock may be wrong. It is set
+  aside and retried later, within the limits of `EarlyBlocks`.
+- The queued headers of each peer are bounded, and each peer has at most one presync.
 """
 
 from __future__ import annotations
@@ -29,19 +40,19 @@ from pychain.ledger.packed import INVALID_BRANCH, NEWER_BRANCH
 from pychain.ledger.tree import BlockTree
 
 HEADERS_A_TURN = 100
-"""About 2 ms of Python, 15 with a retarget rule that reads a window of headers for each, so the loop is not blocked."""
+"""Headers checked per turn. They take about 2 ms, or 15 ms with a retarget rule that reads a window for each header."""
 MAX_QUEUED_A_PEER = 4_000
-"""Headers queued per peer: an answer to a request, which has up to half of it, and announcements meanwhile."""
+"""The most headers queued for one peer. A full answer takes half of this, and the rest is for announcements."""
 SHORT_LIST = 8
-"""Lists of up to this many headers that follow a known block are checked first: new tips do not wait behind long
-chains."""
+"""Lists of up to this many headers on a known block are checked first, so that a new tip does not wait behind a sync.
+"""
 
 
 class HeaderIntake:
     """Checks headers and adds them to the tree."""
 
     def __init__(self, tree: BlockTree, entropy: Entropy, outcomes: Outcomes, deadlines: Deadlines) -> None:
-        """Each list becomes an outcome once it is checked to its end or its first fault."""
+        """Create an empty intake. A list is appended to `outcomes` once it is checked to its end or its first fault."""
         self._tree = tree
         self._entropy = entropy
         self._outcomes = outcomes
@@ -51,14 +62,14 @@ class HeaderIntake:
         self._short: deque[HeaderList] = deque()
         self._queue: deque[HeaderList] = deque()
         self._queued: dict[int, int] = {}
-        """Headers in the queue, by peer."""
+        """The number of queued headers, by peer."""
         self._early = EarlyBlocks(tree.rulebook.spec.max_future_s)
         self._presyncs: dict[int, Presync] = {}
         self._branch = EntryBranch(tree.tip)
         """The branch of the last accepted header, up to that header."""
 
     def submit(self, headers: HeaderList) -> bool:
-        """Queue a list; False where it is dropped because its peer has sent too many."""
+        """Queue a list of headers. Returns False, and drops the list, if its peer has too many headers queued."""
         if headers.peer is not None:
             queued = self._queued.get(headers.peer, 0) + len(headers.headers)
             if queued > MAX_QUEUED_A_PEER:
@@ -78,14 +89,14 @@ class HeaderIntake:
         return is_next or self._tree.get(header.prev_hash) is not None
 
     def forget_peer(self, peer: int) -> None:
-        """Drop the queued headers of a peer that is gone."""
+        """Drop the queued headers and the presync of a disconnected peer."""
         self._short = deque(headers for headers in self._short if headers.peer != peer)
         self._queue = deque(headers for headers in self._queue if headers.peer != peer)
         self._queued.pop(peer, None)
         self._end_presync(peer)
 
     def restart(self) -> None:
-        """The tree has forgotten headers: the last accepted one, or the beginning of a presync, may be among them."""
+        """Drop the cached branch and all presyncs. Call this after the tree has forgotten headers that they may use."""
         self._branch = EntryBranch(self._tree.tip)
         self._presyncs.clear()
         self._outcomes.forgotten = True
@@ -114,27 +125,30 @@ class HeaderIntake:
         self._plan_retry(now)
 
     def _uncount(self, headers: HeaderList) -> None:
-        """A list of a peer has left the queue."""
+        """Subtract a finished list from its peer's count of queued headers."""
         if headers.peer is not None:
             self._queued[headers.peer] -= len(headers.headers)
             if not self._queued[headers.peer]:
                 del self._queued[headers.peer]
 
     def _plan_retry(self, now: Now) -> None:
-        """Wake when the first of the early blocks is due by the wall clock."""
+        """Schedule a turn for the time when the first early block becomes acceptable by the wall clock."""
         due = self._early.next_wall_s()
         self._retry_ns = None if due is None else now.mono_ns + max(0, due - now.wall_s) * NS
         if self._retry_ns is not None:
             self._wake(self._retry_ns)
 
     def poll(self, now: Now) -> None:
-        """Do nothing: `work` has just retried what was due."""
+        """Do nothing, because `work` has already retried the early blocks in this turn."""
 
     def deadline(self) -> int | None:
         return self._retry_ns
 
     def accept(self, header: Header, wall_s: int) -> int:
-        """Check one header now, unless it is known. Returns its row. Raises `RuleError` where it breaks a rule."""
+        """Check one header at once and add it to the tree, unless it is known. Returns its row.
+
+        Raises RuleError if the header breaks a rule.
+        """
         row = self._known(header)
         if row is None:
             check_proof_of_work(self._tree.rulebook.spec, header)
@@ -144,7 +158,7 @@ class HeaderIntake:
         return row
 
     def _known(self, header: Header) -> int | None:
-        """The row of a header, None if it is new. Raises `RuleError` where it is known to be invalid."""
+        """Returns the row of a known header, or None if it is new. Raises RuleError if it is known to be invalid."""
         headers = self._tree.headers
         row = headers.find(header.hash)
         if row is not None and headers.has(row, INVALID_BRANCH) and not headers.has(row, NEWER_BRANCH):
@@ -152,14 +166,18 @@ class HeaderIntake:
         return row
 
     def _begin(self, header: Header) -> EntryBranch:
-        """The branch that a new header continues."""
+        """Returns the branch that ends at a new header's parent.
+
+        Raises RuleError if the parent is unknown or invalid.
+        """
         branch, headers = self._branch_to(header.prev_hash), self._tree.headers
+        # A branch that only needs a newer version may still grow, so that the node can warn when it is the heaviest.
         if headers.has(branch.row, INVALID_BRANCH) and not headers.has(branch.row, NEWER_BRANCH):
             raise RuleError(Rule.PREVIOUS_INVALID)
         return branch
 
     def _judge(self, header: Header, branch: EntryBranch, wall_s: int) -> None:
-        """Check a new header on its branch, which grows by it."""
+        """Check a new header in the context of its branch, and append it to the branch. Raises RuleError."""
         rulebook = self._tree.rulebook
         try:
             check_header_in_context(rulebook, header, branch)
@@ -167,17 +185,18 @@ class HeaderIntake:
             if self._tree.headers.has(branch.row, NEWER_BRANCH):  # the rule may be one that has changed
                 raise RuleError(Rule.NEEDS_NEWER, str(error)) from None
             raise
+        # The clock is checked last, so that a header is set aside for a retry only if it is otherwise valid.
         check_not_too_new(rulebook, header, wall_s)
         branch.grow(header)
 
     def _settle(self, fresh: Sequence[Header], branch: EntryBranch) -> int:
-        """Add the headers by which a branch has grown to the tree. Returns the last one's row."""
+        """Add the headers that were appended to a branch to the tree. Returns the row of the last one."""
         row = self._tree.extend(fresh, branch.row)[-1]
         branch.settle(row)
         return row
 
     def _branch_to(self, block_hash: bytes) -> EntryBranch:
-        """The branch that ends at a block, usually the last one used. Raises `RuleError` where it is unknown."""
+        """Returns the branch that ends at a block, reusing the cached one. Raises RuleError if the block is unknown."""
         if self._branch.last_hash != block_hash:
             entry = self._tree.get(block_hash)
             if entry is None:
@@ -186,7 +205,7 @@ class HeaderIntake:
         return self._branch
 
     def _check(self, headers: HeaderList, end: int, wall_s: int) -> bool:
-        """Check up to `end`; True when the list is finished."""
+        """Check a list up to index `end`, recording any fault in the list. Returns True if the list is finished."""
         presync = self._presync_of(headers, wall_s)
         is_released = True
         try:
@@ -195,7 +214,8 @@ class HeaderIntake:
             else:
                 is_released = self._presync(presync, headers, end, wall_s)
         except RuleError as error:
-            headers.error = error.with_traceback(None)  # whose frames would keep the blocks until a full collection
+            # Drop the traceback, because its frames would keep the blocks alive until a full garbage collection.
+            headers.error = error.with_traceback(None)
         except PresyncError as error:
             headers.lie = str(error)
         if headers.has_failed:
@@ -205,6 +225,7 @@ class HeaderIntake:
         return headers.checked == len(headers.headers) and is_released
 
     def _store(self, headers: HeaderList, end: int, wall_s: int) -> None:
+        """Check and store a list's headers up to `end`, and set aside one that is too new. Raises RuleError."""
         try:
             self._accept_all(headers, headers.headers[headers.checked : end], wall_s)
         except RuleError as error:
@@ -215,8 +236,10 @@ class HeaderIntake:
             raise
 
     def _accept_all(self, headers: HeaderList, part: Sequence[Header], wall_s: int) -> None:
-        """Accept the next part of a list, up to the first fault. Behind a new header all are new: they are checked in a
-        row, and added together."""
+        """Check the next part of a list and add it to the tree. Raises RuleError at the first fault.
+
+        The descendants of a new header must be new as well, so they are not looked up, and are added in one step.
+        """
         spec, fresh = self._tree.rulebook.spec, list[Header]()
         branch, row = self._branch, None
         try:
@@ -227,6 +250,7 @@ class HeaderIntake:
                     row = known
                     headers.checked += 1
                     continue
+                # Proof of work comes first, so that a peer cannot trigger the contextual checks for free.
                 check_proof_of_work(spec, header)
                 if not fresh:
                     branch = self._begin(header)
@@ -234,6 +258,7 @@ class HeaderIntake:
                 fresh.append(header)
                 headers.checked += 1
         finally:
+            # Also after a fault, because the headers before it are valid and the cached branch already includes them.
             if fresh:
                 row = self._settle(fresh, branch)
             if row is not None:
@@ -242,10 +267,14 @@ class HeaderIntake:
     # --- long chains
 
     def _presync_of(self, headers: HeaderList, wall_s: int) -> Presync | None:
-        """The presync that a list continues or starts, None where its headers are stored at once."""
+        """Returns the presync that a list continues or starts, or None if the list needs none.
+
+        A list with too little work and no continuation is marked as checked, so that it is ignored.
+        """
         if headers.peer is None:
             return None
         presync = self._presyncs.get(headers.peer)
+        # The decision was made in an earlier turn, for the first slice of this list.
         if headers.checked:
             return presync if headers.is_presync else None
         first = headers.headers[0]
@@ -253,9 +282,11 @@ class HeaderIntake:
             headers.is_presync = True
             return presync
         parent = self._tree.get(first.prev_hash)
+        # An unknown parent is reported by the normal checks, and a list that is already stored costs no memory.
         if parent is None or self._tree.get(headers.headers[-1].hash) is not None:
             return None
         required = stored_work_threshold(self._tree.rulebook.spec, self._tree.tip)
+        # A young chain gives no threshold, so a peer with a long chain must prove the work that it has claimed.
         if required == 0 and headers.is_full:
             required = headers.claimed_work
         if parent.work + _claimed_work(headers.headers) >= required:
@@ -269,10 +300,14 @@ class HeaderIntake:
         return presync
 
     def _presync(self, presync: Presync, headers: HeaderList, end: int, wall_s: int) -> bool:
-        """Take the next part of a list, and store what may be stored now; False while some of that is left."""
+        """Pass a list's headers up to `end` to a presync, and store the headers that it releases.
+
+        Returns True once the list is finished and no more headers are ready to be stored.
+        """
         presync.take(headers.headers[headers.checked : end])
         headers.checked = end
         self._accept_all(headers, presync.release(HEADERS_A_TURN), wall_s)
+        # `_accept_all` has counted the released headers, which are not positions in this list.
         headers.checked = end
         if end < len(headers.headers) or presync.ready:
             return False
@@ -290,7 +325,7 @@ class HeaderIntake:
 
 
 def _claimed_work(headers: Sequence[Header]) -> int:
-    """Work that the headers claim by their bits; their proof of work is not checked yet."""
+    """Returns the total work that the headers claim by their bits. Their proof of work is not checked."""
     spent: dict[int, int] = {}
     for header in headers:
         spent[header.bits] = spent.get(header.bits, 0) + 1
@@ -298,6 +333,7 @@ def _claimed_work(headers: Sequence[Header]) -> int:
 
 
 def _work_or_none(bits: int) -> int:
+    """Returns the work for these bits, or 0 if they are not a valid target."""
     try:
         return work_from_bits(bits)
     except DecodeError:
@@ -312,23 +348,29 @@ def _work_or_none(bits: int) -> int:
 # another chain is caught with probability 1/2 at each bit, and cannot know which hashes would pass.
 
 HEADERS_PER_SECOND = 6
-"""A chain cannot grow faster for long: a header's time must be above the median of the last eleven, so time moves on by
-a second every six headers."""
+"""The highest sustained rate at which a valid chain can grow.
+
+A header's time must be above the median of the last eleven, so the time advances by at least a second every six
+headers.
+"""
 THRESHOLD_BLOCKS = 144
 """A branch that left the active chain less than this many blocks ago, at the tip's difficulty, needs no presync."""
 SALT_BYTES = 16
 COMMITMENT_PERIOD = 512
-"""Headers to a kept bit: a chain of ten years at the fastest pace takes half a megabyte."""
+"""One commitment bit is kept per this many headers. Ten years at the highest rate need half a megabyte."""
 HELD_BACK = 16 * COMMITMENT_PERIOD
-"""Headers held back in pass 2, 640 KiB: a wrong one is stored with a chance of one in 65,536."""
+"""Headers held back in pass 2 (640 KiB).
+
+They cover 16 bits, so a substituted chain passes with probability 1/65,536.
+"""
 
 
 class PresyncError(Exception):
-    """The peer's chain fails presync; the text says why."""
+    """A peer's headers contradict its earlier ones, or are more than a valid chain can have."""
 
 
 class Pass(Enum):
-    """Which pass is under way."""
+    """The pass of a presync: WORK sums the chain's work, and STORE downloads the headers again to store them."""
 
     WORK = 1
     STORE = 2
@@ -338,18 +380,22 @@ class Presync:
     """The presync of one peer's long chain, from a known entry on."""
 
     def __init__(self, spec: ChainSpec, start: Entry, required_work: int, salt: bytes, wall_s: int) -> None:
-        """`required_work`: chain work from genesis that pass 1 must reach. `salt` is secret."""
+        """Start pass 1 after the block `start`.
+
+        required_work: the chain work, counted from genesis, that the peer's chain must reach.
+        salt: a random secret that keeps the peer from predicting the commitment bits.
+        """
         self._spec = spec
         self._start = start
         self._required = required_work
         self._salt = salt
         self._first_bit = int.from_bytes(salt, "big") % COMMITMENT_PERIOD
-        """The first header whose bit is kept: a peer cannot know which ones are."""
+        """The offset of the headers that get a commitment bit. It depends on the salt, so a peer cannot know it."""
         self._limit = HEADERS_PER_SECOND * max(1, wall_s + spec.max_future_s - spec.genesis_time)
         self._work = start.work
         """Chain work up to the last header of this pass."""
         self._count = 0
-        """Headers of this pass."""
+        """The number of headers received in this pass."""
         self._bits = bytearray()
         self._held: deque[bytes] = deque()
         """Headers of pass 2 that may not be stored yet."""
@@ -368,6 +414,7 @@ class Presync:
 
     @property
     def _has_shown(self) -> bool:
+        """Whether the headers of this pass have reached the required work."""
         return self._work >= self._required
 
     @property
@@ -381,8 +428,10 @@ class Presync:
         return self.state is Pass.STORE and self._has_shown and not self._held
 
     def take(self, headers: Sequence[Header]) -> None:
-        """Take headers that follow `last`. PresyncError at the first fault; RuleError if a header lacks proof of
-        work."""
+        """Process headers that follow `last`.
+
+        Raises RuleError if a header lacks proof of work, and PresyncError for any other fault.
+        """
         for header in headers:
             if header.prev_hash != self._last:
                 raise PresyncError("the headers do not continue the last ones")
@@ -394,15 +443,19 @@ class Presync:
             self._count += 1
         if self.state is Pass.STORE:
             self._held.extend([header.raw for header in headers])
+        # Without this bound, an endless chain of cheap headers would grow the commitment bits without limit.
         elif self._count > self._limit:
             raise PresyncError(f"over {self._limit} headers, more than time allows since genesis")
 
     def release(self, count: int) -> Sequence[Header]:
-        """Up to `count` of the headers that may be stored, oldest first."""
+        """Remove and return up to `count` of the headers that may be stored, oldest first."""
         return decode_headers([self._held.popleft() for _ in range(min(count, self.ready))])
 
     def enough(self) -> bool:
-        """Whether pass 1 has found the required work. If so, pass 2 begins: request the headers after `start` again."""
+        """Switch to pass 2 if pass 1 has reached the required work. Returns True if it switched.
+
+        The caller must then request the headers after `start` again.
+        """
         if self.state is Pass.WORK and self._has_shown:
             self.state = Pass.STORE
             self._last, self._work, self._count = self._start.hash, self._start.work, 0
@@ -410,7 +463,7 @@ class Presync:
         return False
 
     def _commit(self, header: Header) -> None:
-        """Keep the bit of a header, or compare it in pass 2."""
+        """Store a header's commitment bit in pass 1, or compare it in pass 2. Raises PresyncError if it differs."""
         bit = native.sha256d(self._salt + header.hash)[0] & 1
         place = self._count // COMMITMENT_PERIOD
         if self.state is Pass.WORK:
@@ -422,6 +475,6 @@ class Presync:
 
 
 def stored_work_threshold(spec: ChainSpec, tip: Entry) -> int:
-    """Chain work below which headers need presync; 0 while the chain is young."""
+    """Returns the chain work below which a peer's headers need a presync. It may be 0 while the chain is young."""
     recent = THRESHOLD_BLOCKS * work_from_bits(tip.header.bits)
     return max(spec.min_chain_work, tip.work - recent, 0)

@@ -1,7 +1,7 @@
 """Holding: what happens to transfers that leave the mempool, or cannot enter it yet.
 
 A transfer that later blocks can make valid is held outside the mempool. An own transfer is deferred (`own`), which
-loses nothing. Any other transfer waits in a small pool (`waiting`), since the node that it was submitted to answers for
+loses nothing. Any other transfer waits in a small pool (`orphans`), since the node that it was submitted to retries
 it. All other transfers are dropped and reported.
 
 A held transfer is given up at once if it can no longer be funded. A reorganisation alone does not show that, because
@@ -32,7 +32,7 @@ _SEQUENCE_STAYS_TAKEN: Final = (Policy.REPLACED, Policy.CONFLICT)
 
 
 class Holding:
-    """Holds transfers outside the mempool, and decides when to give them up."""
+    """Holds transfers outside the mempool, and decides when to drop them."""
 
     def __init__(self, mempool: Mempool, accounts: AccountReader, outbox: Outbox, outcomes: Outcomes) -> None:
         """`accounts` is the state after the working tip."""
@@ -49,13 +49,16 @@ class Holding:
         return bool(self.own.unmined or self.waiting.by_txid)
 
     def wait(self, waiting: Waiting) -> None:
-        """Hold a transfer that is not an own one, as far as there is room."""
+        """Add a transfer to the orphan pool. If a peer's transfer is evicted for lack of room, record that peer."""
         evicted = self.waiting.add(waiting)
         if evicted is not None and evicted.peer is not None:
             self._outcomes.missed.append(evicted.peer)
 
     def check_submission(self, transfer: Transfer) -> None:
-        """Raise PolicyError if deferred transfers leave no room for a new own transfer, or have its sequence."""
+        """Check a submitted transfer against the deferred ones.
+
+        Raises PolicyError if they leave no room for it, or if it pays too little to replace the one with its sequence.
+        """
         if not self.own.deferred or transfer.txid in self.own.unmined:
             return
         for deferred in self.own.deferred_of(transfer.sender):
@@ -70,7 +73,7 @@ class Holding:
             raise PolicyError(Policy.FULL, f"{text}. Wait for a block, or raise max_mempool_bytes")
 
     def on_entered(self, transfer: Transfer, wall_s: int) -> None:
-        """A transfer has entered the mempool. It replaces a deferred transfer with its sequence."""
+        """Record that a transfer has entered the mempool, and drop any other deferred transfer with its sequence."""
         if transfer.sender in self.own.deferred:
             self.own.undefer(transfer)
             for pending in list(self.own.deferred.get(transfer.sender, {}).values()):
@@ -78,7 +81,7 @@ class Holding:
                     self.drop(pending.transfer, Policy.REPLACED, wall_s)
 
     def on_removed(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
-        """A transfer has left the mempool without being mined, or could not return to it."""
+        """Drop, defer or hold a transfer that has left the mempool unmined, or could not return to it."""
         if not why.is_temporary:
             self.drop(transfer, why, wall_s)
         elif transfer.txid in self.own.unmined:
@@ -89,7 +92,7 @@ class Holding:
             self.wait(Waiting(transfer, None, why, wall_s))
 
     def drop(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
-        """Give up a transfer that is not in the mempool, and the deferred transfers that cannot be mined without it."""
+        """Permanently drop a transfer that is not in the mempool, and the deferred transfers that depend on it."""
         dropped = [transfer]
         if why in _SEQUENCE_STAYS_TAKEN:
             self.check_funding_of(transfer.sender)
@@ -112,7 +115,7 @@ class Holding:
         return pending is not None
 
     def expire(self, wall_s: int) -> bool:
-        """Drop some of the transfers that have waited too long. Returns whether there are no more of them."""
+        """Drop a bounded number of expired transfers. Returns True if no expired transfers remain."""
         before_s = wall_s - self._mempool.limits.expiry_s
         self.waiting.expire(before_s)
         # The mempool's own expiry is not enough, because it starts again when a transfer returns or the node restarts.
@@ -133,7 +136,7 @@ class Holding:
     # --- funding
 
     def check_funding_of(self, account: bytes) -> None:
-        """Note that an account may have lost coins that its held transfers count on."""
+        """Schedule an account for `drop_unfundable`, because it may have lost coins that its held transfers need."""
         self._short_of_coins[account] = None
 
     def drop_unfundable(self, wall_s: int) -> None:
@@ -158,6 +161,7 @@ class Holding:
                     self._drop_unfunded(transfer, wall_s)
 
     def _drop_unfunded(self, transfer: Transfer, wall_s: int) -> None:
+        """Drop a held transfer that can no longer be funded, and schedule a check of its recipient."""
         if transfer.txid in self.own.unmined:
             self.drop(transfer, Policy.UNFUNDED, wall_s)
         if (waiting := self.waiting.by_txid.get(transfer.txid)) is not None:
@@ -165,13 +169,13 @@ class Holding:
             self.check_funding_of(transfer.recipient)
 
     def _held_of(self, sender: bytes) -> list[Transfer]:
-        """The held transfers of an account that were valid once, in the order of their sequences."""
+        """Returns an account's held transfers that were valid once, ordered by sequence."""
         held = [waiting.transfer for waiting in self.waiting.of_sender(sender) if waiting.peer is None]
         by_sequence = {transfer.sequence: transfer for transfer in held + self.own.deferred_of(sender)}
         return [by_sequence[sequence] for sequence in sorted(by_sequence)]
 
     def _held_by_recipient(self) -> dict[bytes, dict[bytes, int]]:
-        """The amounts of all held transfers between two accounts, by recipient and txid."""
+        """Returns the amounts of all held transfers, except payments to oneself, by recipient and txid."""
         held = [pending.transfer for deferred in self.own.deferred.values() for pending in deferred.values()]
         amounts: dict[bytes, dict[bytes, int]] = defaultdict(dict)
         for transfer in held + [waiting.transfer for waiting in self.waiting.by_txid.values()]:
@@ -180,6 +184,6 @@ class Holding:
         return amounts
 
     def _possible_balance(self, account: bytes) -> int:
-        """The balance of an account once the whole mempool is mined."""
+        """Returns the balance that an account would have if the whole mempool were mined."""
         incoming = [pending.transfer.amount for pending in self._mempool.paying(account, len(self._mempool))]
         return self._accounts.account(account).balance + sum(incoming) - cost_of(self._mempool.queue(account))

@@ -1,4 +1,4 @@
-"""Jobs for the runtime: what the ledger asks for, each beside the input that answers it. Frozen data."""
+"""The jobs that the ledger asks the runtime to run, each followed by the input that carries its result."""
 
 from __future__ import annotations
 
@@ -14,12 +14,17 @@ from pychain.ledger.store import Batch
 from pychain.ledger.template import BlockTemplate
 
 Event = Any
-"""One of those in `node.events`: the ledger's, or one of the parts above it."""
+"""Any event of `pychain.node.events`. The ledger cannot name that union, because it is defined in a higher package."""
 
 
 class VerifyBlocks(Struct, frozen=True):
-    """Run `semantic.verify_blocks` on raw blocks and their heights, outside the event loop; `BlocksVerified` follows.
+    """Effect: run `semantic.verify_blocks` outside the event loop, and pass `BlocksVerified` to the node.
+
     The runtime may skip signatures that an earlier `VerifyTransfers` found valid.
+
+    job: the id to put into the result.
+    raws: the serialised blocks.
+    heights: the height of each block.
     """
 
     job: int
@@ -28,16 +33,17 @@ class VerifyBlocks(Struct, frozen=True):
 
 
 class BlocksVerified(Struct, frozen=True):
-    """Result of `VerifyBlocks`: for each, in order, the decoded block or the rule of level 1 or 2 that it breaks."""
+    """Input: the result of `VerifyBlocks`.
+
+    Each result is the decoded block, or the RuleError for the rule it breaks.
+    """
 
     job: int
     results: tuple[Block | RuleError, ...]
 
 
 class VerifyTransfers(Struct, frozen=True, gc=False):
-    """Check signatures under the strict policy (`native.verify_strict`), outside the event loop; `TransfersVerified`
-    follows.
-    """
+    """Effect: run `native.verify_strict` on transfers outside the event loop, and pass back `TransfersVerified`."""
 
     job: int
     transfers: tuple[Transfer, ...]
@@ -51,8 +57,13 @@ class TransfersVerified(Struct, frozen=True, gc=False):
 
 
 class ReadBlocks(Struct, frozen=True):
-    """Read the bodies of blocks from disk, decoded or raw; `BlocksRead` follows. Reading ends after the block with
-    which `most_bytes` are reached."""
+    """Effect: read block bodies from disk, and pass `BlocksRead` to the node.
+
+    job: the id to put into the result.
+    hashes: the blocks to read, in order.
+    decoded: whether to return `Block` objects instead of bytes.
+    most_bytes: reading stops after the block that reaches this total size.
+    """
 
     job: int
     hashes: tuple[bytes, ...]
@@ -60,8 +71,10 @@ class ReadBlocks(Struct, frozen=True):
     most_bytes: int
 
     def blocks(self, read: Callable[[bytes, bool], Block | bytes | None]) -> tuple[Block | bytes | None, ...]:
-        """The blocks for `BlocksRead`. `read` is the runtime's way to read one, by its hash and whether to decode
-        it."""
+        """Read the requested blocks up to `most_bytes`, and return them for `BlocksRead`.
+
+        read: the runtime's function that reads one block, given its hash and whether to decode it.
+        """
         blocks: list[Block | bytes | None] = []
         left = self.most_bytes
         for block_hash in self.hashes:
@@ -74,8 +87,7 @@ class ReadBlocks(Struct, frozen=True):
 
 
 class BlocksRead(Struct, frozen=True):
-    """Result of `ReadBlocks`: for each that was read, in order, the raw or decoded block, as requested; None where it
-    is missing on disk or damaged."""
+    """Input: the result of `ReadBlocks`, in the requested order. A block that is missing or damaged is None."""
 
     job: int
     blocks: tuple[Block | bytes | None, ...]
@@ -88,27 +100,30 @@ class BodyDamaged(Struct, frozen=True):
 
 
 class Commit(Struct, frozen=True):
-    """Make a batch durable; `CommitDone` or `CommitFailed` follows. One commit is in progress at a time."""
+    """Effect: write a batch durably, and pass back `CommitDone` or `CommitFailed`. Only one commit runs at a time."""
 
     job: int
     batch: Batch
 
 
 class CommitDone(Struct, frozen=True, gc=False):
-    """The batch is durable and the store that the node reads has advanced to it."""
+    """Input: the batch of a `Commit` is durable. The runtime must call the store's `advance` before passing this."""
 
     job: int
 
 
 class CommitFailed(Struct, frozen=True):
-    """The batch was not written (the disk is full, say). The node stops; its durable tip is intact."""
+    """Input: a batch could not be written, for example on a full disk. The node stops, with its durable tip intact."""
 
     job: int
     reason: str
 
 
 class StartMining(Struct, frozen=True):
-    """Mine on this template instead of any earlier one; `BlockMined` may follow."""
+    """Effect: mine on this template instead of any earlier one, and pass back `BlockMined` if a block is found.
+
+    recipient: the public key that the coinbase pays.
+    """
 
     template: BlockTemplate
     recipient: bytes
@@ -119,13 +134,13 @@ class StopMining(Struct, frozen=True):
 
 
 class BlockMined(Struct, frozen=True):
-    """A miner solved a template: the complete raw block."""
+    """Input: a miner has found a block. `raw` is the complete serialised block."""
 
     raw: bytes
 
 
 class Refused(Struct, frozen=True):
-    """A request that was refused: a code for programs, a text for people."""
+    """The answer to a request that failed. `code` is for programs, and `text` is for people."""
 
     code: str
     text: str
@@ -142,6 +157,6 @@ class Reply(Struct, frozen=True):
 
 
 class Publish(Struct, frozen=True, gc=False):
-    """One of `node.events` for listeners (log, API streams, tests)."""
+    """Effect: deliver an event of `pychain.node.events` to listeners, such as the log, API streams and tests."""
 
     event: Event

@@ -1,9 +1,25 @@
-"""The ledger: what one node knows of the chain, and the transfers that wait to enter it.
-
-It knows no peers. Others submit headers, blocks and transfers, let it do a bounded piece of work, and read in
-`outcomes` what came of them. What takes long, or a disk, are jobs in its outbox; whoever runs it brings the results.
+"""The ledger: one node's chain and mempool, as a pipeline without I/O.
 
     headers ──> bodies ──> activation ──> transfers ──> commits
+
+Callers submit headers, blocks and transfers, and then run turns. In a turn each stage does a bounded amount of work and
+appends its results to `outcomes`, where later stages and the rest of the node read them. Slow work (signatures, disk
+reads, commits) is emitted as a job. The runtime runs the job and passes the result to `Ledger.take`.
+
+A block is validated in three levels: its structure (1) and its signatures (2) in `bodies`, and its effect on the
+accounts (3) in `activation`. Its header must pass all header rules first.
+
+There are three tips:
+
+- The best header is the heaviest header that is not known to be invalid. Sync downloads blocks towards it.
+- The working tip is the last connected block. Validation, the mempool and mining build on it.
+- The durable tip is the last block whose commit has finished. Queries and `NewTip` events show only this tip.
+
+Invariants:
+
+- The overlay on top of the store always shows the account state at the working tip.
+- The store shows the account state at the durable tip, so a crash loses work but never leaves half a block.
+- The ledger knows a peer only as an id that it passes back in outcomes. `pychain.p2p` decides about penalties.
 """
 
 from __future__ import annotations
@@ -40,14 +56,20 @@ from pychain.ledger.transfers import TransferIntake
 from pychain.ledger.tree import BlockTree, Entry
 
 BEHIND_BLOCKS = 6
-"""With a tip more than this many blocks below the best header, a node is syncing: it neither mines nor takes transfers.
+"""A node whose tip is more than this many blocks below the best header is syncing.
+
+It neither mines nor accepts transfers from peers.
 """
 MAX_VERIFYING = 64
-"""Blocks under verification at which no more are fetched: the workers are busy, and more would only fill memory."""
+"""Downloads pause while this many blocks are being verified, because more blocks would only fill memory."""
 
 
 class Ledger:
-    """One node's chain and its pending transfers. Without peers, `submit`, `turn` and `take` are all that it needs."""
+    """One node's chain and mempool, without peers.
+
+    To drive a ledger, add blocks with `submit`, call `turn` while `wants_turn` is true, run the jobs that `turn`
+    returns, and pass their results to `take`.
+    """
 
     def __init__(
         self,
@@ -58,7 +80,14 @@ class Ledger:
         read: Callable[[Sequence[bytes]], Sequence[ReadTransfer]] = read_transfers,
         verified: Container[bytes] = (),
     ) -> None:
-        """`read` and `verified`: see `NodeConfig`. Raises `ConfigError` where the store holds another chain."""
+        """Load the chain from a store, or start at genesis if the store is empty.
+
+        mempool: the limits of the mempool, or None for the defaults.
+        read: parses raw transfers (see `NodeConfig.read_transfers`).
+        verified: txids whose signatures are known to be valid.
+
+        Raises ConfigError if the store holds another chain, or a chain that does not match the spec's upgrades.
+        """
         self.store = store
         self.is_first_run = store.tip() is None
         """Whether the store was empty at the start."""
@@ -78,28 +107,35 @@ class Ledger:
         self.transfers = TransferIntake(tree, self.mempool, overlay, store, outbox, outcomes, deadlines, read, verified)
         self.commits = Commits(tree, overlay, outbox)
         self.is_withheld = False
-        """Whether the node has stopped waiting for the blocks of the best header (`p2p.targets`)."""
+        """Whether sync has stopped waiting for the blocks of the best header. Set by `pychain.p2p`."""
 
     @property
     def tip(self) -> Entry:
-        """The last block that is connected; it may not be durable yet."""
+        """The working tip: the last connected block, which may not be durable yet."""
         return self.tree.tip
 
-    # --- alone, without peers
+    # --- driving a ledger without a node
 
     def submit(self, raws: Sequence[bytes]) -> None:
-        """Add raw blocks, each the parent of the next. Raises `DecodeError` where one does not begin with a header."""
+        """Queue serialised blocks for validation in the next turns. Each block must be the parent of the next.
+
+        Raises DecodeError if a block does not begin with a header.
+        """
         headers = decode_headers([raw[:HEADER_BYTES] for raw in raws])
         self.headers.submit(HeaderList(None, headers, raws=raws))
 
     def turn(self, now: Now) -> list[Any]:
-        """Do a bounded piece of work. Returns the jobs to do, and events; a turn may follow at once while
-        `wants_turn`."""
+        """Do a bounded amount of work, and return the jobs to run and the events to publish.
+
+        Call it again at once while `wants_turn` is true, and after each `take`.
+        """
         for entry, raw, _ in self.came_along(self.check_headers(now)):
             self.bodies.verify(entry, raw, None, asked=True)
         self.work(now, moving=True)
+        # A body that does not match its header leaves the block valid, so `publish_events` does not report it. Without
+        # peers nobody will send the right body, so the caller must learn of it here.
         for verification, error in [(each.verification, each.result) for each in self.outcomes.bodies]:
-            if isinstance(error, RuleError) and error.rule.blame is Blame.BODY:  # a peer could send the right one
+            if isinstance(error, RuleError) and error.rule.blame is Blame.BODY:
                 self.outbox.publish(BlockRefused(verification.entry.hash, error.rule.code, str(error)))
         self.on_outcomes(self.outcomes, now)
         self.deadlines.poll(now)
@@ -107,7 +143,10 @@ class Ledger:
         return self.outbox.take()
 
     def take(self, result: BlocksVerified | TransfersVerified | BlocksRead | CommitDone, now: Now) -> bool:
-        """Take the result of a job; False where somebody else had asked for it."""
+        """Process the result of a job that `turn` returned.
+
+        Returns False if the result is a `BlocksRead` that another part of the node requested, and True otherwise.
+        """
         if isinstance(result, BlocksVerified):
             self.bodies.verified(result)
         elif isinstance(result, TransfersVerified):
@@ -121,13 +160,13 @@ class Ledger:
     # --- the stages of a turn
 
     def check_headers(self, now: Now) -> Sequence[HeaderList]:
-        """Check the next headers. Returns the lists that are done."""
+        """Check the next queued headers. Returns the header lists that were finished in this turn."""
         self.headers.work(now)
         self.finality.on_outcomes(self.outcomes, now)
         return self.outcomes.headers
 
     def came_along(self, checked: Sequence[HeaderList]) -> list[tuple[Entry, bytes, int | None]]:
-        """The bodies that came with valid headers, and the peers that sent them."""
+        """Returns (entry, raw block, sending peer) for each valid header that arrived together with its body."""
         found: list[tuple[Entry, bytes, int | None]] = []
         for headers in checked:
             if headers.raws and headers.last is not None:
@@ -136,7 +175,7 @@ class Ledger:
         return found
 
     def work(self, now: Now, *, moving: bool) -> None:
-        """Verify bodies, move the tip (if `moving`), and take transfers."""
+        """Start verifying the queued bodies, move the tip if `moving` is true, and update the mempool."""
         self.bodies.flush()
         if moving:
             self.activation.work()
@@ -152,6 +191,7 @@ class Ledger:
         """Publish an event for each invalid or lost block of this turn, and clear the outcomes."""
         for headers in self.outcomes.headers:
             error = headers.error
+            # The headers of a presync are not stored, and their chain has not proved its work, so they get no event.
             if error is None or headers.is_presync:
                 continue
             if error.rule.blame is Blame.HEADER and error.rule is not Rule.PREVIOUS_INVALID:
@@ -160,16 +200,22 @@ class Ledger:
         for invalid in self.outcomes.invalid:
             self.outbox.publish(BlockRefused(invalid.entry.hash, invalid.error.rule.code, str(invalid.error)))
         for entry in self.outcomes.lost_bodies:
+            # A body that is in repair was already reported by `repair`.
             if entry.hash not in self.bodies.in_repair:
                 self._tell_lost(entry, "is no longer stored")
         self.outcomes.clear()
 
     def _tell_lost(self, entry: Entry, how: str) -> None:
+        """Warn that a block's body must be downloaded again. `how` describes what happened to it."""
         text = f"block {entry.height} ({hash_hex(entry.hash)}) {how} and will be fetched again"
         self.outbox.publish(Notice("warning", text))
 
     def commit(self, *, at_once: bool = False) -> None:
-        """Begin to write what has changed, unless a block is about to follow; `at_once`: whatever follows."""
+        """Start a commit of the pending changes.
+
+        The commit is put off if a block is about to be connected, so that both share one write. `at_once` prevents
+        that.
+        """
         if self.tree.changed or not self.overlay.empty:
             self.commits.work(not at_once and (self.activation.wants_turn or self.bodies.verifying > 0))
 
@@ -179,20 +225,24 @@ class Ledger:
         return self.headers.wants_turn or self.transfers.wants_turn or self.activation.wants_turn
 
     def repair(self, block_hash: bytes) -> bool:
-        """A stored body is damaged: it is missing from now on. False where that was known, or there is no such one."""
+        """Treat a damaged stored body as missing, so that sync downloads it again.
+
+        Returns False if the block is unknown or no download was added (see `Bodies.repair`).
+        """
         entry = self.tree.get(block_hash)
         if entry is None or not self.bodies.repair(entry):
             return False
         self._tell_lost(entry, "is damaged on the disk")
         return True
 
-    # --- what is here and what is missing, for `p2p.sync`
+    # --- the view of the chain that `p2p.sync` uses
 
     def is_behind(self) -> bool:
-        """Whether the node is syncing: the best header is far ahead of the tip, and the blocks between them come."""
+        """Whether the node is syncing: the best header is far ahead of the tip, and its blocks are not withheld."""
         return self.tree.lead > BEHIND_BLOCKS and not self.is_withheld
 
     def best_header(self) -> bytes:
+        """Returns the hash of the heaviest header that is not known to be invalid."""
         return self.tree.best_header.hash
 
     def best_header_weight(self) -> int:
@@ -203,10 +253,15 @@ class Ledger:
         return self.tree.rulebook.weight(work, height)
 
     def is_complete(self) -> bool:
-        """Whether all blocks to the best header are connected, and no stored one is damaged."""
+        """Whether all blocks up to the best header are connected, and no stored block is known to be damaged."""
         return self.tree.best_header is self.tree.tip and not self.bodies.in_repair
 
     def locator(self, block_hash: bytes | None) -> Sequence[bytes]:
+        """Returns a block locator that starts at the given block, or at the best header if the block is unknown.
+
+        For None it starts at the best header's parent, so that a peer with the same chain still answers with one
+        header.
+        """
         entry = self.tree.best_header.parent if block_hash is None else self.tree.get(block_hash)
         return self.tree.locator(entry or self.tree.best_header)
 
@@ -225,21 +280,22 @@ class Ledger:
         return self.bodies.in_repair
 
     def is_missing(self, block_hash: bytes) -> bool:
-        """Whether the block's body is still needed."""
+        """Whether the block has a valid header and its body still has to be downloaded."""
         entry = self.tree.get(block_hash)
         return entry is not None and not entry.invalid and self.bodies.is_needed(entry)
 
     def is_next(self, block_hash: bytes) -> bool:
-        """Whether the block extends the tip, and most of its transactions are probably here."""
+        """Whether the block extends the tip and the mempool is not empty, so that a compact block is worth requesting."""
         entry = self.tree.get(block_hash)
         return entry is not None and entry.parent is self.tree.tip and len(self.mempool) > 0
 
     def is_on_chain(self, block_hash: bytes, tip_hash: bytes) -> bool:
-        """Whether one known header is another or an ancestor of it."""
+        """Whether `block_hash` is `tip_hash` or one of its ancestors. False if either header is unknown."""
         entry, tip = self.tree.get(block_hash), self.tree.get(tip_hash)
         return entry is not None and tip is not None and tip.descends_from(entry)
 
     def height(self, block_hash: bytes) -> int:
+        """Returns the height of a block, whose header must be known."""
         entry = self.tree.get(block_hash)
         assert entry is not None
         return entry.height
@@ -250,6 +306,7 @@ class Ledger:
         return 0 if entry is None else self.tree.reach(entry, target)
 
     def weight(self, block_hash: bytes) -> int:
+        """Returns the fork-choice weight of the chain that ends at a block, or 0 if it is unknown or unusable."""
         entry = self.tree.get(block_hash)
         return 0 if entry is None or entry.invalid or self.tree.is_excluded(entry) else self.tree.weight(entry)
 
@@ -259,7 +316,10 @@ class Ledger:
 
 
 def _load_tree(rulebook: Rulebook, store: Store, overlay: Overlay) -> BlockTree:
-    """Load the block tree from the store; a new store gets genesis with the first commit."""
+    """Load the block tree from the store. For an empty store, put genesis into the first commit.
+
+    Raises ConfigError if the store has another genesis block.
+    """
     tree = BlockTree(rulebook)
     tip = store.tip()
     genesis = rulebook.spec.genesis
@@ -273,7 +333,8 @@ def _load_tree(rulebook: Rulebook, store: Store, overlay: Overlay) -> BlockTree:
     if first.hashes[:HASH_BYTES] != genesis.hash:
         raise ConfigError(
             f"the data belongs to another chain: its genesis is {hash_hex(first.hashes[:HASH_BYTES])}, "
-            f"that of network '{rulebook.spec.name}' is {hash_hex(genesis.hash)}"
+            f"that of network '{rulebook.spec.name}' is {hash_hex(genesis.hash)}. "
+            "Use another data directory"
         )
     tree.restore(chain((first,), slices), tip)
     return tree

@@ -44,6 +44,7 @@ class _Rows:
     tables: dict[str, bytes] = field(default_factory=dict)
 
     def apply(self, batch: Batch) -> None:
+        """Apply a batch to the rows, except its bodies, which `MemoryStore` keeps."""
         for record in batch.forgotten:
             for rows in (self.index, self.undo, self.rewards):
                 rows.pop(record.hash, None)
@@ -63,15 +64,18 @@ class _Rows:
         self.tables.update(batch.tables)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
-        """The place of a transaction, newest block first. There is no index, which would take more memory than all else
-        that a simulated node keeps of a transaction."""
+        """Search the active chain for a transaction, newest block first. Returns its location, or None.
+
+        There is no txid index, because it would take more memory than all else that a simulated node keeps per
+        transaction.
+        """
         for block_hash, block in reversed(self.chain.items()):
             if (position := index_in(block.txids, txid)) >= 0:
                 return TransactionPlace(block_hash, position)
         return None
 
     def history(self, key: bytes, start: TransactionPlace | None) -> Iterator[TransactionPlace]:
-        """All places of an account, newest first, older than `start`: slow, for few blocks."""
+        """Yields the locations of an account's transactions before `start`, newest first. This scans every block."""
         for block_hash, block in reversed(self.chain.items()):
             for position in range(block.count - 1, -1, -1):
                 place = TransactionPlace(block_hash, position)
@@ -109,12 +113,16 @@ class MemoryLog:
 
 
 class MemoryStore:
-    """A `WritableStore` whose rows are the objects of the batches themselves, so that many nodes can share them."""
+    """An in-memory store for a `Node` or `Ledger`, with injectable disk faults. It implements `WritableStore`.
+
+    It keeps the objects of the batches without copying them, so many nodes can share them.
+    """
 
     def __init__(self) -> None:
         self.full = False
-        """Whether the disk is full: then the next commit to finish fails."""
+        """Set this to simulate a full disk. The next commit to finish then fails."""
         self.damaged: tuple[DamagedBlockError, ...] = ()
+        """The damaged bodies that the last `crash` found among the newest ones."""
         self.transfer_log = MemoryLog({})
         self._started: deque[Batch] = deque()
         self._finished: deque[Batch] = deque()
@@ -122,6 +130,7 @@ class MemoryStore:
         """By hash, oldest first."""
         self._broken: dict[bytes, None] = {}
         self.pruned_below = 0
+        """The height below which bodies have been pruned, or 0."""
         self._newest: tuple[bytes, ...] = ()
         """Bodies of the last commit that had any: these are checked on opening."""
         self._shown = _Rows()
@@ -136,16 +145,18 @@ class MemoryStore:
         return self._shown
 
     def tip(self) -> bytes | None:
+        """Returns the hash of the active tip, or None if the store is empty."""
         return self._rows.tip
 
     def index(self) -> Iterator[IndexSlice]:
-        """By height and hash, as a store on disk yields them."""
+        """Yields all known headers, sorted by height and hash as in a store on disk."""
         if records := sorted(self._rows.index.values()):
             raw = b"".join([record.raw for record in records])
             hashes = b"".join([record.hash for record in records])
             yield IndexSlice(raw, hashes, bytes([record.status for record in records]))
 
     def account(self, key: bytes) -> Account:
+        """Returns the account of a public key, or `ABSENT` if there is none."""
         self._must_be_open()
         return self._shown.accounts.get(key, ABSENT)
 
@@ -154,28 +165,35 @@ class MemoryStore:
         return [accounts.get(key, ABSENT) for key in keys]
 
     def scan_accounts(self, prefix: bytes = b"") -> Iterator[Mapping[bytes, Account]]:
+        """Yields all accounts whose keys begin with `prefix`, as one mapping."""
         yield {key: account for key, account in self._rows.accounts.items() if key.startswith(prefix)}
 
     def undo(self, block_hash: bytes) -> bytes | None:
+        """Returns the undo record of a block, or None if it was never connected or is pruned."""
         return self._rows.undo.get(block_hash)
 
     def reward(self, block_hash: bytes) -> Reward | None:
+        """Returns the coinbase reward of a block, or None if it was never connected."""
         return self._rows.rewards.get(block_hash)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
+        """Returns the location of a transaction in the active chain, or None."""
         return self._rows.transaction(txid)
 
     def history(self, key: bytes, limit: int, before: bytes | None = None) -> list[TransactionPlace]:
+        """Returns up to `limit` transactions of an account, newest first, that are older than the txid `before`."""
         rows = self._rows
         start = None if before is None else rows.transaction(before)
         return [] if before is not None and start is None else list(islice(rows.history(key, start), limit))
 
     def table(self, name: str) -> bytes | None:
+        """Returns the content of one of the node's small tables, or None if it was never written."""
         return self._rows.tables.get(name)
 
     # --- bodies
 
     def body(self, block_hash: bytes) -> bytes | None:
+        """Returns a serialised block, or None if it is not stored. Raises DamagedBlockError if it is damaged."""
         self._must_be_open()
         if block_hash in self._broken:
             raise _damage(block_hash)
@@ -186,24 +204,29 @@ class MemoryStore:
         return block_hash in self._bodies
 
     def stored(self) -> tuple[bytes, ...]:
-        """The hashes of all bodies, damaged ones too, oldest first."""
+        """Returns the hashes of all stored bodies, including damaged ones, oldest first."""
         return tuple(self._bodies)
 
     # --- writing
 
     def commit(self, batch: Batch) -> None:
+        """Make a batch durable at once. Reads show its state after the next `advance`."""
         self.start(batch)
         self.finish()
 
     def start(self, batch: Batch) -> None:
-        """Begin a commit, which reads do not see and a crash loses. After a failure, the same error again."""
+        """Begin a commit, which reads do not see and a crash loses.
+
+        Raises StoreError if the store failed or is closed.
+        """
         if self._failure is not None:
             raise self._failure
         self._started.append(batch)
 
     def finish(self) -> None:
-        """Make the oldest started commit durable: its bodies can be read now, the rest after the next `advance`. If it
-        fails, all started commits are lost.
+        """Make the oldest started commit durable. Its bodies can be read at once, and the rest after `advance`.
+
+        Raises StoreFullError if `full` is set. After any failure, all started commits are lost.
         """
         if self.full and self._failure is None:
             self._failure = StoreFullError("cannot write the batch: no space left on the simulated disk")
@@ -219,19 +242,23 @@ class MemoryStore:
         self._finished.append(batch)
 
     def advance(self) -> None:
+        """Make all finished commits visible to reads."""
         self._must_be_open()
         self._show()
 
     def prefetch(self, keys: Sequence[bytes]) -> None:
-        """Does nothing: all is in memory."""
+        """Do nothing, because all accounts are in memory."""
         self._must_be_open()
 
     def tend(self, quiet: bool) -> bool:
-        """Does nothing: commits leave no work for later."""
+        """Do nothing and return False, because this store defers no maintenance."""
         return False
 
     def prune(self, below: int, keep_bytes: int) -> int:
-        """As in `WritableStore`, body by body; bodies of batches not yet advanced to stay."""
+        """Remove the oldest bodies and undo records until the bodies fit in `keep_bytes`. Returns how many it removed.
+
+        It stops at the first block that is at height `below` or above, or whose commit reads do not show yet.
+        """
         if self._failure is not None:
             return 0
         total, removed = sum(map(len, self._bodies.values())), 0
@@ -247,11 +274,11 @@ class MemoryStore:
         return removed
 
     def release_memory(self) -> None:
-        """Does nothing: there is nothing that could be read again."""
+        """Do nothing, because this store has no cache."""
         self._must_be_open()
 
     def close(self) -> None:
-        """As in `WritableStore`. `crash` opens it again."""
+        """Close the store, so that reads and commits raise StoreError. `crash` reopens it."""
         self._closed = True
         self._failure = StoreError("the store is closed")
 
@@ -263,7 +290,7 @@ class MemoryStore:
         return tuple(self._started)
 
     def damage(self, block_hash: bytes) -> None:
-        """Damage a stored body until it is committed again. KeyError if it is not stored."""
+        """Make a stored body unreadable until it is committed again. Raises KeyError if it is not stored."""
         if block_hash not in self._bodies:
             raise KeyError(block_hash)
         self._broken[block_hash] = None
@@ -281,7 +308,7 @@ class MemoryStore:
         self.damaged = tuple([_damage(block_hash) for block_hash in self._newest if block_hash in self._broken])
 
     def copy(self) -> MemoryStore:
-        """An independent store with the same content; the rows are shared, as they never change."""
+        """Returns an independent store with the same content. The immutable rows are shared."""
         copied = copy(self)
         copied._started, copied._finished = deque(self._started), deque(self._finished)
         copied._bodies, copied._broken = dict(self._bodies), dict(self._broken)
@@ -296,6 +323,7 @@ class MemoryStore:
             raise StoreError("the store is closed")
 
     def _show(self) -> None:
+        """Apply the finished commits to the state that reads see."""
         while self._finished:
             self._shown.apply(self._finished.popleft())
 
@@ -311,7 +339,7 @@ def _damage(block_hash: bytes) -> DamagedBlockError:
 
 
 def _height(raw: bytes) -> int:
-    """The height that a body names; -1 for one that is no block."""
+    """Returns the height that a serialised block states, or -1 if it cannot be decoded."""
     try:
         return named_height(raw)
     except DecodeError:
@@ -322,14 +350,14 @@ def _height(raw: bytes) -> int:
 
 
 def parties(transaction: Transaction) -> tuple[bytes, ...]:
-    """Sender and recipient, or the recipient of a coinbase; each account once."""
+    """Returns the distinct accounts of a transaction: sender and recipient, or only a coinbase's recipient."""
     if not isinstance(transaction, Transfer) or transaction.sender == transaction.recipient:
         return (transaction.recipient,)
     return transaction.sender, transaction.recipient
 
 
 def touched(block: Block) -> dict[bytes, list[int]]:
-    """The accounts that a block's transactions name -> the positions of those transactions, in order."""
+    """Returns, for each account that a block involves, the positions of its transactions in the block, in order."""
     places: list[list[int]] = [[] for _ in block.accounts]
     for position, (sender, recipient, _, _, _) in enumerate(block.moves, 1):
         places[sender].append(position)

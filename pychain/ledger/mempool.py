@@ -1,10 +1,19 @@
-"""The mempool: valid transfers waiting to be mined, in one queue per account.
+"""The mempool: valid transfers that wait to be mined, in one queue per account.
 
-A queue holds an account's transfers with consecutive sequences from the account's next one on, all covered by its
-confirmed balance. So any prefix of any queue can be mined, in any order among accounts, and only the last transfer of a
-queue can be evicted. All of this is policy, not consensus; its codes are `Policy`.
+Invariants of every queue that is not stale:
 
-A new tip can affect every queue. These queues are stale until `settle` has rebuilt them, some at a time.
+- Its sequences are consecutive, and begin at the account's next sequence at the working tip.
+- The account's confirmed balance covers all its amounts and fees. Incoming pending transfers do not count.
+- It has at most `MAX_PENDING_PER_ACCOUNT` transfers, all with verified signatures.
+
+So queues do not depend on each other: any prefix of any queue can be mined, in any order among accounts, and there are
+no ancestor packages to track. It also follows that only the last transfer of a queue can be evicted.
+
+A new tip can affect every queue. `rebase` only marks the affected queues as stale, and `rebuild_stale` rebuilds a
+bounded number per turn. `check` and `withdraw` first rebuild the queue that they need.
+
+Every transfer that leaves without being mined is reported through `pop_changes`. All rules here are policy, not
+consensus. Their codes are in `Policy`.
 """
 
 from __future__ import annotations
@@ -35,8 +44,7 @@ DEFAULT_EXPIRY_S = 72 * 3600
 LARGEST_TRANSFER_BYTES = 4096
 """No transfer is longer, not even a multisig transfer with the longest condition and memo."""
 UNINDEXED = 500
-"""Transfers up to which the tables of ends and recipients are not kept until one is needed: making them then takes a
-millisecond."""
+"""Up to this many transfers, the eviction and recipient indexes are built only on demand, which takes a millisecond."""
 
 
 class Policy(Enum):
@@ -69,7 +77,7 @@ _TEMPORARY = (Policy.SEQUENCE_GAP, Policy.TOO_MANY_PENDING, Policy.UNFUNDED, Pol
 
 
 class PolicyError(PychainError):
-    """A transfer is rejected; `policy` says why."""
+    """The mempool has rejected a transfer. `policy` is the reason."""
 
     def __init__(self, policy: Policy, detail: str) -> None:
         super().__init__(f"{policy.value}: {detail}")
@@ -86,7 +94,7 @@ class MempoolLimits(Struct, frozen=True):
 
 
 class Change(NamedTuple):
-    """A transfer that left the pool without being mined, and why; or that returned from a disconnected block: None."""
+    """A transfer that left the mempool unmined, and why. If `why` is None, it returned from a disconnected block."""
 
     transfer: Transfer
     why: Policy | None
@@ -96,7 +104,7 @@ _NOTHING: Mapping[int, Transfer] = MappingProxyType({})
 
 
 def relay_cost(limits: MempoolLimits, size: int) -> int:
-    """The relay fee of `size` bytes, rounded up."""
+    """Returns the minimum relay fee for `size` bytes, rounded up."""
     return -(-limits.relay_fee * size // 1000)
 
 
@@ -118,7 +126,7 @@ class MempoolReader(Protocol):
 
     @property
     def revision(self) -> int:
-        """Counts changes, so that readers can tell when to look again."""
+        """A counter that increases whenever a transfer enters or leaves."""
         ...
 
     def __len__(self) -> int: ...
@@ -136,7 +144,7 @@ class MempoolReader(Protocol):
         ...
 
     def paying(self, recipient: Any, limit: Any, /) -> list[Pending]:
-        """Up to `limit` pending transfers to an account, the last that arrived first."""
+        """Returns up to `limit` pending transfers to an account, newest first."""
         ...
 
     def next_sequence(self, sender: Any, /) -> int:
@@ -144,16 +152,19 @@ class MempoolReader(Protocol):
         ...
 
     def entry_rate(self) -> int:
-        """The lowest rate, in base units per 1,000 bytes, that gets a transfer of the least size into the pool."""
+        """Returns the lowest fee rate, in base units per 1,000 bytes, at which a smallest transfer is accepted."""
         ...
 
     def sufficient_rate(self) -> int:
-        """A rate that gets a transfer of any size and from any account into the pool."""
+        """Returns a fee rate at which a transfer of any size and from any account is accepted."""
         ...
 
 
 class Mempool:
-    """Queues by account. Callers check signatures: a transfer is `add`ed only after `check` and a good signature."""
+    """The pending transfers, in one queue per account.
+
+    The mempool does not verify signatures. Call `add` only after `check` has passed and the signature is verified.
+    """
 
     def __init__(
         self,
@@ -164,33 +175,34 @@ class Mempool:
         """Create an empty mempool.
 
         accounts: the state after the tip. Call `rebase` when it has changed.
-        next_block_refusal: returns why the next block may not have a multisig transfer (a timelock, an upgrade that is
-        not active), or None. Both ways into a queue, `check` and `settle`, call it.
+        next_block_refusal: returns why the next block may not include a multisig transfer (a timelock, or an upgrade
+            that is not active), or None. Both `check` and `rebuild_stale` call it.
         """
         self.limits = limits
         self._next_block_refusal = next_block_refusal
         self.bytes = 0
         self.fees = 0
         self.revision = 0
-        """Counts changes, so that readers can tell when to look again."""
+        """A counter that increases whenever a transfer enters or leaves."""
         self.losses = 0
-        """Counts what may invalidate an answer of `check`: tip changes, and transfers that leave."""
+        """Counts the events that can invalidate a result of `check`: tip changes, and transfers that leave."""
         self._accounts = accounts
         self._queues: dict[bytes, Queue] = {}
         self._by_txid: dict[bytes, Pending] = {}
         self._ends = QueueEnds(self._queues)
         self._recipients = Recipients(self._by_txid)
         self._is_indexed = False
-        """Whether these two are kept."""
+        """Whether `_ends` and `_recipients` are being maintained."""
         self._packed = PackedTxids(self._by_txid)
         self.shared: dict[bytes, None] = {}
-        """The ids of pending transfers from shared accounts, whose locks may close again."""
+        """The txids of pending multisig transfers, whose timelocks a reorganisation can put back in force."""
         self._changes: list[Change] = []
         self._stale: dict[bytes, dict[int, Pending]] = {}
         """Accounts to rebuild since the tip moved, with their transfers from disconnected blocks, by sequence."""
         self._mined: dict[bytes, None] = {}
+        """Txids mined since the queues became stale. These transfers leave without being reported as dropped."""
         self._unexamined: list[bytes] = []
-        """Accounts that the present round of `expire` has yet to look at."""
+        """The accounts that the current round of `expire` has not checked yet."""
 
     def __len__(self) -> int:
         return len(self._by_txid)
@@ -212,11 +224,11 @@ class Mempool:
 
     @property
     def packed_txids(self) -> bytearray:
-        """The ids of all pending transfers, and of some that have left, 32 bytes each. Not to be changed."""
+        """The concatenated txids of all pending transfers, and of some that have left. Do not modify it."""
         return self._packed.buffer
 
     def queues(self) -> list[Queue]:
-        """All queues as they are now."""
+        """Returns a snapshot of all queues."""
         return list(self._queues.values())
 
     def queue(self, sender: bytes) -> Queue:
@@ -224,13 +236,15 @@ class Mempool:
         return self._queues.get(sender, ())
 
     def paying(self, recipient: bytes, limit: int) -> list[Pending]:
-        """Up to `limit` pending transfers to an account, the last that arrived first."""
+        """Returns up to `limit` pending transfers to an account, newest first."""
         self._index()
         return self._recipients.paying(recipient, limit)
 
     def next_sequence(self, sender: bytes) -> int:
-        """The sequence that an account's next transfer must have: the one after all that are pending once the mempool
-        has followed the tip."""
+        """Returns the sequence for an account's next transfer, after all its pending ones.
+
+        For a stale queue, this is the value that will hold once the queue is rebuilt.
+        """
         account = self._accounts.account(sender)
         came_back = self._stale.get(sender)
         if came_back is None:
@@ -239,13 +253,14 @@ class Mempool:
         return account.sequence + len(queue)
 
     def entry_rate(self) -> int:
-        """The lowest rate, in base units per 1,000 bytes, that gets a transfer of the least size into the pool: the
-        relay fee or, while the pool is full, just above the transfers that would be evicted for it.
+        """Returns the lowest fee rate, in base units per 1,000 bytes, at which a smallest transfer is accepted.
+
+        This is the relay fee or, while the mempool is full, just above the rate of the transfers it would evict.
         """
         return self._rate_above(self._cheapest(self.bytes + TRANSFER_BYTES - self.limits.max_bytes))
 
     def sufficient_rate(self) -> int:
-        """A rate that gets a transfer of any size and from any account into the pool."""
+        """Returns a fee rate at which a transfer of any size and from any account is accepted."""
         excess = self.bytes + LARGEST_TRANSFER_BYTES - self.limits.max_bytes
         victims = self._cheapest(excess)
         # A transfer never evicts those of its own account, so the accounts of the victims have to beat others.
@@ -254,20 +269,22 @@ class Mempool:
         return self._rate_above(victims)
 
     def _rate_above(self, victims: Iterable[Victim]) -> int:
+        """Returns the lowest fee rate that beats all the victims and is at least the relay fee."""
         return max(self.limits.relay_fee, 1 + max((victim.rate for victim in victims), default=-1))
 
     def take_changes(self) -> list[Change]:
-        """The transfers that left or returned since the last call, in order."""
+        """Remove and return the records of transfers that left or returned since the last call, in order."""
         changes, self._changes = self._changes, []
         return changes
 
     # --- admission
 
     def check(self, transfer: Transfer, coming: Mapping[int, Transfer] = _NOTHING) -> int:
-        """All checks for admission except structure and signature, cheapest first; PolicyError if one fails.
+        """Run all admission checks except structure and signature, cheapest first. Raises PolicyError if one fails.
 
-        `coming` are the sender's transfers whose signatures are being checked, by sequence: they count as pending.
-        Returns the transfer's place in its account's queue.
+        coming: the sender's transfers whose signatures are being verified, by sequence. They count as pending.
+
+        Returns the index that the transfer would have in its account's queue.
         """
         if self._stale:
             self._settle_account(transfer.sender)
@@ -291,6 +308,7 @@ class Mempool:
             )
         self._check_funds(transfer, account, queue, coming)
         growth = size
+        # The queue has a transfer with this sequence, so the new one must replace it by fee.
         if place < len(queue):
             growth -= len(queue[place].transfer.raw)
             self.check_replacement(queue[place].transfer, transfer)
@@ -299,8 +317,10 @@ class Mempool:
         return place
 
     def still_fits(self, transfer: Transfer, place: int, losses: int) -> bool:
-        """Whether the answer of `check`, given when nothing was coming and `losses` had this value, must still hold:
-        since then transfers were only added, this one is the next of its queue, and there is room.
+        """Whether an earlier result of `check` certainly still holds, so that the check need not be repeated.
+
+        place: what `check` returned, when called without `coming`.
+        losses: the value of `self.losses` at that time.
         """
         return (
             losses == self.losses
@@ -309,11 +329,12 @@ class Mempool:
         )
 
     def _check_funds(self, transfer: Transfer, account: Account, queue: Queue, coming: Mapping[int, Transfer]) -> None:
-        """Check that its sequence is the next one, and that the balance covers all that the account has pending."""
+        """Raise PolicyError if the transfer leaves a sequence gap, or the balance does not cover all pending costs."""
         cost = transfer.amount + transfer.fee
         if not coming and transfer.sequence == account.sequence + len(queue):
             total = cost + cost_of(queue)
         else:
+            # Costs are keyed by sequence, so that a replacement counts instead of the transfer that it replaces.
             costs = {account.sequence + place: pending.cost for place, pending in enumerate(queue)}
             for sequence, other in coming.items():
                 if sequence >= account.sequence:
@@ -325,23 +346,27 @@ class Mempool:
                 raise PolicyError(Policy.SEQUENCE_GAP, f"sequence {transfer.sequence}, the next is {following}")
             costs[transfer.sequence] = cost
             total = sum(costs.values())
-        if account.balance == 0:  # even if relaying is free: or any unfunded key could fill the pool for nothing
-            raise PolicyError(Policy.UNFUNDED, "the account has nothing")
+        # With a relay fee of 0 a transfer can cost nothing, and keys without coins could then fill the mempool.
+        if account.balance == 0:
+            raise PolicyError(Policy.UNFUNDED, "the account's confirmed balance is 0")
         if total > account.balance:
             raise PolicyError(Policy.UNFUNDED, f"all that is pending costs {total}, the account has {account.balance}")
 
     def check_replacement(self, old: Transfer, new: Transfer) -> None:
         """Raise PolicyError unless `new` pays enough to replace `old`, which has the same sender and sequence."""
+        # As in BIP 125, a replacement pays for its own relay on top of the old fee.
         due = old.fee + relay_cost(self.limits, len(new.raw))
         if new.fee < due:
             raise PolicyError(Policy.REPLACEMENT_FEE, f"fee {new.fee}, replacing sequence {old.sequence} needs {due}")
-        if new.fee <= old.fee:  # even if relaying is free, or two transfers could replace each other for ever
+        # With a relay fee of 0, two transfers with equal fees could otherwise replace each other for ever.
+        if new.fee <= old.fee:
             raise PolicyError(
                 Policy.REPLACEMENT_FEE, f"fee {new.fee} is not above {old.fee}, the fee of the one it replaces"
             )
 
     def _check_room(self, transfer: Transfer, excess: int) -> None:
-        """Check that all transfers that would be evicted for it pay less, not only the first."""
+        """Raise PolicyError unless `excess` bytes can be freed by evicting only transfers with a lower fee rate."""
+        # The sender's own queue is exempt, because evicting from it could leave a gap before the new transfer.
         victims = self._cheapest(excess, exempt=transfer.sender)
         rate = fee_rate(transfer)
         freed = sum(len(victim.pending.transfer.raw) for victim in victims)
@@ -349,7 +374,7 @@ class Mempool:
             raise PolicyError(Policy.FULL, f"the mempool is full, and a fee rate of {rate} is too low")
 
     def add(self, transfer: Transfer, wall_s: int) -> None:
-        """Add a transfer that `check` passed and whose signature is valid, and evict what must leave for it."""
+        """Add a transfer that passed `check` and has a valid signature. This may replace or evict other transfers."""
         queue = self._queues.get(transfer.sender, ())
         place = transfer.sequence - queue[0].transfer.sequence if queue else 0
         pending = Pending(transfer, wall_s)
@@ -366,8 +391,9 @@ class Mempool:
     # --- leaving
 
     def expire(self, wall_s: int, budget: int) -> bool:
-        """Drop transfers that have waited too long from the ends of queues. Looks at up to `budget` accounts and
-        continues from there at the next call; True when all have been looked at.
+        """Drop expired transfers from the ends of up to `budget` queues.
+
+        The next call continues with the remaining queues. Returns True once all queues have been checked.
         """
         if not self._unexamined:
             self._unexamined = list(self._queues)
@@ -385,10 +411,10 @@ class Mempool:
                 self._drop_end(queue[-1], Policy.DROPPED)
 
     def withdraw(self, txid: bytes, why: Policy = Policy.DROPPED) -> bool:
-        """Drop a pending transfer, and the later ones of its account, which cannot be mined without it. False if it is
-        not pending."""
+        """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
         if (pending := self._by_txid.get(txid)) is not None:
             self._settle_account(pending.transfer.sender)
+        # Rebuilding the queue may have removed the transfer, for example because it was mined.
         if pending is None or txid not in self._by_txid:
             return False
         while txid in self._by_txid:
@@ -400,10 +426,11 @@ class Mempool:
     def rebase(
         self, touched: Iterable[bytes], returned: Iterable[Transfer], mined: Iterable[bytes], wall_s: int
     ) -> None:
-        """Record that the tip has moved, and which accounts that affects.
+        """Mark the queues that a change of the tip affects as stale.
 
-        touched: accounts that may have changed. returned: transfers of disconnected blocks, lowest block first. mined:
-        txids of connected blocks.
+        touched: the accounts that may have changed.
+        returned: the transfers of disconnected blocks, lowest block first.
+        mined: the txids of connected blocks.
         """
         self.losses += 1
         for sender in touched if self._queues else ():
@@ -428,28 +455,35 @@ class Mempool:
         return not self._stale
 
     def settle(self, budget: int) -> None:
-        """Rebuild stale queues, until about `budget` transfers have been looked at."""
+        """Rebuild stale queues against the new tip, processing about `budget` transfers at most."""
         while self._stale and budget > 0:
             sender, came_back = self._stale.popitem()
             budget -= 1 + len(self.queue(sender)) + len(came_back)
             self._form_queue(sender, came_back)
         if not self._stale:
             self._mined.clear()
+        # Transfers that returned from disconnected blocks may have pushed the mempool over its limit.
         self._evict()
 
     def _settle_account(self, sender: bytes) -> None:
+        """Rebuild one account's queue now, if it is stale."""
         came_back = self._stale.pop(sender, None)
         if came_back is not None:
             self._form_queue(sender, came_back)
             self._evict()
 
     def _form_queue(self, sender: bytes, came_back: dict[int, Pending]) -> None:
-        """Rebuild an account's queue as long as it can be. The rest leaves: mined, or reported."""
+        """Rebuild an account's queue from its pending transfers and those in `came_back` from disconnected blocks.
+
+        Transfers that no longer fit are removed, and reported unless they were mined.
+        """
         account, before = self._accounts.account(sender), self.queue(sender)
+        # The fast path is for the usual case, in which the first transfers were mined and the rest is still funded.
+        # Multisig queues are excluded, because their timelocks must be checked again.
         is_plain = before and not came_back and not isinstance(before[0].transfer, SharedTransfer)
         if is_plain and (used := account.sequence - before[0].transfer.sequence) >= 0:
             rest = before[used:]
-            if cost_of(rest) <= account.balance:  # nearly always: its first ones were mined, and nothing else happened
+            if cost_of(rest) <= account.balance:
                 for pending in before[:used]:
                     self._leave(pending, Policy.CONFLICT)
                 self._set_queue(sender, rest)
@@ -469,11 +503,14 @@ class Mempool:
         self._set_queue(sender, tuple(queue))
 
     def _offered(self, sender: bytes, came_back: dict[int, Pending]) -> dict[int, Pending]:
-        """The transfers from which an account's new queue can be made, by sequence."""
+        """Returns the candidates for an account's new queue, by sequence.
+
+        A returned transfer wins over a pending one.
+        """
         return {pending.transfer.sequence: pending for pending in self.queue(sender)} | came_back
 
     def _fitting(self, account: Account, offered: Mapping[int, Pending]) -> tuple[list[Pending], Policy]:
-        """The longest queue that these transfers make on an account's state, and why it is not longer."""
+        """Returns the longest valid queue that can be built from `offered`, and the reason why it ends there."""
         queue: list[Pending] = []
         left = account.balance
         while len(queue) < MAX_PENDING_PER_ACCOUNT:
@@ -492,6 +529,7 @@ class Mempool:
     # --- the queues and their ends
 
     def _enter(self, pending: Pending) -> None:
+        """Add a transfer to the totals and indexes. The caller updates its queue."""
         transfer = pending.transfer
         self.revision += 1
         self.bytes += len(transfer.raw)
@@ -506,6 +544,7 @@ class Mempool:
             self._index()
 
     def _index(self) -> None:
+        """Build the eviction and recipient indexes, unless they exist. They are maintained from then on."""
         if not self._is_indexed:
             self._is_indexed = True
             for sender in self._queues:
@@ -514,12 +553,16 @@ class Mempool:
                 self._recipients.add(pending)
 
     def _cheapest(self, excess: int, exempt: bytes | None = None) -> list[Victim]:
-        """See `QueueEnds.cheapest`."""
+        """Returns the cheapest transfers whose eviction frees `excess` bytes, except those of the account `exempt`."""
         if excess > 0:
             self._index()
         return self._ends.cheapest(excess, exempt)
 
     def _leave(self, pending: Pending, why: Policy) -> None:
+        """Remove a transfer from the totals and indexes, and report it unless it was mined.
+
+        The caller updates its queue.
+        """
         self.revision += 1
         self.losses += 1
         self.bytes -= len(pending.transfer.raw)
@@ -540,19 +583,25 @@ class Mempool:
             self._ends.mark_changed(sender)
 
     def _drop_end(self, pending: Pending, why: Policy) -> None:
+        """Remove a transfer that is the last of its queue."""
         sender = pending.transfer.sender
         self._leave(pending, why)
         self._set_queue(sender, self._queues[sender][:-1])
 
     def _evict(self, exempt: bytes | None = None) -> None:
+        """Evict the cheapest transfers, except those of the account `exempt`, until the mempool is within its limit."""
         if self.bytes > self.limits.max_bytes:
             for victim in self._cheapest(self.bytes - self.limits.max_bytes, exempt):
                 self._drop_end(victim.pending, Policy.FULL)
 
 
 def _misfit(place: int, length: int, obstacle: Policy) -> Policy:
-    """Why a transfer, `place` sequences after its account's next one, is not in its queue of this length.
-    `obstacle` is the reason for the first transfer after the queue."""
+    """Returns the reason why a transfer is not in its account's rebuilt queue.
+
+    place: the transfer's sequence minus the account's next sequence.
+    length: the length of the rebuilt queue.
+    obstacle: the reason why the queue ends there.
+    """
     if place < length:
         return Policy.CONFLICT
     if place >= MAX_PENDING_PER_ACCOUNT:

@@ -8,20 +8,20 @@ from typing import Protocol
 from pychain.chain.hashes import HASH_BYTES
 from pychain.ledger.pending import Pending
 
-# The pending transfers by recipient, so that whoever is paid sees it before the next block.
+# The pending transfers by recipient, so that a recipient can see a payment before it is mined.
 #
-# About ten bytes a transfer, as few ever ask: txids in a fixed number of lists, chosen by the recipient's hash. One
-# that leaves the mempool stays in its list until that is swept.
+# The index is rarely queried, so it is built to be small, about ten bytes per transfer. Txids are kept in a fixed
+# number of lists, chosen by the recipient's hash. A txid that leaves the mempool stays until its list is swept.
 
 LISTS = 4096
-"""About a hundred transfers are in each when the mempool is full."""
+"""The number of lists. Each has about a hundred transfers when the mempool is full."""
 SLACK = 2
 """Lists are swept while they have more than this many txids per pending transfer."""
 _SPARE = 64
 
 
 class Recipients:
-    """An index of the mempool's transfers."""
+    """An index of the mempool's transfers by recipient."""
 
     def __init__(self, by_txid: Mapping[bytes, Pending]) -> None:
         """`by_txid` is the mempool's own table."""
@@ -45,7 +45,7 @@ class Recipients:
         self._size += 1
 
     def sweep(self) -> None:
-        """Call this when a transfer has left the mempool: it cleans one list, if that is due."""
+        """Remove the stale txids from one list, if there are too many overall. Call this when a transfer has left."""
         if self._size <= SLACK * len(self._by_txid) + _SPARE:
             return
         if not self._to_sweep:
@@ -58,7 +58,7 @@ class Recipients:
         self._size -= len(before) - len(newest_first)
 
     def paying(self, recipient: bytes, limit: int) -> list[Pending]:
-        """Up to `limit` transfers to an account, the last that arrived first."""
+        """Returns up to `limit` pending transfers to an account, newest first."""
         found: dict[bytes, Pending] = {}
         for txid in reversed(self._lists.get(hash(recipient) % LISTS, ())):
             pending = self._by_txid.get(txid)
@@ -72,15 +72,14 @@ class Recipients:
 # The ids of the mempool's transfers in one buffer, which the C core searches for the short ids of compact blocks.
 
 _SLACK = 1_000
-"""Ids of transfers that have left are kept until there are this many more of them than of the others."""
+"""The buffer is rebuilt when its stale txids outnumber the live ones by this many."""
 
 
 class _Ids(Iterable[bytes], Sized, Protocol): ...
 
 
 class PackedTxids:
-    """Appending costs next to nothing, and removing nothing: ids that have left stay for a while, which does no
-    harm."""
+    """The mempool's txids in one contiguous buffer. Removed txids stay until a rebuild, which does no harm."""
 
     def __init__(self, live: _Ids) -> None:
         """`live`: the ids that must be in the buffer."""
@@ -88,12 +87,12 @@ class PackedTxids:
         self._buffer = bytearray()
 
     def add(self, txid: bytes) -> None:
-        """One more; it is in `live` already."""
+        """Append a txid, which must be in `live` already. Rebuilds the buffer if most of it is stale."""
         self._buffer += txid
         if len(self._buffer) > HASH_BYTES * (2 * len(self._live) + _SLACK):
             self._buffer = bytearray().join(self._live)
 
     @property
     def buffer(self) -> bytearray:
-        """The ids, 32 bytes each, some of them twice or gone. Not to be changed."""
+        """The concatenated txids, 32 bytes each. Some may be repeated or stale. Do not modify it."""
         return self._buffer

@@ -25,17 +25,17 @@ from pychain.ledger.template import BlockTemplate, Selection, template_on
 from pychain.ledger.tree import Entry
 
 WANTED_NS = 600 * NS
-"""Who has asked for a template mines for so long at least: external miners ask every few seconds."""
+"""An external miner counts as active for this long after it requested a template. Miners poll every few seconds."""
 REFRESH_NS = 2 * NS
 """Minimum time before a template is replaced for transfers that pay better; a new tip replaces it at once."""
 LATE_S = 60
-"""The operator hears of a longer wait for the clock. Fast chains of development networks wait for seconds."""
+"""A warning is logged if mining must wait longer than this for the clock. Fast dev chains often wait for seconds."""
 TRANSFERS_A_TURN = 2_500
 """Transfers considered for a template in one turn, a few ms of Python."""
 
 
 class Mining:
-    """Makes templates and keeps the runtime's miner on the right one."""
+    """Builds block templates, and starts, updates and stops the runtime's miner."""
 
     def __init__(
         self,
@@ -45,7 +45,10 @@ class Mining:
         *,
         refreshes: bool = True,
     ) -> None:
-        """`refreshes`: see `NodeConfig.refreshes_template`."""
+        """Set up mining to `recipient`, or only templates for external miners if it is None.
+
+        refreshes: whether the miner gets a new template when the mempool changes, and not only at a new tip.
+        """
         self._refreshes = refreshes
         self._ledger = ledger
         self._tree = ledger.tree
@@ -62,7 +65,7 @@ class Mining:
         self._asked: list[int] = []
         """Requests that wait for a template."""
         self._asked_ns: int | None = None
-        """When there was one last."""
+        """When a template was last requested."""
         self._selection: Selection | None = None
         """The latest selection of transfers, for the tip and mempool revision in `_selected`."""
         self._selected: tuple[Entry, int] = (ledger.tip, -1)
@@ -74,12 +77,12 @@ class Mining:
         self._cached: tuple[Selection, int, BlockTemplate] | None = None
 
     def next_bits(self, entry: Entry) -> int:
-        """Bits of the block after `entry`."""
+        """Returns the difficulty bits that the block after `entry` must have."""
         return self._tree.rulebook.next_bits(EntryBranch(entry))
 
     @property
     def interval_s(self) -> float | None:
-        """Mean seconds between the blocks of miners here; None where they come as they are found."""
+        """The mean seconds between blocks that are mined here, or None if blocks are not paced."""
         return self._pace.interval_s
 
     @property
@@ -88,29 +91,30 @@ class Mining:
         return self.recipient is not None and (self._on is not None or self._now_ns < self._pace.due_ns)
 
     def is_wanted(self, now: Now) -> bool:
-        """Whether this node mines, or somebody with its templates."""
+        """Whether this node is set to mine, or an external miner has recently requested a template."""
         is_asked = self._asked_ns is not None and now.mono_ns < self._asked_ns + WANTED_NS
         return self.recipient is not None or is_asked
 
     def start(self, now: Now) -> None:
-        """The node has started: begin to mine if configured."""
+        """Begin to mine, if a recipient is configured. Called when the node starts."""
         self._pace.tip_moved(now)
         self._wake(0)
 
     def ask(self, request_id: int) -> None:
-        """Answer a request with a template on the working tip, once its transfers are selected."""
+        """Queue a request for a template on the working tip. It is answered once the transfers are selected."""
         self._asked.append(request_id)
         self._wake(0)
 
     def _choose(self) -> Selection | None:
-        """Do one slice of selecting the next block's transfers; returns the selection once it is complete.
+        """Do one slice of selecting the next block's transfers. Returns the selection once it is complete, else None.
 
-        It starts again for a new tip and, once complete, for a new state of the mempool; transfers that come meanwhile
-        wait for the next selection.
+        A new tip restarts the selection. A change of the mempool does so only after the selection is complete, so a
+        steady stream of transfers cannot keep it from finishing.
         """
         tip, revision = self._tree.tip, self._mempool.revision
         made = self._selection is not None and self._selection.is_made
         if self._selection is None or self._selected[0] is not tip or (made and self._selected[1] != revision):
+            # Stale queues may have transfers that are invalid on the new tip.
             if not self._mempool.is_settled:
                 return None
             self._selection = self._new_selection(self._mempool.queues())
@@ -118,11 +122,12 @@ class Mining:
         return self._selection if self._selection.advance(TRANSFERS_A_TURN) else None
 
     def _new_selection(self, queues: Iterable[Queue]) -> Selection:
+        """Start selecting transfers from these queues, within the size limit of the next block."""
         rules = rules_at(self._tree.rulebook.spec, self._tree.tip.height + 1)
         return Selection(queues, rules.max_block_bytes - len(rules.mark))
 
     def _template(self, selection: Selection, now: Now) -> BlockTemplate:
-        """A template on the working tip with the selected transfers."""
+        """Returns a template on the working tip with the selected transfers. It is cached for the current second."""
         if self._cached is not None and self._cached[:2] == (selection, now.wall_s):
             return self._cached[2]
         template = template_on(
@@ -144,7 +149,7 @@ class Mining:
             self._outbox.emit(StopMining())
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
-        """The chain or the mempool may have changed: check at the end of this turn if the template must change."""
+        """Schedule a new template if the tip or the mempool has changed, or if a block mined here was rejected."""
         if outcomes.tips:
             self._pace.tip_moved(now)
             if self._asked:
@@ -167,7 +172,7 @@ class Mining:
             self._wake(self._made_ns + REFRESH_NS)
 
     def _drop_invalid_transfers(self, invalid: InvalidBlock, now: Now) -> None:
-        """A block from this node is invalid. If the template is the cause, every later block would be invalid too."""
+        """Drop the template's invalid transfers after a local block was rejected, so that later blocks are valid."""
         if self._selection is None or self._selected[0] is not self._tree.tip:
             return
         for transfer in invalid_transfers(self._tree, self._ledger.overlay, self._selection.transfers):
@@ -179,9 +184,7 @@ class Mining:
                 self._outbox.publish(Notice("warning", text))
 
     def poll(self, now: Now) -> None:
-        """Select transfers where a template is needed; start, update or stop mining. A node whose tip is far behind its
-        best header does not mine.
-        """
+        """Answer template requests, and start, update or stop the miner. A node that is syncing does not mine."""
         self._now_ns = now.mono_ns
         if self._tree.tip.invalid:  # it is being disconnected, and a block on it would be refused
             self._is_choosing = False
@@ -216,23 +219,28 @@ class Mining:
         return self._has_news(self._on[1]) and now.mono_ns >= self._made_ns + REFRESH_NS
 
     def _has_news(self, revision: int) -> bool:
-        """Whether a template with the transfers of this revision is to be replaced when it is old enough."""
+        """Whether templates are refreshed, and the mempool has changed since `revision`."""
         return self._refreshes and revision != self._mempool.revision
 
     def _search(self, selection: Selection, revision: int | None, now: Now) -> None:
+        """Start the miner on a template with this selection, or pause it if the chain's time is ahead of our clock.
+
+        revision: the mempool revision of the selection, or None for a temporary empty block.
+        """
         assert self.recipient is not None
         template = self._template(selection, now)
         self._made_ns = now.mono_ns
         was_late, self._is_late = self._is_late, template.early_s > LATE_S
         if template.early_s:  # the chain is ahead of our clock: wait for it
             if self._is_late and not was_late:
-                self._outbox.publish(Notice("warning", f"mining pauses: {_early(template)}; is it set right?"))
+                self._outbox.publish(Notice("warning", f"mining pauses: {_early(template)}. Check the clock"))
             self.pause()
             return
         self._on = (self._tree.tip, revision)
         self._outbox.emit(StartMining(template, self.recipient))
 
     def deadline(self) -> int | None:
+        """Returns the monotonic time at which `poll` must run next, or None if it need not."""
         if self._is_choosing:
             return self._now_ns
         if self._asked:  # they wait for a valid tip
@@ -263,15 +271,18 @@ def _early(template: BlockTemplate) -> str:
 DEFAULT_INTERVAL_NS = NS
 """Mean time between blocks on a development network of fixed difficulty."""
 DEFAULT_DELAY_NS = NS // 10
-"""The part of it that is drawn: without it, several miners would find their blocks at the same moment, every time."""
+"""The random part of that interval. Without it, several miners would always find their blocks at the same moment."""
 
 
 class Pace:
-    """Tells when the next block is due, counted from the last change of the tip."""
+    """Decides when the next block is due on a development network, counting from the last change of the tip."""
 
     def __init__(self, spec: ChainSpec, interval_s: float | None, random: Random) -> None:
-        """interval_s: mean seconds between blocks, drawn from an exponential distribution; 0 for none. None: a block a
-        second where a development network has a fixed difficulty, else none."""
+        """Set the pace.
+
+        interval_s: the mean of the exponentially distributed seconds between blocks, or 0 for no pacing. None means one
+            block per second on a development network with fixed difficulty, and no pacing elsewhere.
+        """
         is_paced = spec.dev and spec.retarget == "fixed" and interval_s is None
         self._least_ns = DEFAULT_INTERVAL_NS - DEFAULT_DELAY_NS if is_paced else 0
         self._drawn_ns = DEFAULT_DELAY_NS if is_paced else seconds(interval_s or 0)
@@ -281,11 +292,11 @@ class Pace:
 
     @property
     def interval_s(self) -> float | None:
-        """Mean seconds between blocks; None where they come as they are found."""
+        """The mean seconds between blocks, or None if blocks are not paced."""
         return (self._least_ns + self._drawn_ns) / NS or None
 
     def tip_moved(self, now: Now) -> None:
-        """The node has started, or its tip has changed: count from now."""
+        """Draw the time at which the next block is due. Called at the start, and whenever the tip changes."""
         if self._drawn_ns:
             self.due_ns = now.mono_ns + self._least_ns + exponential(self._random, self._drawn_ns)
 

@@ -16,8 +16,11 @@ from pychain.ledger.tree import BlockTree
 
 
 def next_block_refusal(tree: BlockTree, transfer: SharedTransfer) -> PolicyError | None:
-    """Why the next block may not have a multisig transfer, or None if it may. Neither reason is the fault of a peer
-    that sends the transfer, because the peer's tip may be ahead of ours."""
+    """Returns the reason why the next block may not include a multisig transfer, or None if it may.
+
+    The reason is an inactive upgrade or a timelock. Neither is the sending peer's fault, as its tip may be ahead of
+    ours.
+    """
     inactive = known_at(tree.rulebook.spec, tree.tip.height + 1, transfer)
     if isinstance(inactive, RuleError):
         return PolicyError(Policy.INACTIVE, inactive.detail)

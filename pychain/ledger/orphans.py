@@ -14,13 +14,13 @@ from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool import Policy
 
 MAX_WAITING_TRANSFERS = 2_000
-"""All accounts together: under 2 MB with the longest memos, and 6 MB with the longest multisig conditions."""
+"""The limit for all accounts together. It is under 2 MB with the longest memos, and 6 MB with multisig conditions."""
 MAX_WAITING_PER_PEER = 256
-"""Sent by one peer: as many as can be requested from it at once."""
+"""The limit for one peer, which equals the number of transfers that can be requested from it at once."""
 MAX_WAITING_PER_SEQUENCE = 4
-"""For one account and sequence, from different peers."""
+"""The limit for one account and sequence. Each of these transfers must come from a different peer."""
 MAX_EARLY_BLOCKS = 64
-"""consensus.md, "Time and difficulty"."""
+"""The limit for blocks whose time is ahead of our clock. See "Time and difficulty" in docs/consensus.md."""
 
 
 class Waiting(NamedTuple):
@@ -48,7 +48,7 @@ class WaitingTransfers:
         self._by_sender: dict[bytes, dict[int, list[Waiting]]] = {}
         self._by_peer: dict[int | None, dict[bytes, Waiting]] = {}
         self.by_txid: dict[bytes, Waiting] = {}
-        """All of them. Not to be changed."""
+        """All waiting transfers. Do not modify it."""
 
     def __len__(self) -> int:
         return len(self.by_txid)
@@ -66,7 +66,7 @@ class WaitingTransfers:
         return any(waiting.reason is Policy.SEQUENCE_GAP for waiting in self._by_peer.get(peer, {}).values())
 
     def add(self, waiting: Waiting) -> Waiting | None:
-        """Keep a transfer. Returns the transfer for which there is no room, this one or an older one."""
+        """Add a transfer. Returns the transfer that was left out for lack of room (this or an older one), or None."""
         transfer, peer = waiting.transfer, waiting.peer
         if transfer.txid in self.by_txid:
             return None
@@ -117,8 +117,10 @@ class WaitingTransfers:
 
 
 class EarlyBlock(Struct, frozen=True):
-    """A header that is valid except for its time, its source (a peer id, None for one submitted here), and its body if
-    that came with it.
+    """A header that is valid except that its time is too far ahead of our clock.
+
+    peer: the peer that sent it, or None if it was submitted here.
+    raw: the whole block, if it is kept as well.
     """
 
     header: Header
@@ -137,7 +139,7 @@ class EarlyBlocks:
         return len(self._blocks)
 
     def set_aside(self, early: EarlyBlock, wall_s: int) -> bool:
-        """Keep a block for later; False if it is over twice max_future_s ahead, or the pool is full."""
+        """Keep a block for a retry. Returns False if it is over twice `max_future_s` ahead, or the pool is full."""
         if early.header.time > wall_s + 2 * self._max_future_s:
             return False
         if early.header.hash not in self._blocks and len(self._blocks) >= MAX_EARLY_BLOCKS:
@@ -155,5 +157,5 @@ class EarlyBlocks:
         return sorted(ready, key=lambda early: early.header.time)
 
     def next_wall_s(self) -> int | None:
-        """The wall second at which the first block becomes due."""
+        """Returns the wall-clock second at which the first block becomes acceptable, or None if there is no block."""
         return min((early.header.time - self._max_future_s for early in self._blocks.values()), default=None)

@@ -8,7 +8,7 @@ from pychain.ledger.jobs import Publish
 
 
 class Outbox:
-    """Collects the effects of one input; `take` returns them for the runtime. Which there are is for `Node` to say."""
+    """Collects the effects that the parts of a node emit while it handles one input."""
 
     def __init__(self) -> None:
         self.effects: list[Any] = []
@@ -21,10 +21,11 @@ class Outbox:
         self.effects.append(Publish(event))
 
     def new_job(self) -> int:
-        """A unique id for a job."""
+        """Returns a new, unique job id."""
         self._jobs += 1
         return self._jobs
 
     def take(self) -> list[Any]:
+        """Remove and return all collected effects, in the order in which they were emitted."""
         effects, self.effects = self.effects, []
         return effects

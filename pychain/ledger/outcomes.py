@@ -1,7 +1,7 @@
-"""Outcomes: the results of the stages of a turn, for the stages after them.
+"""Outcomes: the results of the stages of a turn, for the stages and parts after them.
 
-A stage appends its results, and those further down the pipeline (`node.node`) read them in the same turn. Nothing is
-kept from one turn to the next, and nothing here is visible outside the node.
+A stage appends its results. Each part that depends on them has a method `on_outcomes(outcomes, now)`, which is called
+in a fixed order (see `pychain.node.node`). The ledger then clears the outcomes. They are not visible outside the node.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ from pychain.ledger.tree import Entry
 
 
 class HeaderList(Struct):
-    """Headers from one peer (None: from this node), oldest first, each the parent of the next, and how far they have
-    been checked.
+    """A list of consecutive headers, oldest first, and the progress and result of checking them.
+
+    `peer` is the peer that sent them, or None if they were mined or submitted here.
     """
 
     peer: int | None
@@ -31,24 +32,27 @@ class HeaderList(Struct):
     claimed_work: int = 0
     """Chain work that the peer claims to have."""
     raws: Sequence[bytes] = ()
-    """The complete block of each header, where it came along."""
+    """The serialised block of each header, if the blocks arrived with the headers."""
     is_full: bool = False
-    """Whether there are as many as fit in a message: more may follow."""
+    """Whether the list fills a whole message, so that the peer may have more headers."""
     attachment: Any = None
-    """What else came with a header, for whoever submitted it."""
+    """Data that the submitter wants back with the result. The ledger does not read it."""
     is_retry: bool = False
-    """Whether it was too early for our clock when it came. What followed it then has been dropped."""
+    """Whether this is the retry of a header that was too far ahead of our clock. The headers after it were dropped."""
 
     checked: int = 0
+    """The number of headers that have been processed. If a header was rejected outside a presync, this is its index."""
     last: Entry | None = None
     """The last header that is in the tree now."""
     error: RuleError | None = None
     lie: str | None = None
-    """How the list contradicts earlier headers of its peer."""
+    """The text of the PresyncError, if the list contradicts earlier headers of its peer."""
     is_presync: bool = False
-    """Whether the list belongs to a presync: to a chain that has not shown enough work to be stored."""
+    """Whether the list belongs to a chain that has not yet proved enough work to be stored."""
     resume: tuple[Entry, bytes] | None = None
-    """Where the presync continues: after this hash of the peer's chain, which leaves ours at this entry."""
+    """Where the presync continues: the entry at which the peer's chain leaves ours, and the hash to request headers
+    after.
+    """
 
     @property
     def has_failed(self) -> bool:
@@ -56,7 +60,11 @@ class HeaderList(Struct):
 
 
 class Verification(Struct, frozen=True, gc=False):
-    """A body under verification. `peer` sent it (None: it is our own); `asked`: whether it was requested."""
+    """A body that is being verified.
+
+    peer: the peer that sent it, or None if it was mined or submitted here.
+    asked: whether this node requested it.
+    """
 
     entry: Entry
     peer: int | None
@@ -71,15 +79,18 @@ class BodyVerified(Struct, frozen=True, gc=False):
 
 
 class InvalidBlock(Struct, frozen=True):
-    """A block breaks a rule of level 2 or 3: its hash is invalid, perhaps only until the program is updated."""
+    """A block that breaks a rule of level 2 or 3, or that needs a newer version of pychain."""
 
     entry: Entry
     error: RuleError
 
 
 class TipChange(Struct, frozen=True):
-    """The working tip moved. Blocks in the order in which they were disconnected and connected; a damaged disconnected
-    block is missing. `touched`: the accounts that may have changed.
+    """A move of the working tip.
+
+    disconnected: the blocks that left the chain, the old tip first. A block with a damaged body is left out.
+    connected: the blocks that joined the chain, the lowest first.
+    touched: the accounts that may have changed.
     """
 
     disconnected: tuple[Block, ...]
@@ -106,7 +117,7 @@ class Candidate(Struct):
 
 
 class Refusal(Struct, frozen=True):
-    """A transaction that was not accepted; `waits`: it is kept, and will be checked again."""
+    """A transfer that the mempool did not accept. If `waits` is true, it is held and will be checked again."""
 
     txid: bytes
     error: RuleError | PolicyError
@@ -116,14 +127,14 @@ class Refusal(Struct, frozen=True):
 
     @property
     def is_offence(self) -> bool:
-        """Whether no honest peer passes it on."""
+        """Whether the sending peer misbehaved, because no honest node would relay this transfer."""
         if isinstance(self.error, RuleError):
             return self.error.rule.blame is not Blame.VERSION
         return self.error.policy is Policy.SIGNATURE
 
 
 class Arrival(Struct, frozen=True):
-    """Transfers of a peer that have arrived and are about to be processed."""
+    """The txids of transfers from a peer that are about to be processed."""
 
     peer: int
     txids: Collection[bytes]
@@ -164,10 +175,10 @@ class Outcomes:
         """Peers that sent a transfer for which there was no room outside the mempool."""
         self.mempool_changed = False
         self.forgotten = False
-        """Whether the tree has forgotten headers, entries of which must not be used any more."""
+        """Whether the tree has forgotten headers. Their entries must not be used any more."""
 
     def clear(self) -> None:
-        """Start a new turn."""
+        """Remove all outcomes."""
         if self.concern_blocks:
             self.headers.clear()
             self.bodies.clear()
@@ -184,7 +195,7 @@ class Outcomes:
 
     @property
     def concern_blocks(self) -> bool:
-        """Whether there are others than those of transfers."""
+        """Whether any outcome is about headers or blocks, as opposed to transfers."""
         return bool(self.headers or self.bodies or self.invalid or self.lost_bodies or self.tips or self.forgotten)
 
     def __bool__(self) -> bool:

@@ -1,7 +1,8 @@
 """The write-behind overlay: changes that the node has made and the store does not show yet.
 
-Reads look at the working changes, then the batch under way, then the store. One batch is under way at a time: `seal`
-returns the working changes as a `Batch`, and `settle` drops it once the store has advanced to it.
+A read tries the working changes, then the batch that is being committed, then the store. `seal` turns the working
+changes into a `Batch`, and `on_committed` drops that batch once the store shows it. Only one batch is committed at a
+time.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from pychain.ledger.store import Batch, IndexRecord, Store
 
 
 class AccountLayer:
-    """Account changes over another reader; the base is never written."""
+    """Account changes on top of another account reader, which is never modified."""
 
     __slots__ = ("base", "changes")
 
@@ -32,20 +33,22 @@ class AccountLayer:
         return accounts_in(self.account_rows(b"".join(keys)))
 
     def account_rows(self, keys: bytes) -> bytes:
+        """Returns the packed account rows for concatenated keys, taking changed accounts from this layer."""
         return native.look_up(keys, (self.changes.table,), partial(rows_of, self.base))
 
 
 class Overlay:
-    """Collects one batch while another is being written; reads see both and the store."""
+    """Collects the next batch while another is being committed. Reads see both batches and the store."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._under_way = Batch()
         self._layers: list[AccountTable] = []
-        """The working accounts and those under way, where there are any."""
+        """The account changes of the working batch and of the batch being committed, newest first, if they have any."""
         self._reset()
 
     def _reset(self) -> None:
+        """Start an empty set of working changes."""
         self._bodies: dict[bytes, bytes] = {}
         self._index: dict[bytes, IndexRecord] = {}
         self._accounts: AccountTable | None = None
@@ -74,6 +77,7 @@ class Overlay:
         return accounts_in(self.account_rows(b"".join(keys)))
 
     def account_rows(self, keys: bytes) -> bytes:
+        """Returns the packed account rows for concatenated keys, at the working tip."""
         return native.look_up(keys, [layer.table for layer in self._layers], partial(rows_of, self._store))
 
     def undo(self, block_hash: bytes) -> bytes | None:
@@ -85,11 +89,11 @@ class Overlay:
         )
 
     def body(self, block_hash: bytes) -> bytes | None:
-        """A body that may not be on disk yet; None: read it from the disk."""
+        """Returns a body that is waiting to be written, or None if the body must be read from disk."""
         return self._bodies.get(block_hash) or self._under_way.bodies.get(block_hash)
 
     def has_table(self, name: str) -> bool:
-        """Whether new content of a table is not on the disk yet."""
+        """Whether a change of the named table is waiting to be written."""
         return name in self._tables or name in self._under_way.tables
 
     # --- writes
@@ -143,11 +147,11 @@ class Overlay:
 
     @property
     def moves_tip(self) -> bool:
-        """Whether the working changes include another tip."""
+        """Whether the working changes move the tip."""
         return self._tip is not None
 
     def seal(self) -> Batch:
-        """The working changes as a batch, which is now under way."""
+        """Return the working changes as a batch to commit, and start a new set. Reads still see the sealed batch."""
         self._under_way = Batch(
             self._bodies,
             tuple(self._index.values()),
@@ -164,7 +168,7 @@ class Overlay:
         return self._under_way
 
     def settle(self) -> None:
-        """Drop the batch under way, as the store has advanced to it."""
+        """Drop the sealed batch, because the store now shows its changes."""
         for block in self._under_way.connected.values():
             block.forget_moves()
         self._under_way = Batch()

@@ -1,4 +1,4 @@
-"""Own transfers: those that were submitted to this node, which answers for them until they are deep in the chain.
+"""Own transfers: transfers that were submitted to this node, which tracks them until they are deep in the chain.
 
     submitted ──> in the mempool <──> deferred ──> dropped, with a reason
                         │                ^
@@ -9,7 +9,7 @@ A deferred transfer is one that the mempool cannot hold at the moment, for examp
 funding away. It still counts as pending, and `transfers.TransferIntake` offers it to the mempool again at each new tip.
 A dropped transfer is never offered again, because its sender may have paid in another way since.
 
-This module only keeps the books. `node.own_table` stores them.
+This module only tracks the states. `node.own_table` stores them.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class OwnTransfers:
         """Changes that are not on the disk yet: a transfer was kept, it was dropped, or (None) all were forgotten."""
 
     def keep(self, transfer: Transfer, wall_s: int) -> None:
-        """Answer for a transfer from now on. The caller defers it unless it is in the mempool."""
+        """Start tracking a transfer as an own transfer. The caller must defer it unless it is in the mempool."""
         if transfer.txid not in self.unmined:
             self.dropped.pop(transfer.txid, None)
             pending = self.unmined[transfer.txid] = Pending(transfer, wall_s)
@@ -91,7 +91,7 @@ class OwnTransfers:
         return sorted(transfers, key=lambda transfer: transfer.sequence)
 
     def drop(self, transfer: Transfer, reason: str, wall_s: int) -> None:
-        """Give a transfer up, and remember why."""
+        """Record a transfer as dropped, with the reason."""
         self._remove(transfer.txid)
         dropped = self.dropped[transfer.txid] = DroppedTransfer(transfer, reason, wall_s)
         self.unlogged.append(dropped)
@@ -108,6 +108,7 @@ class OwnTransfers:
         self.unlogged.append(None)
 
     def _remove(self, txid: bytes) -> None:
+        """Remove a transfer from the unmined, deferred and dropped transfers."""
         self.dropped.pop(txid, None)
         pending = self.unmined.pop(txid, None)
         if pending is not None:
@@ -117,7 +118,7 @@ class OwnTransfers:
     # --- following the chain
 
     def follow(self, change: TipChange, wall_s: int) -> None:
-        """Read back the transfers of disconnected blocks, and record those of connected blocks as mined."""
+        """Defer the own transfers of disconnected blocks, and record those of connected blocks as mined."""
         for block in reversed(change.disconnected):
             self.read_back(block, wall_s)
         height = 0
@@ -163,8 +164,10 @@ class PendingReader:
         return self._mempool.get(txid) or self._own.unmined.get(txid)
 
     def obstacle(self, txid: bytes) -> str | None:
-        """The code of the refusal that keeps a deferred transfer, or an earlier one of its account, out of the mempool.
-        None for any other transfer."""
+        """Returns the policy code that keeps a deferred transfer, or an earlier one of its account, out of the mempool.
+
+        Returns None if the transfer is not deferred.
+        """
         pending = None if txid in self._mempool else self._own.unmined.get(txid)
         obstacle = None if pending is None else self._own.obstacles.get(pending.transfer.sender)
         return None if obstacle is None else obstacle.value
@@ -179,6 +182,6 @@ class PendingReader:
         return tuple(sorted(by_txid.values(), key=lambda pending: pending.transfer.sequence))
 
     def next_sequence(self, sender: bytes) -> int:
-        """The sequence after all pending transfers of an account."""
+        """Returns the sequence that follows all pending transfers of an account, deferred ones included."""
         deferred = self._own.deferred.get(sender, {}).values()
         return max([self._mempool.next_sequence(sender), *[pending.transfer.sequence + 1 for pending in deferred]])

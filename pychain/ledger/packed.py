@@ -35,28 +35,30 @@ _STATUSES = tuple(Status(value) for value in range(_STATUS_MASK + 1))
 
 _U32 = struct.Struct("<I")
 _AROUND_PARENT = struct.Struct(f"{PREV_HASH.start}s{OWN_BYTES - PREV_HASH.start}s")
+"""Splits a header without its parent's hash into the parts before and after that hash."""
 _TIME_AT, _BITS_AT = 36, 40
-"""Places in a header without the hash of its parent."""
+"""The offsets of the time and the bits in a header without its parent's hash."""
 
 _MARK_EVERY = 32
 """Chain work is stored at every 32nd height; in between it is summed, which takes some microseconds."""
 _HELD_WORKS = 4096
 _READ_TOGETHER = 1024
-"""Rows of a stored index that are taken at a time: they stay in the processor's cache."""
+"""The number of stored rows that are hashed at a time, small enough to stay in the processor's cache."""
 
 
 class PackedHeaders:
-    """All known headers by row. Genesis is row 0."""
+    """All known headers, addressed by row number. Genesis is row 0."""
 
     def __init__(self, genesis: Header) -> None:
         self._own = bytearray(_own(genesis.raw))
+        """Each row's header without its parent's hash, concatenated."""
         self._hashes = bytearray(genesis.hash)
         self._state = bytearray(1)
         """Status, LINKED, INVALID_BRANCH and NEWER_BRANCH of each row."""
         self._arrivals = array("I", (0,))
         self._last_arrival = 0
         self._base = 1
-        """Rows below this one are their own heights."""
+        """The length of the base. Each row below this number has that number as its height."""
         self._parents = array("I")
         self._heights = array("I")
         self._skips = array("I")
@@ -64,7 +66,7 @@ class PackedHeaders:
         """The children of a row, except the row after it."""
         work = work_from_bits(genesis.bits)
         self._leaves: dict[int, int] = {0: work}
-        """Rows without children: chain work."""
+        """The chain work of each row that has no children."""
         self._leaves_by_height = [(0, 0)]
         """Height and row of each leaf, sorted. Stale branches stay for ever, and most readers want only the highest."""
         self._marks: dict[int, int] = {0: work}
@@ -80,16 +82,17 @@ class PackedHeaders:
     # --- growing
 
     def add(self, header: Header, parent: int) -> int:
-        """Add a new header on its parent's row. Returns its own row."""
+        """Add a new header as a child of the row `parent`. Returns the header's row."""
         return self.extend((header,), parent)[0]
 
     def extend(self, headers: Sequence[Header], parent: int) -> range:
-        """Add new headers, each the parent of the next, on the first one's parent. Returns their rows."""
+        """Add a chain of new headers, the first as a child of the row `parent`. Returns their rows."""
         rows = range(len(self._state), len(self._state) + len(headers))
         first, height = rows[0], self.height(parent) + 1
         work = self.work(parent)
         if parent != first - 1:
             self._branches.setdefault(parent, []).append(first)
+        # The base grows only while all rows form one chain.
         if first == self._base == height and parent == first - 1:
             self._base += len(headers)
         else:
@@ -108,16 +111,21 @@ class PackedHeaders:
         hashes = [header.hash for header in headers]
         self._own += b"".join([_own(header.raw) for header in headers])
         self._hashes += b"".join(hashes)
+        # New headers inherit the invalidity of their parent's branch.
         self._state += bytes((self._state[parent] & (INVALID_BRANCH | NEWER_BRANCH),)) * len(headers)
         self._arrivals.extend([0] * len(headers))
         self._rows.extend(hashes)
         return rows
 
     def fill(self, own: bytearray, hashes: bytearray, state: bytearray) -> None:
-        """Add many headers at once to an index of genesis alone: a chain from genesis on, which becomes the base.
+        """Load a whole chain, starting with genesis, into an index that has only genesis. The chain becomes the base.
 
-        Headers without the hashes of their parents, hashes and states are concatenated, and kept, not copied. The
-        caller makes sure that they are a chain.
+        The arguments are concatenated columns, which are kept without copying. The caller ensures that they form a
+        chain.
+
+        own: the headers without their parents' hashes.
+        hashes: the block hashes.
+        state: one byte of flags for each header.
         """
         assert len(self) == 1
         count = len(state)
@@ -137,7 +145,7 @@ class PackedHeaders:
         self._rows.fill(count)
 
     def truncate(self, count: int) -> None:
-        """Remove all rows from number `count` on, at least one row staying."""
+        """Remove all rows from number `count` on. `count` must be at least 1."""
         orphaned = {parent: None for parent in map(self.parent, range(count, len(self))) if parent < count}
         beyond = max(0, count - self._base)
         for column in (self._parents, self._heights, self._skips):
@@ -160,11 +168,11 @@ class PackedHeaders:
     # --- one row
 
     def find(self, block_hash: bytes) -> int | None:
-        """The row of a hash."""
+        """Returns the row of the header with this hash, or None if it is unknown."""
         return self._rows.find(block_hash)
 
     def matching(self, part: bytes, at: int, limit: int, start: int, stop: int) -> list[int]:
-        """Up to `limit` rows from `start` to `stop` whose hash has `part` at the offset `at`."""
+        """Returns up to `limit` rows between `start` and `stop` whose hash contains `part` at the offset `at`."""
         return matching(self._hashes, part, at, limit, start, min(stop, len(self)))
 
     def hash(self, row: int) -> bytes:
@@ -183,11 +191,11 @@ class PackedHeaders:
         return known_header(self.raw(row), self.hash(row))
 
     def records(self, rows: Iterable[int]) -> list[IndexRecord]:
-        """The records of some rows, as the store keeps them."""
+        """Returns the index records of these rows, in the form that the store keeps."""
         own, hashes, state, base = self._own, self._hashes, self._state, self._base
         found = []
         last, block_hash = -1, ZERO_HASH
-        for row in rows:  # each header of a sync, most of them in a row
+        for row in rows:  # inlined, because this runs for every header of a sync
             height, parent = (row, row - 1) if row < base else (self.height(row), self.parent(row))
             prev_hash = block_hash if parent == last else self.prev_hash(row)
             last, block_hash = row, _HASH.unpack_from(hashes, HASH_BYTES * row)[0]
@@ -200,7 +208,7 @@ class PackedHeaders:
         return int(bits)
 
     def times(self, row: int, count: int) -> list[int]:
-        """The times of the last `count` headers up to this one, or of all."""
+        """Returns the timestamps of up to `count` headers that end at this row, oldest first."""
         times: list[int] = []
         own, base, parents = self._own, self._base, self._parents
         for _ in range(min(count, self.height(row) + 1)):
@@ -216,10 +224,11 @@ class PackedHeaders:
         return row - 1 if row < self._base else self._parents[row - self._base]
 
     def work(self, row: int) -> int:
-        """Chain work from genesis to here."""
+        """Returns the cumulative chain work up to and including this row."""
         found = self._leaves.get(row) or self._marks.get(row) or self._works.get(row)
         if found is not None:
             return found
+        # Walk back to a row whose work is stored, which is at most `_MARK_EVERY` steps away.
         work, below = 0, row
         while found is None:
             work += work_from_bits(self.bits(below))
@@ -231,7 +240,7 @@ class PackedHeaders:
         return found + work
 
     def children(self, row: int) -> list[int]:
-        """In the order in which they became known."""
+        """Returns the rows of a row's children, in the order in which they became known."""
         branches = self._branches.get(row, [])
         return [row + 1, *branches] if self._is_parent_of_next(row) else list(branches)
 
@@ -240,7 +249,7 @@ class PackedHeaders:
         return list(self._leaves)
 
     def highest_leaves(self, min_height: int) -> Iterator[int]:
-        """Yields the rows without children from a height up, highest first."""
+        """Yields the rows without children at `min_height` or above, highest first."""
         for height, row in reversed(self._leaves_by_height):
             if height < min_height:
                 return
@@ -255,17 +264,17 @@ class PackedHeaders:
             return True
         return following < len(self._state) and self._parents[following - self._base] == row
 
-    # --- what is known of a block
+    # --- status flags
 
     def status(self, row: int) -> Status:
         return _STATUSES[self._state[row] & _STATUS_MASK]
 
     def has(self, row: int, bits: int) -> bool:
-        """Whether all of these are set: bits of `Status`, LINKED, INVALID_BRANCH, NEWER_BRANCH."""
+        """Whether a row has all of these flags: bits of `Status`, LINKED, INVALID_BRANCH or NEWER_BRANCH."""
         return self._state[row] & bits == bits
 
     def set(self, row: int, bits: int) -> bool:
-        """Set these bits; False if all were set before."""
+        """Set flags of a row. Returns True if that changed the row."""
         before = self._state[row]
         self._state[row] = before | bits
         return before & bits != bits
@@ -274,8 +283,10 @@ class PackedHeaders:
         self._state[row] &= ~bits
 
     def link(self, arrived: Iterable[int], bits: int) -> list[int]:
-        """Set these bits of rows whose bodies have arrived. Returns the rows that are linked by that, in the order of
-        their arrival."""
+        """Set the flags `bits` on rows whose bodies have arrived, and propagate LINKED to their descendants.
+
+        Returns the rows that became linked, in that order. Each of them gets the next arrival number.
+        """
         state, linked = self._state, list[int]()
         for first in arrived:
             state[first] |= bits
@@ -298,13 +309,13 @@ class PackedHeaders:
         return rows
 
     def arrival(self, row: int) -> int:
-        """The block's number among those that became linked; 0 if it was linked before this index was made."""
+        """Returns the block's position in the order of becoming linked, or 0 if it was loaded as linked."""
         return self._arrivals[row]
 
     # --- walks
 
     def ancestor(self, row: int, height: int) -> int:
-        """The row of the ancestor at `height` (0 to this one's own), in a logarithmic number of steps."""
+        """Returns the row of the ancestor at `height`, which must not be above the row. Takes logarithmic time."""
         base = self._base
         while row >= base:
             own = self._heights[row - base]
@@ -314,8 +325,9 @@ class PackedHeaders:
         return height
 
     def _step(self, row: int, own: int, height: int) -> int:
-        """One step from a row beyond the base, at height `own`, towards an ancestor: by the skip, unless the parent's
-        skip is better. Without this look-ahead, walks are not logarithmic.
+        """Returns the next row on the walk from `row`, at height `own` beyond the base, to its ancestor at `height`.
+
+        The skip pointer is used unless the parent's skip is better. Without that look-ahead, walks are not logarithmic.
         """
         skip = skip_height(own)
         ahead = skip_height(own - 1)
@@ -324,7 +336,7 @@ class PackedHeaders:
         return self._parents[row - self._base]
 
     def fork_point(self, one: int, other: int) -> int:
-        """The last common ancestor."""
+        """Returns the row of the last common ancestor of two rows."""
         if one == other or (one < self._base and other < self._base):
             return one if one < other else other
         height = min(self.height(one), self.height(other))
@@ -338,7 +350,7 @@ class PackedHeaders:
         return one
 
     def path(self, fork: int, last: int) -> list[int]:
-        """The rows after `fork` up to its descendant `last`."""
+        """Returns the rows after `fork` up to and including its descendant `last`, lowest first."""
         base, rows = self._base, []
         while last != fork and last >= base:
             rows.append(last)
@@ -348,10 +360,11 @@ class PackedHeaders:
         return rows
 
     def _skip(self, row: int) -> int:
+        """Returns the row that a row's skip pointer leads to."""
         return skip_height(row) if row < self._base else self._skips[row - self._base]
 
     def descendants(self, row: int) -> Iterator[int]:
-        """`row` and everything built on it, parents before children."""
+        """Yields `row` and all its descendants, parents before children."""
         waiting = [row]
         while waiting:
             current = waiting.pop()
@@ -360,11 +373,12 @@ class PackedHeaders:
 
 
 def _own(raw: bytes) -> bytes:
+    """Returns a serialised header without its parent's hash."""
     return raw[: PREV_HASH.start] + raw[PREV_HASH.stop :]
 
 
 def _work(bits: bytes) -> int:
-    """The work of headers in a row, by their bits, which are often the same."""
+    """Returns the total work of concatenated 4-byte `bits` fields, with a fast path for when all are equal."""
     count = len(bits) // _U32.size
     if count and bits == bits[: _U32.size] * count:
         (same,) = _U32.unpack_from(bits)
@@ -373,7 +387,7 @@ def _work(bits: bytes) -> int:
 
 
 def skip_height(height: int) -> int:
-    """The height that the skip of a block at `height` points to: as in Bitcoin Core's `GetSkipHeight`."""
+    """Returns the height that a block's skip pointer leads to, as Bitcoin Core's `GetSkipHeight` does."""
     if height < 2:
         return 0
     if height & 1:
@@ -390,7 +404,7 @@ def skip_height(height: int) -> int:
 _HASH = Struct(f"{HASH_BYTES}s")
 _LEAST_SLOTS = 256
 _ADDED_TOGETHER = _LEAST_SLOTS // 8
-"""Rows by which a table may be more than half full."""
+"""Rows inserted between two checks of the load, so the table can exceed half full by this many."""
 _MOVED_PER_ROW = 4
 """Old rows that move to a larger table with each new row: all have moved long before that table is half full."""
 
@@ -408,11 +422,13 @@ class HashTable:
         self._moved = self._to_move = 0
         self._rows = 0
         self._used = 0
-        """Slots that are not free. Those of removed rows stay, and a search goes on from them: another row, or none,
-        has their number."""
+        """The number of occupied slots.
+
+        Slots of removed rows stay occupied, which is harmless, because a lookup compares the row's hash and continues.
+        """
 
     def find(self, block_hash: bytes) -> int | None:
-        """The row with this hash of 32 bytes."""
+        """Returns the row with this 32-byte hash, or None."""
         row = self._find_in(self._slots, block_hash)
         return row if row is not None or self._smaller is None else self._find_in(self._smaller, block_hash)
 
@@ -421,7 +437,7 @@ class HashTable:
         self.extend((block_hash,))
 
     def extend(self, hashes: Sequence[bytes]) -> None:
-        """Add the next rows."""
+        """Add the next rows, and move some old rows if the table is being resized."""
         for start in range(0, len(hashes), _ADDED_TOGETHER):
             some = hashes[start : start + _ADDED_TOGETHER]
             if self._smaller is None and 2 * self._used >= len(self._slots):
@@ -453,6 +469,7 @@ class HashTable:
         self._rows = self._used = count
 
     def _find_in(self, slots: array[int], block_hash: bytes) -> int | None:
+        """Look up a hash in one slot array by linear probing. Returns its row, or None."""
         mask = len(slots) - 1
         slot = hash(block_hash) & mask
         while following := slots[slot]:
@@ -462,6 +479,7 @@ class HashTable:
         return None
 
     def _place(self, hashes: Sequence[bytes], first: int) -> None:
+        """Insert consecutive rows, starting with row number `first`, into the current slot array."""
         slots = self._slots
         mask = len(slots) - 1
         for following, block_hash in enumerate(hashes, first + 1):
@@ -472,6 +490,7 @@ class HashTable:
         self._used += len(hashes)
 
     def _move(self, count: int) -> None:
+        """Move up to `count` rows from the previous table, and release that table once all have moved."""
         end = min(self._moved + count, self._to_move)
         self._place(split_hashes(bytes(self._hashes[HASH_BYTES * self._moved : HASH_BYTES * end])), self._moved)
         self._moved = end

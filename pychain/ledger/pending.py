@@ -15,7 +15,7 @@ class Pending(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def rate(self) -> int:
-        """Its fee in base units per 1,000 bytes, rounded down."""
+        """The transfer's fee rate in base units per 1,000 bytes, rounded down."""
         return fee_rate(self.transfer)
 
     @property
@@ -29,12 +29,12 @@ Queue = tuple[Pending, ...]
 
 
 def fee_rate(transfer: Transfer) -> int:
-    """Base units per 1,000 bytes, rounded down."""
+    """Returns a transfer's fee rate in base units per 1,000 bytes, rounded down."""
     return transfer.fee * 1000 // len(transfer.raw)
 
 
 def cost_of(queue: Queue) -> int:
-    """The cost of all transfers of a queue together."""
+    """Returns the sum of the amounts and fees of a queue's transfers."""
     cost = 0
     for pending in queue:
         cost += pending.transfer.amount + pending.transfer.fee

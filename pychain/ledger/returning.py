@@ -16,11 +16,11 @@ from pychain.consensus.state import BulkAccountReader
 
 
 class Returning:
-    """Follows disconnected and connected blocks, in order, and returns the transfers that are in no block any more."""
+    """Tracks disconnected and connected blocks in order, to find the transfers that are no longer in the chain."""
 
     def __init__(self) -> None:
         self._moves: deque[tuple[Block, bool]] = deque()
-        """Blocks that were disconnected (True) or connected, and are not processed into the two below yet."""
+        """Blocks that were disconnected (True) or connected (False), and are not yet in `_undone` or `_mined`."""
         self._undone: dict[bytes, Block] = {}
         """Disconnected blocks whose transfers may return, those of one reorganisation lowest first."""
         self._position = 1
@@ -32,15 +32,17 @@ class Returning:
         return bool(self._moves or self._undone)
 
     def tip_changed(self, disconnected: Sequence[Block], connected: Sequence[Block]) -> None:
-        """The tip moved; `disconnected` in the order in which they were disconnected, highest first."""
+        """Queue the blocks of a tip change. `disconnected` has the old tip first."""
         if not self and not disconnected:
             return
         self._moves.extend([(block, True) for block in reversed(disconnected)])
         self._moves.extend([(block, False) for block in connected])
 
     def take(self, budget: int, accounts: BulkAccountReader) -> tuple[list[Transfer], list[Transfer]]:
-        """Process about `budget` transfers. Returns those that may return now, and those whose sequence was used by
-        another transfer; those mined again are in neither list. `accounts` is the state after the working tip.
+        """Process about `budget` transfers of disconnected blocks. `accounts` is the state after the working tip.
+
+        Returns two lists: the transfers that may return to the mempool, and those whose sequence another transfer has
+        used. Transfers that were mined again are in neither list.
         """
         while self._moves and budget > 0:
             block, has_left = self._moves.popleft()
@@ -52,6 +54,7 @@ class Returning:
                 self._mined.update(dict.fromkeys(block.txid_list()))
         returned: list[Transfer] = []
         lost: list[Transfer] = []
+        # All tip changes must be processed first, or a transfer that was mined again would look like a conflict.
         while not self._moves and self._undone and budget > 0:
             budget -= self._look(next(iter(self._undone.values())), budget, accounts, returned, lost)
         if not self:
@@ -59,7 +62,7 @@ class Returning:
         return returned, lost
 
     def raws(self) -> Iterator[bytes]:
-        """All transfers that have not been processed yet, raw."""
+        """Yields the raw transfers of disconnected blocks that have not been processed yet."""
         undone = [*self._undone.values(), *[block for block, has_left in self._moves if has_left]]
         for number, block in enumerate(undone):
             for position in range(self._position if number == 0 and self._undone else 1, block.count):
@@ -73,7 +76,7 @@ class Returning:
     def _look(
         self, block: Block, budget: int, accounts: BulkAccountReader, returned: list[Transfer], lost: list[Transfer]
     ) -> int:
-        """Process the next transfers of a block; returns the cost."""
+        """Sort up to `budget` transfers of a disconnected block into `returned` and `lost`. Returns the cost."""
         start = self._position
         moves = list(islice(block.moves, start - 1, start - 1 + budget))
         senders = list({move[0]: None for move in moves})

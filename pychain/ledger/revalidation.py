@@ -1,4 +1,4 @@
-"""Adopting a changed chain spec: which stored blocks are judged again when a node starts.
+"""Revalidation: checks stored blocks again when a node starts with a changed chain spec.
 
 Genesis does not commit to `[upgrades]`, so a node can start with another table than the one under which it stored its
 blocks. The store remembers that table. At a start there are four cases:
@@ -44,7 +44,7 @@ class _Record(msgspec.Struct, array_like=True):
 
     version: int = _VERSION
     lines: list[tuple[int, bytes]] = []
-    """`Upgrades.judging` of the spec under which the blocks were judged."""
+    """`Upgrades.judging` of the spec under which the stored blocks were validated."""
     refused: list[bytes] = []
     """Blocks that were stored as valid and that this spec refuses."""
     invalidated: list[bytes] = []
@@ -61,7 +61,7 @@ class StoredRules:
     """Keeps the stored blocks consistent with the spec, and remembers why blocks are invalid."""
 
     def __init__(self, tree: BlockTree, store: Store, overlay: Overlay) -> None:
-        """Judge the blocks of a tree that was just loaded. The following turns move the tip.
+        """Revalidate a tree that was just loaded. If blocks become invalid, the following turns move the tip.
 
         Raises ConfigError if the active chain has used a rule that the spec lacks, or if a needed block is pruned.
         """
@@ -88,14 +88,14 @@ class StoredRules:
         self._save()
 
     def warnings(self) -> list[str]:
-        """Returns a line for each branch that the node has left because of its spec."""
+        """Returns a warning for each branch that the node has left because of its spec."""
         cut = [text for entry, text in self._cut if not self._tree.tip.descends_from(entry)]
         return [*self._disconnected, *cut]
 
     # --- the operator's marks
 
     def invalidate(self, entry: Entry) -> None:
-        """Mark a block invalid for the operator. A later change of the spec does not undo this."""
+        """Mark a block invalid at the operator's request. A later change of the spec does not undo this."""
         self._tree.invalidate(entry)
         self._record.invalidated.append(entry.hash)
         self._save()
@@ -136,14 +136,18 @@ class StoredRules:
         return self._active_height(self._record.unmarked) is not None
 
     def _note_unmarked(self, before: Sequence[Adopted]) -> None:
-        """Find out whether the block at the optional mark has it, because an older version may have stored it."""
+        """Record whether the active block at the optional mark's height has the mark, which older versions did not."""
         entry = self._active_at(self._upgrades.optional_mark)
         if entry is not None:
             self._record.unmarked = None if self._has_mark(entry, before) else entry.hash
 
-    # --- another table
+    # --- a changed table of upgrades
 
     def _adopt(self, before: Sequence[Adopted]) -> None:
+        """Revalidate the stored blocks for the spec's upgrades. `before` are those under which they were stored.
+
+        Raises ConfigError if the active chain depends on an upgrade that was removed.
+        """
         upgrades, tree = self._upgrades, self._tree
         removed = [line for line in before if line not in upgrades.judging]
         added = [line for line in upgrades.adopted if line not in before]
@@ -153,7 +157,7 @@ class StoredRules:
             else:
                 self._require_not_passed(line, before)
         changed = [line.height for line in (*removed, *added) if line != SHARED_FROM_THE_START]
-        # What the earlier spec refused is judged again as well, however low it is.
+        # Blocks that the earlier spec rejected are checked again too, even below the lowest changed upgrade.
         refused = self._entries(self._record.refused)
         lowest = min([*changed, *[entry.height for entry in refused]], default=None)
         self._forgive(before, changed, refused)
@@ -218,7 +222,7 @@ class StoredRules:
         return block is None or (digest is not None and not _begins_with(block, digest))
 
     def _refuse_unmarked(self, before: Sequence[Adopted], entries: Iterable[Entry | None]) -> None:
-        """Refuse those of some blocks at required marks that were stored as valid without the mark."""
+        """Mark as invalid each of these blocks that is stored as valid but lacks the upgrade mark of its height."""
         for entry in entries:
             if entry is not None and entry.has_body and not entry.invalid and not self._has_mark(entry, before):
                 self._refuse(entry)
@@ -229,6 +233,7 @@ class StoredRules:
         block = self._block(entry)
         if block is not None:
             return _begins_with(block, digest)
+        # The body is pruned or damaged. If the earlier spec had this mark, the block was checked for it then.
         return Adopted(entry.height, digest) in before and entry.hash != self._record.unmarked
 
     def _refuse_headers(self, lowest: int) -> None:
@@ -308,7 +313,10 @@ class StoredRules:
         return [text]
 
     def _review_cut(self) -> list[tuple[Entry, str]]:
-        """Returns a warning for each branch that 0.3 has cut off, and lets those be valid that cannot move the tip."""
+        """Returns a warning for each branch that 0.3 disconnected for a missing mark that is optional now.
+
+        Such a branch becomes valid again if it is too light to move the tip.
+        """
         tree, warnings = self._tree, []
         for entry in self._marked_invalid(self._record.cut):
             last = max([leaf for leaf in tree.leaves() if leaf.descends_from(entry)], key=tree.weight)
@@ -331,6 +339,7 @@ class StoredRules:
         return None if height is None or height > tip.height else tip.ancestor(height)
 
     def _active_height(self, block_hash: bytes | None) -> int | None:
+        """Returns the height of a block if it is on the active chain, or None."""
         entry = None if block_hash is None else self._tree.get(block_hash)
         return entry.height if entry is not None and self._tree.tip.descends_from(entry) else None
 
@@ -347,6 +356,7 @@ class StoredRules:
         return [entry for entry in map(self._tree.get, dict.fromkeys(hashes)) if entry is not None]
 
     def _marked_invalid(self, hashes: Iterable[bytes]) -> list[Entry]:
+        """Returns the entries of these blocks that have an invalid mark of their own."""
         return [entry for entry in self._entries(hashes) if Status.INVALID in entry.status]
 
     def _save(self) -> None:
@@ -366,10 +376,12 @@ def _begins_with(block: Block, digest: bytes) -> bool:
 
 
 def _blocks(first: int, last: int) -> str:
+    """Describe a range of block heights for a message."""
     return f"1 block (block {first})" if first == last else f"{last - first + 1} blocks ({first} to {last})"
 
 
 def _how_to_go_back(entry: Entry) -> str:
+    """Returns the instructions for undoing an upgrade that took effect at this block."""
     return (
         "If the upgrade was a mistake, start the node with the spec that has it and without mining, run `pychain rpc "
         f"invalidateblock {hash_hex(entry.hash)}`, and then restart it with this spec"

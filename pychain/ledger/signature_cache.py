@@ -12,11 +12,11 @@ from collections.abc import Iterable
 from pychain.base.rolling import RollingSet
 
 KNOWN = 100_000
-"""The newest 100,000 are kept, enough for some blocks, and at most twice as many: 20 MB."""
+"""At least this many of the newest txids are kept, and at most twice as many (20 MB). That covers several blocks."""
 
 
 class KnownSignatures:
-    """A bounded set of txids; the oldest are dropped first. Any thread may look up while others add."""
+    """The txids of transfers with verified signatures. The oldest are dropped first. Lookups are thread-safe."""
 
     def __init__(self, capacity: int = KNOWN) -> None:
         self._txids: RollingSet[bytes] = RollingSet(capacity)

@@ -1,6 +1,6 @@
 """The contract of a store: synchronous reads, and atomic batches one after another.
 
-Three protocols for three users: a node reads `Store`; code that serves and checks blocks reads `BodyStore`; a runtime
+There are three protocols. A node reads `Store`, code that serves and checks blocks reads `BodyStore`, and a runtime
 drives `WritableStore`, which is both. `pychain.daemon.store` implements it over LMDB and block files,
 `pychain.ledger.memory_store` in memory. Any other store must pass tests/ledger/test_store_contract.py.
 
@@ -36,7 +36,10 @@ class StoreError(OSError):
 
 
 class StoreFullError(StoreError):
-    """No room for the batch: a full disk, a quota, a file size limit, no address space. The last commit stands."""
+    """There is no room for the batch (full disk, quota, file size limit or address space).
+
+    Earlier commits are intact.
+    """
 
 
 class DamagedStoreError(StoreError):
@@ -47,7 +50,7 @@ class DamagedBlockError(StoreError):
     """A stored body is lost, torn or has a flipped bit. Committing the same body again repairs it."""
 
     def __init__(self, block_hash: bytes, fault: str, where: str = "") -> None:
-        """`where`: the location on the disk, ` in FILE ...`."""
+        """`fault` describes the damage. `where` is the location on disk, in the form ` in FILE ...`, or empty."""
         super().__init__(f"block {hash_hex(block_hash)}{where} is damaged: {fault}")
         self.block_hash = block_hash
 
@@ -85,9 +88,9 @@ class IndexRecord(NamedTuple):
 
 
 class IndexSlice(NamedTuple):
-    """Some known headers in columns, concatenated: 80 bytes of header, 32 of hash, 1 of `Status` each.
+    """A run of known headers as concatenated columns. Each header has 80 raw bytes, a 32-byte hash and a `Status` byte.
 
-    The hashes have been computed from the headers and compared with those that they were stored under.
+    The store has recomputed the hashes from the headers, and compared them with the keys they were stored under.
     """
 
     raw: bytes
@@ -96,7 +99,7 @@ class IndexSlice(NamedTuple):
 
 
 class TransactionPlace(NamedTuple):
-    """The place of a transaction on the active chain."""
+    """The location of a transaction in the active chain: its block, and its index in that block."""
 
     block_hash: bytes
     position: int
@@ -153,9 +156,9 @@ class TransferLog(Protocol):
 
 
 class Store(Protocol):
-    """The reads of a node: the state last advanced to. One thread reads and advances.
+    """The reads that a node makes. They show the state as of the last `advance`, and all come from one thread.
 
-    Every read raises StoreError if the disk fails or the store is closed, DamagedStoreError if a row is damaged.
+    Every read raises StoreError if the disk fails or the store is closed, and DamagedStoreError if a row is damaged.
     """
 
     def tip(self) -> bytes | None:
@@ -171,13 +174,14 @@ class Store(Protocol):
         ...
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        """`account` of each key, in order; cheaper than one by one."""
+        """Returns the account of each key, in order. This is cheaper than calling `account` for each."""
         ...
 
     def scan_accounts(self, prefix: bytes = b"") -> Iterator[Mapping[bytes, Account]]:
-        """Every account whose key begins with `prefix`, once and in no order, in pieces of some milliseconds each.
+        """Yields every account whose key begins with `prefix`, once and unordered, in chunks of a few milliseconds.
 
-        Any thread, and another one for each piece. What changes during the scan is found in its old or its new state.
+        Each chunk may be read from any thread. An account that changes during the scan appears in its old or its new
+        state.
         """
         ...
 
@@ -186,17 +190,18 @@ class Store(Protocol):
         ...
 
     def reward(self, block_hash: bytes) -> Reward | None:
-        """The coinbase to credit at maturity, of a block that has connected."""
+        """Returns the coinbase reward of a block, to be credited at maturity, or None if it was never connected."""
         ...
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
-        """The place of a transaction on the active chain."""
+        """Returns the location of a transaction in the active chain, or None if it is not there."""
         ...
 
     def history(self, key: bytes, limit: int, before: bytes | None = None) -> list[TransactionPlace]:
-        """Transactions of the active chain that name an account (as sender, recipient or miner), newest first.
+        """Returns up to `limit` transactions of the active chain that involve an account, newest first.
 
-        Up to `limit`, older than the transaction `before`; none if that is not on the active chain.
+        key: the account, as sender, recipient or miner.
+        before: a txid. Only older transactions are returned, and none if this one is not in the active chain.
         """
         ...
 
@@ -219,26 +224,28 @@ class BodyStore(Protocol):
 
     @property
     def damaged(self) -> Sequence[DamagedBlockError]:
-        """Damage found on opening in the newest bodies, the only ones that a crash could have damaged. The runtime
-        reports each to the node, as it does when a later read finds damage.
+        """The damage that was found on opening, in the newest bodies, which are the only ones that a crash can damage.
+
+        The runtime reports each of them to the node, as it does when a later read finds damage.
         """
         ...
 
     @property
     def pruned_below(self) -> int:
-        """The height below which bodies have been pruned, however long ago: all others are stored. 0 if none have."""
+        """The height below which bodies have been pruned, in this run or an earlier one. 0 if nothing was pruned."""
         ...
 
     def body(self, block_hash: bytes) -> bytes | None:
-        """The raw block, None if its body is not stored.
+        """Returns the serialised block, or None if its body is not stored.
 
-        DamagedBlockError if the stored bytes differ from what was written, at every read until the body is committed
-        again. A damaged body is never read as None or as other bytes. StoreError as in `Store`.
+        Raises DamagedBlockError if the stored bytes differ from what was written, on every read until the body is
+        committed again. A damaged body is never returned as None or as other bytes. Raises StoreError if the disk
+        fails.
         """
         ...
 
     def has_body(self, block_hash: bytes) -> bool:
-        """Whether a body is stored, damaged or not; cheaper than `body`. StoreError as in `Store`."""
+        """Whether a body is stored, damaged or not. Cheaper than `body`. Raises StoreError if the disk fails."""
         ...
 
 
@@ -251,31 +258,34 @@ class WritableStore(Store, BodyStore, Protocol):
     """
 
     def commit(self, batch: Batch) -> None:
-        """Make the batch durable: once this returns, no crash can lose it. Any thread.
+        """Make the batch durable, so that no crash can lose it once this returns. Any thread may call this.
 
-        StoreFullError if there is no room, StoreError if writing fails otherwise, and after a failure the same error
-        again. A body that is already stored is written again and read from the new place, which repairs a damaged one.
-        If a crash interrupts a batch, it is stored as a whole or not at all at the next opening; its bodies may be on
-        the disk without it, and then no index names them.
+        A body that is already stored is written again, which repairs a damaged one. If a crash interrupts a batch, the
+        next opening shows all of it or none. Its bodies may then be on disk without an index entry.
+
+        Raises StoreFullError if there is no room, and StoreError if writing fails otherwise. After a failure, every
+        later commit raises the same error.
         """
         ...
 
     def advance(self) -> None:
-        """Let reads see everything committed so far. Called in the thread that reads; StoreError as in `Store`."""
+        """Make everything committed so far visible to reads. Call it in the reading thread. May raise StoreError."""
         ...
 
     def prefetch(self, keys: Sequence[bytes]) -> None:
-        """Load accounts into memory, so that reading them soon does not wait for the disk. An item is one key, or
-        several back to back. Any thread; StoreError as in `Store`.
+        """Load accounts into memory, so that later reads do not wait for the disk. Any thread may call this.
+
+        Each item of `keys` is one key, or several concatenated. Raises StoreError if the disk fails.
         """
         ...
 
     def tend(self, quiet: bool) -> bool:
-        """Do some milliseconds of work that commits deferred; True if there is more. Raises nothing: after a failure
-        there is nothing to do, and the next commit raises the error.
+        """Do a few milliseconds of the maintenance that commits have deferred. Returns True if more remains.
 
-        Called in the thread that commits, when no commit is waiting. quiet: none has come for a while, so also do work
-        that would be cheaper in larger batches.
+        Call it in the committing thread when no commit is waiting. It never raises. After a failure it does nothing,
+        and the next commit raises the error.
+
+        quiet: no commit has come for a while, so also do work that would be cheaper in larger batches.
         """
         ...
 
@@ -291,15 +301,15 @@ class WritableStore(Store, BodyStore, Protocol):
         ...
 
     def release_memory(self) -> None:
-        """Free memory that holds what was read; it is read again when needed. StoreError as in `Store`.
+        """Free the read caches. Raises StoreError if the disk fails.
 
-        Called in the thread that reads and between commits, as reads may show the newest commit afterwards.
+        Call it in the reading thread and between commits, because reads may show the newest commit afterwards.
         """
         ...
 
     def close(self) -> None:
-        """Wait for what is under way, and close; all commits are there at the next opening. Raises nothing.
+        """Wait for writes in progress, and close the store. All commits are kept. Never raises.
 
-        Afterwards `commit` and all reads raise StoreError; `tend`, `prune` and another `close` do nothing.
+        Afterwards `commit` and all reads raise StoreError, and `tend`, `prune` and `close` do nothing.
         """
         ...

@@ -1,7 +1,7 @@
-"""A store's header index read back: all headers in columns, and the path from genesis to the tip.
+"""Loads a store's header index into columns, and finds the path from genesis to the tip.
 
-The index is sorted by height, so most of it is runs, where each header is the parent of the next. Runs are found
-without Python code per header, and the hashes of the parents in them need not be kept.
+The index is sorted by height, so it consists mostly of runs in which each header is the parent of the next. Runs are
+found without running Python code for each header, and the parent hashes within a run need not be kept.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pychain.ledger.store import IndexSlice
 
 
 class StoredIndex:
-    """All headers of a store, by position; OSError if they are not a tree."""
+    """All headers of a store, addressed by their position in the store's order."""
 
     def __init__(self, slices: Iterable[IndexSlice]) -> None:
         self.own = bytearray()
@@ -34,6 +34,7 @@ class StoredIndex:
         return len(self.statuses)
 
     def _take(self, part: IndexSlice) -> None:
+        """Append a slice of the index, and record where new runs start in it."""
         parents = parent_hashes(part.raw)
         before = (self.hashes[-HASH_BYTES:] or ZERO_HASH) + part.hashes[:-HASH_BYTES]
         if parents != before:
@@ -50,13 +51,17 @@ class StoredIndex:
         return bytes(self.hashes[HASH_BYTES * at : HASH_BYTES * (at + 1)])
 
     def header(self, at: int) -> Header:
+        """Returns the header at a position, with its parent's hash restored."""
         run = bisect_left(self._starts, at)
         is_start = run < len(self._starts) and self._starts[run] == at
         parent = self._parents[run] if is_start else self.hash(at - 1)
         return known_header(whole_header(self.own[OWN_BYTES * at : OWN_BYTES * (at + 1)], parent), self.hash(at))
 
     def path(self, tip_hash: bytes) -> list[range]:
-        """The positions of the chain that ends at a hash, in ranges, genesis first."""
+        """Returns the ranges of positions that form the chain up to `tip_hash`, genesis first.
+
+        Raises OSError if that chain does not lead to genesis.
+        """
         pieces = []
         at = self._position(tip_hash, len(self))
         while True:
@@ -69,7 +74,7 @@ class StoredIndex:
             at = self._position(self._parents[run], start)
 
     def chain(self, pieces: list[range]) -> tuple[bytearray, bytearray, bytearray]:
-        """Headers without the hashes of their parents, hashes and statuses of a path, each concatenated."""
+        """Returns the columns `own`, `hashes` and `statuses` for the positions in `pieces`."""
         if len(pieces) == 1 and len(pieces[0]) == len(self):
             return self.own, self.hashes, self.statuses
         return (
@@ -79,15 +84,16 @@ class StoredIndex:
         )
 
     def gaps(self, pieces: list[range]) -> Iterator[int]:
-        """All positions that are in none of the ranges."""
+        """Yields the positions that are in none of the ranges, which are the headers of side branches."""
         ends = [range(0), *pieces, range(len(self), len(self))]
         for before, after in pairwise(ends):
             yield from range(before.stop, after.start)
 
     def _position(self, block_hash: bytes, before: int) -> int:
-        """The last position before `before` that has this hash, usually close to it."""
+        """Returns the last position below `before` that has this hash. Raises OSError if there is none."""
         end = before * HASH_BYTES
         while (at := self.hashes.rfind(block_hash, 0, end)) >= 0:
+            # A match that straddles two hashes does not count.
             if not at % HASH_BYTES:
                 return at // HASH_BYTES
             end = at + HASH_BYTES - 1
@@ -95,4 +101,5 @@ class StoredIndex:
 
 
 def _cut(column: bytearray, pieces: list[range], width: int) -> bytearray:
+    """Concatenate the items of a column, each `width` bytes long, at the positions in `pieces`."""
     return bytearray().join([column[width * piece.start : width * piece.stop] for piece in pieces])

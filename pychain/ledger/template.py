@@ -34,11 +34,14 @@ Chunk = tuple[int, int, int, int]
 
 @dataclass(frozen=True)
 class BlockTemplate:
-    """A block without the coinbase's recipient and extra, the final time and the nonce.
+    """Everything that a miner needs to build a block, except the coinbase's recipient and extra data, and the nonce.
 
-    time: the block's time when the template was made; a miner may raise it, never lower it. max_time: the latest that
-    peers accept now. fees: of the transfers; coinbase_amount: subsidy and fees, which the coinbase must claim. mark:
-    how the coinbase's extra must begin, where the rules change.
+    time: the block's timestamp when the template was made. A miner may raise it, but must not lower it.
+    min_time: the earliest timestamp that the rules allow.
+    max_time: the latest timestamp that peers accept now.
+    coinbase_amount: the subsidy plus the fees, which the coinbase must claim.
+    fees: the total fees of `transfers`.
+    mark: the bytes that the coinbase's extra data must begin with at an upgrade's activation height, else empty.
     """
 
     height: int
@@ -53,12 +56,12 @@ class BlockTemplate:
     mark: bytes = b""
 
     def time_at(self, wall_s: int) -> int:
-        """The time of a block that is found when the clock shows `wall_s`."""
+        """Returns the timestamp for a block that is found at the wall-clock second `wall_s`."""
         return max(self.time, min(wall_s, LAST_TIME))
 
     @property
     def early_s(self) -> int:
-        """Seconds until a block on this template can be valid; above 0 while the clock is far behind the chain."""
+        """Seconds until a block on this template can be valid. It is 0 unless the clock is far behind the chain."""
         return max(0, self.time - self.max_time)
 
     @property
@@ -80,19 +83,22 @@ class BlockTemplate:
         return tuple(branch)
 
     def coinbase(self, recipient: bytes, extra: bytes) -> Coinbase:
-        """The coinbase to `recipient` (32-byte key), with 32 to 100 bytes of `extra` of the miner's choice, which come
-        last."""
+        """Build the coinbase for this template.
+
+        recipient: the 32-byte public key to pay.
+        extra: 32 to 100 bytes of the miner's choice. They are the last bytes of the coinbase.
+        """
         if self.mark:
             extra = self.mark + extra.rjust(MAX_EXTRA_BYTES + 1 - len(self.mark), b"\0")
         return new_coinbase(self.height, recipient, self.coinbase_amount, extra)
 
     def header_prefix(self, coinbase: Coinbase, time: int, version: int = BLOCK_VERSION) -> bytes:
-        """The 80 header bytes with nonce 0."""
+        """Returns the serialised 80-byte header for this coinbase and time, with nonce 0."""
         root = fold_branch(coinbase.txid, self.merkle_branch)
         return new_header(version, self.prev_hash, root, time, self.bits, 0).raw
 
     def block(self, coinbase: Coinbase, time: int, nonce: int, version: int = BLOCK_VERSION) -> Block:
-        """The whole block."""
+        """Assemble the complete block from a coinbase, a timestamp and the nonce that was found."""
         root = fold_branch(coinbase.txid, self.merkle_branch)
         header = new_header(version, self.prev_hash, root, time, self.bits, nonce)
         return new_block(header, (coinbase, *self.transfers))
@@ -101,7 +107,7 @@ class BlockTemplate:
 def template_on(
     rulebook: Rulebook, parent: Entry, wall_s: int, transfers: tuple[Transfer, ...] = (), fees: int = 0
 ) -> BlockTemplate:
-    """A template on any known block, at the miner's wall time. The transfers must be valid there, and pay `fees`."""
+    """Build a template on any known block. The transfers must be valid on `parent`, and pay `fees` in total."""
     spec, branch, height = rulebook.spec, EntryBranch(parent), parent.height + 1
     return BlockTemplate(
         height=height,
@@ -136,7 +142,7 @@ class Selection:
         self.is_made = False
 
     def advance(self, budget: int) -> bool:
-        """Look at about `budget` more transfers; True when the selection is complete."""
+        """Process about `budget` more transfers. Returns True when the selection is complete."""
         for order, queue in self._unranked:
             self._rank(order, chunks_of(queue), queue)
             budget -= 1 + len(queue)
@@ -150,12 +156,16 @@ class Selection:
         return True
 
     def _rank(self, order: int, chunks: list[Chunk], queue: Queue) -> None:
+        """Put a queue on the heap, ranked by the fee rate of its next chunk. `order` breaks ties."""
         if chunks:
             _, _, fees, size = chunks[-1]
             heapq.heappush(self._ranked, (-((fees << _RATE_BITS) // size), order, chunks, queue))
 
     def _take_best(self) -> int:
-        """Take the best chunk if it fits; returns how many transfers were looked at."""
+        """Add the best chunk to the block, or rank again the part of it that fits.
+
+        Returns the work done, in transfers.
+        """
         _, order, chunks, queue = heapq.heappop(self._ranked)
         start, end, fees, size = chunks.pop()
         if size <= self._room:
@@ -175,7 +185,10 @@ class Selection:
 
 
 def chunks_of(queue: Queue, start: int = 0) -> list[Chunk]:
-    """The chunks of a queue from `start` on, last one first: each is merged with those before it that pay no more."""
+    """Split a queue, from index `start` on, into chunks of falling fee rate. Returns them with the last chunk first.
+
+    A transfer is merged with the chunks before it that pay no higher rate, because it cannot be mined without them.
+    """
     chunks: list[Chunk] = []
     for place in range(start, len(queue)):
         transfer = queue[place].transfer

@@ -1,10 +1,22 @@
-"""Transfer intake: from raw bytes to the mempool, cheapest checks first, signatures last and outside the event loop.
+"""Transfer intake: takes transfers from raw bytes into the mempool, and keeps the mempool in step with the tip.
 
-Arrivals are processed in batches, a bounded number per turn, taking the peers in turn. Signatures are gathered while
-earlier ones are being checked, so that a flood is checked in large batches and a single transfer at once. Transfers
-under check count as pending, so a burst of transfers of one account is admitted together. A transfer that the mempool
-cannot accept yet is held (`holding`), and offered again at each new tip. `sequence` is the account's nonce: an
-account's transfers are numbered from 0 without gaps.
+    arrivals ──> parse ──> policy checks ──> signature job ──> policy checks again ──> mempool
+                                 │ ^
+                                 v │ at a new tip, or when the predecessor arrives
+                                held
+
+The cheap checks come first. Signatures come last, and are verified outside the event loop. They accumulate while
+earlier jobs run, so a flood is verified in large batches and a single transfer at once. `sequence` is the account's
+nonce: an account's transfers are numbered from 0 without gaps.
+
+Invariants:
+
+- No transfer enters the mempool without a verified signature.
+- A transfer whose signature is being verified counts as pending, so a burst from one account is admitted together.
+- Until then it may be a forgery, so it must not get another transfer of that account onto the list of rejects.
+- At most one transfer per account and sequence is being verified. The others wait as contenders.
+- Job results are applied in the order of the jobs, so an account's transfers are admitted in order.
+- The chain has priority: arrivals wait until the tip is the best block, and all work per turn is bounded.
 """
 
 from __future__ import annotations
@@ -36,8 +48,10 @@ from pychain.ledger.store import Store
 from pychain.ledger.tree import BlockTree
 
 RECENT_REJECTS = 10_000
-"""Txids not requested again until the next tip (Core keeps 120,000 in a filter); at most twice as many are kept, under
-3 MB."""
+"""The number of rejected txids that are not requested again until the next tip (Bitcoin Core keeps 120,000).
+
+Up to twice as many are kept, which is under 3 MB.
+"""
 ARRIVED_A_TURN = 250
 """Raw transfers processed in one turn, about 3 ms of Python."""
 BATCH = 256
@@ -47,20 +61,22 @@ MAX_JOBS = 2
 """Concurrent jobs: one that is being checked, and one in the queue, so that no thread waits for the event loop. Later
 signatures go into the next job."""
 WORTH_A_SECOND_JOB = 64
-"""Signatures gathered during a job that start a second one; fewer wait for the end of the first, since the cost per
-signature falls up to about this batch size."""
+"""A second job starts only with this many transfers, because the cost per signature falls up to about this batch size.
+"""
 MAX_UNCHECKED = 4 * BATCH
-"""Signatures queued or being checked at which no more arrivals are processed."""
+"""Arrivals are not processed while this many signatures are queued or being verified."""
 MAX_CONTENDERS = 8
 """Transfers of one account and sequence that wait for the signature check of another one; a peer that sends a forged
 transfer is disconnected."""
 SETTLED_A_TURN = 1_000
 """Pending transfers processed in one turn after the tip moved, a few ms of Python including their events."""
 SETTLED_WITH_TIP = 100
-"""The same in the turn in which the best block became the tip: its announcement and its commit wait for that turn."""
+"""The smaller budget for the turn in which the best block becomes the tip, because its announcement and its commit wait
+for that turn.
+"""
 EXPIRY_INTERVAL_NS = 60 * NS
 EXPIRY_A_TURN = 5_000
-"""Accounts whose oldest transfers are checked for expiry in one turn."""
+"""The number of accounts that are checked for expired transfers in one turn."""
 
 _NOTHING: Mapping[int, Transfer] = MappingProxyType({})
 
@@ -80,7 +96,12 @@ class TransferIntake:
         read: Callable[[Sequence[bytes]], Sequence[ReadTransfer]],
         verified: Container[bytes],
     ) -> None:
-        """`accounts` is the state after the working tip; `read` and `verified` as in `NodeConfig`."""
+        """Create the intake.
+
+        accounts: the state after the working tip.
+        read: parses raw transfers.
+        verified: txids whose signatures are known to be valid.
+        """
         self._tree = tree
         self.mempool = mempool
         self._pending = mempool.by_txid
@@ -95,18 +116,21 @@ class TransferIntake:
         self._holding = Holding(mempool, accounts, outbox, outcomes)
         self.own = self._holding.own
         self.adopted: Container[bytes] = ()
-        """Txids that become own transfers when they come from our disk. Version 0.3 stored only these of them."""
+        """Txids that become own transfers when they are loaded from disk.
+
+        Version 0.3 stored only the txids of own transfers.
+        """
         self._to_offer_again: dict[bytes, None] = {}
         """Accounts whose held transfers the mempool may accept now, the next one last."""
         self._rejected: RollingSet[bytes] | None = None
-        """None while there is none, as mostly."""
+        """Txids rejected since the last tip change. None if there are none, which is the usual case."""
         self._jobs: dict[int, list[Candidate]] = {}
         self._verdicts: dict[int, Sequence[bool]] = {}
         """Results of jobs that ended before an earlier job."""
         self._checking: dict[bytes, int] = {}
-        """Transfers whose signatures are being checked, or soon will be: txid -> how many it has."""
+        """The number of signatures of each transfer that is queued for verification or being verified, by txid."""
         self._unchecked = 0
-        """Those signatures together."""
+        """The sum of the values of `_checking`."""
         self._by_sender: dict[bytes, dict[int, Transfer]] = {}
         """Transfers whose signatures are being checked: account -> sequence -> transfer."""
         self._contenders: dict[tuple[bytes, int], list[Candidate]] = {}
@@ -124,7 +148,7 @@ class TransferIntake:
         """When the mempool is next checked for expired transfers, unless it is empty."""
 
     def unknown(self, txids: Iterable[bytes]) -> list[bytes]:
-        """The txids worth requesting: not pending, held or being checked, and not rejected since the last tip."""
+        """Returns the txids worth requesting: those that are not pending, held, being verified or recently rejected."""
         unknown = []
         for txid in txids:
             if txid in self._pending or txid in self._checking or txid in self._holding.waiting.by_txid:
@@ -141,10 +165,11 @@ class TransferIntake:
         return self._holding.waiting.has_gap(peer)
 
     def forget_rejections(self) -> None:
-        """Consider the rejected transfers again if peers announce them."""
+        """Clear the recently rejected txids, so that they are requested again if peers announce them."""
         self._rejected = None
 
     def _reject(self, txid: bytes) -> None:
+        """Remember a txid as rejected, so that it is not requested again before the next tip."""
         if self._rejected is None:
             self._rejected = RollingSet(RECENT_REJECTS)
         self._rejected.update((txid,))
@@ -152,7 +177,7 @@ class TransferIntake:
     # --- offering
 
     def submit(self, raws: Sequence[bytes], peer: int | None) -> None:
-        """Queue raw transfers from a peer, or all transfers from our own disk (None)."""
+        """Queue raw transfers for the next turns. `peer` is None if they are from our disk or from gossipsub."""
         self._is_busy = True
         if not self._arrived.put(raws, peer) and peer is not None:
             self._outcomes.missed.append(peer)
@@ -166,32 +191,37 @@ class TransferIntake:
             self._wake(self._next_expiry_ns)
 
     def forget_peer(self, peer: int) -> None:
-        """Drop the queued transfers of a peer that is gone; they can be requested from others."""
+        """Drop the queued transfers of a disconnected peer. They can be requested from other peers."""
         self._arrived.forget(peer)
 
     def unsettled(self) -> list[bytes]:
-        """Raw transfers on the way into the mempool: from our disk, from disconnected blocks, those that wait to return
-        to it, and those whose signatures are being checked.
+        """Returns the raw transfers that are on their way into the mempool, so that they can be saved with it.
+
+        They were loaded from disk, come from disconnected blocks, wait to return, or are being verified.
         """
         transfers = [candidate.transfer for candidate in self._undecided()]
         transfers += [waiting.transfer for waiting in self._holding.waiting.by_txid.values() if waiting.peer is None]
         return [*self._arrived.own(), *self._returning.raws(), *(transfer.raw for transfer in transfers)]
 
     def requests(self) -> list[int]:
-        """Requests that wait for a signature check."""
+        """Returns the ids of the API requests whose transfers wait for signature verification."""
         return [candidate.request for candidate in self._undecided() if candidate.request is not None]
 
     def _undecided(self) -> Iterator[Candidate]:
+        """Returns the candidates that are being verified, are queued for that, or wait as contenders."""
         return chain(*self._jobs.values(), self._batch, *self._contenders.values())
 
     def offer(self, raw: bytes, request: int, now: Now) -> None:
-        """Process a raw transfer from a request now."""
+        """Start admitting a transfer from the API at once.
+
+        The result appears in the outcomes under the id `request`.
+        """
         self._is_busy = True
         (read,) = self._read((raw,))
         self._take(read, None, request, now)
 
     def _take(self, read: ReadTransfer, peer: int | None, request: int | None, now: Now) -> None:
-        """Process what came from a peer, from a request, or (both None) from our own disk."""
+        """Refuse a transfer that failed to parse, or start admitting it. Its source is a peer, a request or neither."""
         txid, transfer = read
         if isinstance(transfer, RuleError):
             self._reject(txid)
@@ -201,15 +231,17 @@ class TransferIntake:
             self._examine(Candidate(transfer, peer, request, is_own), now)
 
     def _rule_broken(self, error: RuleError) -> RuleError:
-        """The error for a malformed transfer. Before multisig is active, a malformed multisig transfer only has an
-        unknown type, which is no offence."""
+        """Returns the error to report for a malformed transfer.
+
+        Before multisig is active, a malformed multisig transfer only has an unknown type, which is not penalised.
+        """
         known = known_at(self._tree.rulebook.spec, self._tree.tip.height + 1, error)
         assert isinstance(known, RuleError)
         return known.with_traceback(None)
 
     def test(self, raw: bytes) -> Transfer:
         """Check whether a transfer would be accepted, except for its signature. Raises `RuleError` or `PolicyError`."""
-        self._is_busy = True  # the account may be settled on the way
+        self._is_busy = True  # the check may rebuild a stale queue, whose changes must be processed
         ((_, transfer),) = self._read((raw,))
         if isinstance(transfer, RuleError):
             raise self._rule_broken(transfer)
@@ -219,7 +251,7 @@ class TransferIntake:
         return transfer
 
     def _check(self, transfer: Transfer, is_own: bool) -> int:
-        """Run all checks before that of the signature. Returns the transfer's place in its account's queue."""
+        """Run all checks except the signature's. Returns the transfer's index in its queue, or raises PolicyError."""
         if transfer.txid in self._checking:
             raise PolicyError(Policy.KNOWN, "its signature is being checked")
         place = self.mempool.check(transfer, self._by_sender.get(transfer.sender, _NOTHING))
@@ -228,6 +260,7 @@ class TransferIntake:
         return place
 
     def _begin_check(self, transfer: Transfer) -> None:
+        """Count a transfer's signatures as waiting for verification."""
         count = transfer.parts.signers.bit_count() if isinstance(transfer, SharedTransfer) else 1
         self._checking[transfer.txid] = count
         self._unchecked += count
@@ -236,6 +269,7 @@ class TransferIntake:
         self._unchecked -= self._checking.pop(transfer.txid)
 
     def _examine(self, candidate: Candidate, now: Now) -> None:
+        """Run the policy checks on a transfer, and then refuse it, admit it, or queue it for signature verification."""
         transfer = candidate.transfer
         coming = self._by_sender.get(transfer.sender)
         try:
@@ -244,21 +278,25 @@ class TransferIntake:
             self._refuse(candidate, error, now)
             return
         if coming is None:
+            # Only a check that did not count on unverified transfers may be reused by `_admit`.
             candidate.losses = self.mempool.losses
             if transfer.txid in self._verified:
                 self._add(candidate, now)
                 return
             self._by_sender[transfer.sender] = {transfer.sequence: transfer}
-        elif transfer.sequence in coming:  # that one may be forged by anyone, so this one is processed after it
+        elif transfer.sequence in coming:
+            # The transfer that is being verified may be a forgery, so this one waits for the result.
             self._contend(candidate, now)
             return
         else:
             coming[transfer.sequence] = transfer
         self._begin_check(transfer)
         self._batch.append(candidate)
+        # This transfer now counts as pending, which may close the gap before an orphan.
         self._examine_waiting(transfer.sender, transfer.sequence + 1, now)
 
     def _contend(self, candidate: Candidate, now: Now) -> None:
+        """Queue a transfer behind the unverified one with its sender and sequence, or refuse it if too many wait."""
         transfer = candidate.transfer
         contenders = self._contenders.setdefault((transfer.sender, transfer.sequence), [])
         if len(contenders) < MAX_CONTENDERS:
@@ -271,7 +309,7 @@ class TransferIntake:
                 self._outcomes.missed.append(candidate.peer)
 
     def _examine_contenders(self, transfer: Transfer, now: Now) -> None:
-        """Process the transfers with the same sequence as this one, which is decided."""
+        """Process the transfers that waited for the verification of `transfer`, which has their sender and sequence."""
         contenders = self._contenders.pop((transfer.sender, transfer.sequence), ())
         for candidate in contenders:
             self._end_check(candidate.transfer)
@@ -279,23 +317,29 @@ class TransferIntake:
             self._examine(candidate, now)
 
     def _examine_waiting(self, sender: bytes, sequence: int, now: Now) -> None:
-        """Process the transfers that waited for the predecessor of this sequence."""
+        """Process the sender's orphans with this sequence, because their predecessor has arrived."""
         if self._holding.waiting.by_txid:
             self._examine_again(self._holding.waiting.pop(sender, sequence), now)
 
     def _examine_again(self, transfers: Iterable[Waiting], now: Now) -> None:
+        """Run the admission again for transfers from the orphan pool, except own transfers that were dropped."""
         for waiting in transfers:
             if waiting.transfer.txid not in self.own.dropped:
                 self._examine(Candidate(waiting.transfer, waiting.peer, waiting_since=waiting.since), now)
 
     def _refuse(self, candidate: Candidate, error: PolicyError, now: Now) -> None:
+        """Handle a transfer that failed a policy check: hold it if it may become valid, and report the refusal.
+
+        An own transfer that is already pending is reported as accepted instead.
+        """
         transfer, policy = candidate.transfer, error.policy
         is_deferred = transfer.txid in self.own.unmined and policy is not Policy.SEQUENCE_USED
         if candidate.is_own and (transfer.txid in self._pending or is_deferred):
-            # A pending transfer was submitted again. This node now answers for it, and announces it again.
+            # A pending transfer was submitted again. It is an own transfer from now on, and is announced again.
             self.own.keep(transfer, now.wall_s)
             self._outcomes.accepted.append(candidate)
             return
+        # A held transfer has lost its sequence, perhaps to another one, so its recipient may never get the coins.
         if policy is Policy.SEQUENCE_USED and candidate.peer is None and candidate.waiting_since is not None:
             self._holding.check_funding_of(transfer.recipient)
         # A submitted transfer never waits: its sender gets the reason, and must be able to rely on the refusal.
@@ -308,12 +352,12 @@ class TransferIntake:
             kept = f"this node keeps sequence {deferred[0].sequence} until the mempool can accept it"
             error = PolicyError(policy, f"{error.detail}; {kept}. Send this transfer after that one")
         elif not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._by_sender:
-            # Not where other transfers under check may be the cause: they may turn out forged.
+            # Only if no transfer of this account is being verified, because a forged one may have caused the refusal.
             self._reject(transfer.txid)
         self._outcomes.refused.append(Refusal(transfer.txid, error, candidate.peer, candidate.request, waits))
 
     def _start_checks(self) -> None:
-        """Start jobs for the gathered signatures, up to the maximum."""
+        """Emit verification jobs for the queued transfers, keeping at most `MAX_JOBS` in progress."""
         while len(self._batch) >= (WORTH_A_SECOND_JOB if self._jobs else 1) and len(self._jobs) < MAX_JOBS:
             candidates, signatures = [self._batch.popleft()], 0
             while self._batch and (signatures := signatures + self._checking[candidates[-1].transfer.txid]) < BATCH:
@@ -325,8 +369,9 @@ class TransferIntake:
     # --- results
 
     def verified(self, job: int, valid: Sequence[bool], now: Now) -> None:
-        """Signatures were checked. Results are processed in the order of the jobs, whichever ends first, so that an
-        account's transfers stay in order.
+        """Process the result of a signature job.
+
+        Results are applied in the order in which the jobs were started, so that an account's transfers stay in order.
         """
         self._is_busy = True
         self._verdicts[job] = valid
@@ -335,7 +380,7 @@ class TransferIntake:
         self._handle_changes(now)
 
     def _decide(self, candidates: Sequence[Candidate], valid: Sequence[bool], now: Now) -> None:
-        """Admit or refuse transfers; checks are repeated where the state may have changed meanwhile."""
+        """Admit the transfers whose signatures are valid, and refuse the others."""
         for candidate, is_valid in zip(candidates, valid, strict=True):
             transfer = candidate.transfer
             self._end_check(transfer)
@@ -346,13 +391,15 @@ class TransferIntake:
             if is_valid:
                 self._admit(candidate, now)
             else:
-                self._refuse(candidate, PolicyError(Policy.SIGNATURE, "the signature does not hold"), now)
+                self._refuse(candidate, PolicyError(Policy.SIGNATURE, "the signature is invalid"), now)
             if self._contenders:
                 self._examine_contenders(transfer, now)
 
     def _admit(self, candidate: Candidate, now: Now) -> None:
+        """Add a transfer with a verified signature to the mempool, or refuse it if it no longer passes the checks."""
         transfer = candidate.transfer
         try:
+            # The tip or the mempool may have changed while the signature was being verified.
             if not self.mempool.still_fits(transfer, candidate.place, candidate.losses):
                 self.mempool.check(transfer)
             if candidate.is_own:
@@ -363,12 +410,14 @@ class TransferIntake:
             self._add(candidate, now)
 
     def _add(self, candidate: Candidate, now: Now) -> None:
+        """Add a fully checked transfer to the mempool, and track it if it was submitted to this node."""
         self.mempool.add(candidate.transfer, now.wall_s)
         if candidate.is_own:
             self.own.keep(candidate.transfer, now.wall_s)
         self._on_entered(candidate, now)
 
     def _on_entered(self, candidate: Candidate, now: Now) -> None:
+        """Report a transfer that has entered the mempool, and retry the held transfers that waited for it."""
         transfer = candidate.transfer
         self._outcomes.mempool_changed = True
         self._wake(self._next_expiry_ns)
@@ -381,7 +430,8 @@ class TransferIntake:
         self._examine_waiting(transfer.sender, transfer.sequence + 1, now)
 
     def _handle_changes(self, now: Now) -> None:
-        """Deal with the transfers that left the mempool, and those that came back to it."""
+        """Report the transfers that left the mempool or returned to it, and hold those that may become valid again."""
+        # Handling a change can admit held transfers, which can cause further changes.
         while changes := self.mempool.take_changes():
             for transfer, why in changes:
                 self._outcomes.mempool_changed = True
@@ -394,12 +444,13 @@ class TransferIntake:
     # --- the chain moves
 
     def _follow_tip(self, change: TipChange, now: Now) -> None:
-        """Remove mined transfers, begin to return those of disconnected blocks, and clear the rejected txids."""
+        """Apply one tip change: mark the affected queues as stale, and queue the disconnected and held transfers."""
         if change.disconnected:
             self.mempool.recheck_shared()
         self._returning.tip_changed(change.disconnected, change.connected)
         self.mempool.rebase(change.touched, (), self._mined_of_interest(change.connected), now.wall_s)
         self.own.follow(change, now.wall_s)
+        # A rejection depends on the state at the old tip, so the transfer may be acceptable now.
         self.forget_rejections()
         self.offer_held()
 
@@ -429,7 +480,7 @@ class TransferIntake:
         return len(deferred)
 
     def _resolve_deferred(self, transfer: Transfer, refusal: Policy, now: Now) -> None:
-        """Decide about a deferred transfer that the mempool will never accept."""
+        """Handle a deferred transfer that the mempool refuses permanently. It is already pending, mined, or dropped."""
         if refusal is Policy.KNOWN:
             self.own.undefer(transfer)
         elif refusal is Policy.REPLACEMENT_FEE:
@@ -444,7 +495,7 @@ class TransferIntake:
             self.own.mark_mined(transfer.txid, entry.hash, entry.height, place.position)
 
     def _mined_of_interest(self, connected: Sequence[Block]) -> list[bytes]:
-        """The txids that the mempool must know as mined; none where it is empty."""
+        """Returns the txids of the connected blocks, or an empty list if the mempool has nothing to match them with."""
         if not len(self.mempool) and self.mempool.is_settled:
             return []
         return [txid for block in connected for txid in block.txid_list()]
@@ -455,10 +506,10 @@ class TransferIntake:
         return self._is_busy or bool(self._outcomes.tips)
 
     def work(self, now: Now, is_at_best: bool, is_durable: bool) -> None:
-        """Do one turn: let the mempool follow the tip, process arrivals, start signature checks.
+        """Do one turn: update the mempool for a new tip, process arrivals, and start signature jobs.
 
-        The chain goes first: arrivals wait until the tip is the best block, and the transfers of disconnected blocks
-        until that is durable as well.
+        is_at_best: whether the tip is the best block. Arrivals wait until it is.
+        is_durable: whether everything is on disk. Transfers of disconnected blocks wait for this as well.
         """
         self._is_at_best, self._is_durable = is_at_best, is_durable
         self._handle_changes(now)  # before a new tip: a transfer that was evicted may be in its block
@@ -474,7 +525,7 @@ class TransferIntake:
         self._is_busy = bool(self._is_following or self._batch or self._arrived)
 
     def _follow(self, now: Now) -> None:
-        """Let the mempool follow the tip by one step."""
+        """Do one bounded step of bringing the mempool in line with the tip."""
         for change in self._outcomes.tips:
             self._follow_tip(change, now)
         is_at_rest = self._is_at_best and self._is_durable
@@ -530,13 +581,14 @@ class TransferIntake:
         return was_pending
 
     def _take_back(self, now: Now) -> None:
-        """Return transfers of disconnected blocks to the mempool, unless mined again or their sequences are used."""
+        """Return some transfers of disconnected blocks to the mempool, and drop those whose sequence is now used."""
         returned, lost = self._returning.take(SETTLED_A_TURN, self._accounts)
         self.mempool.rebase((), [each for each in returned if each.txid not in self.own.dropped], (), now.wall_s)
         for transfer in lost:
             self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)
 
     def _look_at_arrived(self, now: Now) -> None:
+        """Parse and check a bounded number of queued transfers, unless too many signatures wait for verification."""
         if self._unchecked >= MAX_UNCHECKED:
             return
         for peer, raws in self._arrived.take(ARRIVED_A_TURN):

@@ -36,14 +36,14 @@ _CONNECTED_STATES = bytes(status & 0x0F | LINKED for status in range(256))
 __all__ = ["HELD_ENTRIES", "BlockTree", "Entry"]
 
 Rank = tuple[int, int]
-"""The order of tips: more weight wins, and among equals the first seen (its arrival, negated)."""
+"""The order of tips: (weight, negated arrival number). More weight wins, and among equals the first seen."""
 
 
 class BlockTree:
     """All entries by hash, the active chain by height, and the candidate for the next tip."""
 
     def __init__(self, rulebook: Rulebook) -> None:
-        """A tree of genesis alone, which is active."""
+        """Create a tree that has only genesis, as its active tip."""
         self.rulebook = rulebook
         self.headers = PackedHeaders(rulebook.spec.genesis.header)
         self.headers.set(0, _READY | _CONNECTED | LINKED)
@@ -53,16 +53,18 @@ class BlockTree:
         self._active = array("I", (0,))
         """Rows of the active chain, by height."""
         self._invalid: dict[int, None] = {}
-        """Rows that are invalid by themselves."""
+        """Rows that are invalid themselves, and not only through an ancestor."""
         self._candidate: tuple[Rank, int] | None = None
-        """Rank and row of the best block that could become the tip. The second best is not kept, because whatever
-        disqualifies a block calls `recount`."""
+        """The rank and row of the best block that could become the tip.
+
+        The second best is not kept, because whatever disqualifies a block calls `recompute_best`.
+        """
         self._precious: dict[int, int] = {}
-        """Rows that count as arrived before all others, and their places: the later a call, the lower."""
+        """Rows preferred by `prefer`, with negative arrival numbers. A later call gets a lower number, and so wins."""
         self._final = 0
         """Row of the highest block known to be final (`finalize`)."""
         self._missed: int | None = None
-        """Row of the heaviest valid header on branches without the final block, if one was the heaviest of all."""
+        """The row of the heaviest valid header found on a branch that lacks the final block."""
         self._beyond: int | None = None
         """Row of the heaviest header on branches that need a newer version."""
         self._changed: dict[int, None] = {0: None}
@@ -72,7 +74,7 @@ class BlockTree:
         self.tip = self.genesis
         """The end of the active chain."""
         self._tip_is_invalid = False
-        """Only in the moments after `invalidate`."""
+        """True from the invalidation of an active block until activation has disconnected it."""
         self._best, self._most = 0, self._weight(0)
         """Row and weight of the best header."""
 
@@ -81,7 +83,10 @@ class BlockTree:
 
     @property
     def valid_tip(self) -> Entry:
-        """The last valid block of the active chain: the tip, except in the moments after `invalidate`."""
+        """The last valid block of the active chain.
+
+        It differs from `tip` only until invalid blocks are disconnected.
+        """
         if not self._tip_is_invalid:
             return self.tip
         return self.entry(self._active[bisect_left(self._active, True, key=self._is_invalid) - 1])
@@ -98,25 +103,27 @@ class BlockTree:
 
     @property
     def lead(self) -> int:
-        """By how many blocks the best header is higher than the tip."""
+        """The best header's height minus the tip's height."""
         return 0 if self._best == self.tip.row else self.best_header.height - self.tip.height
 
     @property
     def missed(self) -> Entry | None:
-        """A valid header heavier than `best_header`, on a branch that can never become active since it lacks the final
-        block."""
+        """A valid header that is heavier than `best_header` but can never become active, or None.
+
+        Its branch leaves the active chain below the final block.
+        """
         return None if self._missed is None or self._weight(self._missed) <= self._most else self.entry(self._missed)
 
     @property
     def beyond(self) -> Entry | None:
-        """The first block that needs a newer version on the heaviest branch of all, if that branch has one."""
+        """The first block that needs a newer version, if it is on the heaviest branch of all. Otherwise None."""
         if self._beyond is None or self._weight(self._beyond) <= self._most:
             return None
         last_known = self._last_before(self._beyond, self._is_invalid)
         return self.entry(self.headers.ancestor(self._beyond, self.headers.height(last_known) + 1))
 
     def entry(self, row: int, header: Header | None = None) -> Entry:
-        """The entry of a row of `headers`; `header` saves reading it."""
+        """Returns the entry for a row. Pass `header` if it is at hand, to save reading it from the index."""
         known = self._entries.get(row)
         entry = None if known is None else known()
         if entry is None:
@@ -126,7 +133,8 @@ class BlockTree:
         return entry
 
     def get(self, block_hash: bytes) -> Entry | None:
-        if block_hash == self.tip.hash:  # peers speak of little else than the tip and the block after it
+        """Returns the entry of a block, or None if its header is unknown."""
+        if block_hash == self.tip.hash:  # most lookups are for the tip or the block after it
             return self.tip
         if block_hash != self._last_found.hash:
             row = self.headers.find(block_hash)
@@ -136,6 +144,7 @@ class BlockTree:
         return self._last_found
 
     def weight(self, entry: Entry) -> int:
+        """Returns the fork-choice weight of the chain that ends at `entry`."""
         return self._most if entry.row == self._best else self.rulebook.weight(entry.work, entry.height)
 
     def outweighs_tip(self, entry: Entry) -> bool:
@@ -146,11 +155,11 @@ class BlockTree:
 
     @property
     def changed(self) -> int:
-        """How many records are new or have changed since they were last taken."""
+        """The number of index records that are new or changed since the last `pop_changes`."""
         return len(self._changed)
 
     def take_changes(self) -> list[IndexRecord]:
-        """The changed records, for the next commit."""
+        """Remove and return the changed index records, for the next commit."""
         if not self._changed:
             return []
         rows, self._changed = self._changed, {}
@@ -163,8 +172,10 @@ class BlockTree:
         return self.extend((header,), parent)[0]
 
     def extend(self, headers: Sequence[Header], parent: int) -> range:
-        """Insert headers that pass all rules, each the parent of the next, on the first one's parent. Returns their
-        rows."""
+        """Insert a chain of headers that pass all rules, on top of the row `parent`, and update the best header.
+
+        Returns their rows.
+        """
         rows = self.headers.extend(headers, parent)
         self._changed.update(dict.fromkeys(rows))
         last = rows[-1]  # the heaviest of them
@@ -180,14 +191,15 @@ class BlockTree:
         return rows
 
     def restore(self, slices: Iterable[IndexSlice], tip_hash: bytes) -> None:
-        """Fill a new tree from a store's index and make `tip_hash` the active tip. OSError if the index is damaged.
+        """Fill a new tree from a store's index, and make `tip_hash` the active tip.
 
-        The active chain counts as linked even where its bodies have been pruned.
+        The active chain counts as linked even if its bodies have been pruned. Raises OSError if the index is damaged.
         """
         stored = StoredIndex(slices)
         pieces = stored.path(tip_hash)
         headers = self.headers
         own, hashes, statuses = stored.chain(pieces)
+        # The active chain is loaded first, so that it becomes the base of the index, where a row is its own height.
         headers.fill(own, hashes, statuses.translate(_CONNECTED_STATES))
         self._active = array("I", range(len(headers)))
         for at in stored.gaps(pieces):
@@ -219,15 +231,13 @@ class BlockTree:
         return records
 
     def bodies_arrived(self, rows: Iterable[int]) -> None:
-        """The bodies of some blocks are stored and verified: they, and blocks that waited for them, may become
-        candidates.
-        """
+        """Record that the bodies of these rows are verified and stored, and update the candidate for the next tip."""
         arrived = dict.fromkeys(rows)
         self._changed.update(arrived)
         self._consider(self.headers.link(arrived, _READY))
 
     def body_lost(self, entry: Entry) -> None:
-        """The stored body of `entry` is lost: it must be fetched again before the block or a descendant can connect."""
+        """Record that a block's stored body is lost. It and its descendants cannot connect until it is downloaded."""
         self.headers.clear(entry.row, _READY)
         self._changed[entry.row] = None
         for descendant in self.headers.descendants(entry.row):
@@ -237,7 +247,7 @@ class BlockTree:
     # --- choosing
 
     def best_candidate(self) -> Entry | None:
-        """The block to extend or switch the active chain to, None if the tip is already best."""
+        """Returns the block that should become the tip, or None if the tip is the best block already."""
         if self._candidate is None and not self._tip_is_invalid:  # the usual case, and this is called all the time
             return None
         best = self.valid_tip.row
@@ -270,16 +280,16 @@ class BlockTree:
         return height < len(self._active) and self._active[height] == row
 
     def _rank(self, row: int) -> Rank:
-        """A block's rank. As in Core, after `invalidate` or `reconsider` the active tip may not rank highest."""
+        """Returns a block's rank. As in Core, the tip may not rank highest after `invalidate` or `reconsider`."""
         return (self._weight(row), -self._precious.get(row, self.headers.arrival(row)))
 
     def _weight(self, row: int) -> int:
         return self.rulebook.weight(self.headers.work(row), self.headers.height(row))
 
     def _consider(self, linked: Sequence[int]) -> None:
-        """Make the best of these rows the candidate, if it is better. Weight grows along a chain, so a parent need not
-        be compared with its child."""
+        """Make the best of these linked rows the candidate, if it beats the tip and the current candidate."""
         sound = [row for row in linked if not self.headers.has(row, INVALID_BRANCH)]
+        # Weight grows along a chain, so a row whose child is in the list need not be ranked.
         surpassed = dict.fromkeys(map(self.headers.parent, sound))
         bar = self._rank(self.valid_tip.row)
         if self._candidate is not None:
@@ -291,15 +301,17 @@ class BlockTree:
                     self._candidate, bar = (rank, row), rank
 
     def prefer(self, entry: Entry) -> None:
-        """Treat `entry` as if it had arrived before all others, as Bitcoin Core's preciousblock. Not stored."""
+        """Treat `entry` as if it had arrived first, like Bitcoin Core's preciousblock. This is not stored."""
         self._precious[entry.row] = min(self._precious.values(), default=0) - 1
         self.recount()
 
     # --- finality
 
     def finalize(self, entry: Entry) -> None:
-        """Make a block of the active chain final, since it can no longer be disconnected: it and its ancestors count as
-        valid, and branches without it are never chosen. Not stored."""
+        """Mark a block of the active chain as final, because it can no longer be disconnected.
+
+        It and its ancestors count as valid from now on, and branches without it are never chosen. This is not stored.
+        """
         self._final = entry.row
         self._revoke([row for row in self._invalid if entry.descends_from(self.entry(row))])
 
@@ -319,6 +331,7 @@ class BlockTree:
         return self.headers.height(row) >= height and self.headers.ancestor(row, height) == self._final
 
     def _miss(self, row: int) -> None:
+        """Remember the heaviest header on a branch that lacks the final block."""
         if self._missed is None or self._weight(row) > self._weight(self._missed):
             self._missed = row
 
@@ -332,12 +345,15 @@ class BlockTree:
         self.recount()
 
     def leave_to_newer(self, entry: Entry) -> None:
-        """Mark `entry` and all its descendants invalid until the program is updated: the store does not learn of it, so
-        that the next version judges them again."""
+        """Mark `entry` and its descendants as invalid because they need a newer version of pychain.
+
+        The mark is not stored, so an updated node validates them again.
+        """
         self._mark_branch_invalid(entry.row)
         self.recount()
 
     def _pass_by(self, row: int) -> None:
+        """Remember the heaviest header on a branch that needs a newer version."""
         if self._beyond is None or self._weight(row) > self._weight(self._beyond):
             self._beyond = row
 
@@ -350,7 +366,7 @@ class BlockTree:
         return [self.entry(row) for row in self._invalid if self.headers.has(row, _INVALID)]
 
     def forgive(self, entries: Sequence[Entry]) -> None:
-        """Clear the invalid marks of some of `marked_invalid`, because the rules have changed."""
+        """Clear the invalid marks of these blocks, which must be among `marked_invalid`, because the rules changed."""
         if entries:
             self._revoke([entry.row for entry in entries])
 
@@ -363,6 +379,7 @@ class BlockTree:
         for judged in changed:
             for row in self.headers.descendants(judged):
                 self.headers.clear(row, INVALID_BRANCH | NEWER_BRANCH)
+        # A descendant may still be invalid through another mark, so apply the remaining marks again.
         for row in self._invalid:
             self._mark_branch_invalid(row)
         self.recount()
@@ -376,7 +393,7 @@ class BlockTree:
         self._most = bar[0]
         for leaf in self.headers.leaves():
             if self._weight(leaf) < bar[0]:
-                continue  # so is all below it
+                continue  # its ancestors are lighter still
             if self.headers.has(leaf, NEWER_BRANCH):
                 self._pass_by(leaf)
             sound = self._last_before(leaf, self._is_invalid)
@@ -391,6 +408,7 @@ class BlockTree:
                 self._consider((linked,))
 
     def _mark_branch_invalid(self, row: int) -> None:
+        """Flag a row and its descendants as invalid. Without a stored INVALID mark, they only need a newer version."""
         self._invalid[row] = None
         headers = self.headers
         for_good = headers.has(row, _INVALID)
@@ -408,7 +426,10 @@ class BlockTree:
         return not self.headers.has(row, LINKED)
 
     def _last_before(self, row: int, fails: Callable[[int], bool]) -> int:
-        """The last block on the path from genesis to `row` before the first that `fails`; all after that fail too."""
+        """Returns the last row on the path from genesis to `row` for which `fails` is false, by binary search.
+
+        `fails` must be false for genesis, and true for all descendants of a row for which it is true.
+        """
         if not fails(row):
             return row
         low, high = 0, self.headers.height(row)
@@ -423,12 +444,12 @@ class BlockTree:
     # --- lookups
 
     def fork_point(self, one: Entry, other: Entry) -> Entry:
-        """The last common ancestor."""
+        """Returns the last common ancestor of two blocks."""
         row = self.headers.fork_point(one.row, other.row)
         return one if row == one.row else other if row == other.row else self.entry(row)
 
     def reach(self, entry: Entry, target: Entry | None = None) -> int:
-        """The height up to which this block's chain is that of `target`, by default the best header."""
+        """Returns the height of the last block that `entry` shares with `target`, by default the best header."""
         return self.headers.height(self.headers.fork_point(entry.row, self._best if target is None else target.row))
 
     def last_valid(self, entry: Entry) -> Entry:
@@ -445,7 +466,7 @@ class BlockTree:
         return entry.ancestor(headers.height(self._last_before(entry.row, self._is_not_linked)) + 1)
 
     def locator(self, entry: Entry) -> list[bytes]:
-        """Hashes from `entry` back to genesis, ten one by one, then at doubling distances, as in Bitcoin."""
+        """Returns a block locator: hashes from `entry` back to genesis, ten in a row and then at doubling steps."""
         hashes = []
         step, height = 1, entry.height
         while height > 0:
@@ -457,7 +478,7 @@ class BlockTree:
         return hashes
 
     def find_locator(self, locator: Iterable[bytes]) -> Entry:
-        """The entry of a locator's first hash that is on the active chain; genesis if none is."""
+        """Returns the first block of a locator that is on the active chain, or genesis if there is none."""
         for block_hash in locator:
             row = self.headers.find(block_hash)
             if row is not None and self._is_active(row, self.headers.height(row)):
@@ -465,11 +486,11 @@ class BlockTree:
         return self.genesis
 
     def path(self, fork: Entry, last: Entry) -> list[Entry]:
-        """The blocks after `fork` up to its descendant `last`."""
+        """Returns the blocks after `fork` up to and including its descendant `last`, lowest first."""
         return [self.entry(row) for row in self.headers.path(fork.row, last.row)]
 
     def newest(self, last: Entry, headers: Sequence[Header]) -> list[Entry]:
-        """The entries of headers that are in the tree, each the parent of the next, up to `last`."""
+        """Returns the entries for a chain of headers that are in the tree. `last` is the entry of the last header."""
         rows, row = [], last.row
         for _ in headers:
             rows.append(row)
@@ -478,7 +499,7 @@ class BlockTree:
         return [self.entry(*each) for each in zip(rows, headers, strict=True)]
 
     def at(self, height: int) -> list[Entry]:
-        """The blocks of all branches at a height."""
+        """Returns the blocks of all branches at a height."""
         higher = [leaf for leaf in self.leaves() if leaf.height >= height]
         return list(dict.fromkeys([leaf.ancestor(height) for leaf in higher]))
 
@@ -493,4 +514,5 @@ class BlockTree:
 
 
 def _are_related(one: Entry, other: Entry) -> bool:
+    """Whether the blocks are the same, or one is an ancestor of the other."""
     return one.descends_from(other) or other.descends_from(one)
