@@ -1,7 +1,7 @@
-"""Assembly: the parts of a node are created and connected here, and nothing else.
+"""Assembly: creates the parts of a node and connects them.
 
-The parts are in the order in which data flows: from peers and requests to the intakes, to the chain, to the disk. The
-results go back to peers and requests as outcomes, at the end of a turn.
+Many parts get a random generator that is seeded from the node's entropy, so the order in which they are created affects
+simulation digests.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ from pychain.p2p.upgrade_signalling import Adoption, said
 
 
 class Parts:
-    """A node's parts, created from a store. Raises `ConfigError` where it holds another chain."""
+    """All parts of a node, created from a store. Raises ConfigError if the store holds another chain."""
 
     def __init__(self, config: NodeConfig, store: Store, entropy: Entropy) -> None:
         self._config = config
@@ -65,7 +65,7 @@ class Parts:
         self.ledger = Ledger(config.rulebook, store, entropy, config.mempool, config.read_transfers, config.verified)
         self.deadlines = self.ledger.deadlines
         self.talk_deadlines = Deadlines()
-        """Those of managers that only send messages then."""
+        """The timers of managers whose `poll` only sends messages. They do not need a turn."""
         self.outbox = self.ledger.outbox
         self._make_peers()
         self._make_transfer_relay()
@@ -74,10 +74,11 @@ class Parts:
         self._make_others()
 
     def _random(self) -> Random:
+        """Returns a new random generator, seeded from the node's entropy."""
         return Random(int.from_bytes(self._entropy.bytes(8), "big"))
 
     def _make_peers(self) -> None:
-        """The connections: which there are, and whether they are alive and behave."""
+        """Create the parts that manage connections: addresses, slots, handshakes, pings and misbehaviour."""
         config, spec, random = self._config, self._config.rulebook.spec, self._random()
         self.peers = peers = Peers(self.outbox, spec.largest_block_bytes)
         self.misbehaviour = Misbehaviour(peers)
@@ -92,7 +93,7 @@ class Parts:
         self.relays: Relays | None = None
         self.guests = Guests(peers, () if libp2p is None else libp2p.bootstrap + libp2p.relays)
         services = 0 if config.libp2p is None else LIBP2P_SERVICE
-        # Behind a proxy peers would join the port with the proxy's address.
+        # Behind a proxy no port is advertised, because peers would combine it with the proxy's address.
         ours = OurSide(spec.genesis_hash, config.agent, 0 if config.proxied else config.listen_port, services)
         ours.named = said(spec.upgrades)
         self.external = ExternalAddress(peers, ours, config.external, learns=not config.proxied)
@@ -125,7 +126,7 @@ class Parts:
         self.fees = FeeFilterManager(peers)
 
     def _on_external(self, now: Now) -> None:
-        """This node's public address is another one."""
+        """Log this node's new public addresses, and advertise them to libp2p peers."""
         peer_id = None if self._config.libp2p is None else self._config.libp2p.identity.peer_id
         for address in self.external.addresses:
             self.outbox.publish(Notice("info", f"the public address of this node is {Endpoint(address, peer_id)}"))
@@ -136,7 +137,7 @@ class Parts:
         return self.mining.is_wanted(now)
 
     def _make_transfer_relay(self) -> None:
-        """The exchange of transfers."""
+        """Create the parts that announce, request and relay transfers."""
         ledger, peers, hides = self.ledger, self.peers, not self._config.rulebook.spec.dev
         self.transfer_announcer = announcer = TransferAnnouncer(
             peers,
@@ -156,7 +157,7 @@ class Parts:
         )
 
     def _make_relay(self) -> None:
-        """The exchange of blocks."""
+        """Create the parts that sync, announce and serve blocks."""
         spec, ledger, peers = self._config.rulebook.spec, self.ledger, self.peers
         self.relay = RelayManager(peers)
         self.tips = tips = TipAnnouncer(ledger, peers, self.relay)
@@ -168,7 +169,7 @@ class Parts:
         )
 
     def _make_dht(self, config: Libp2pConfig) -> list[Manager]:
-        """The node's part in the DHT, and how it is reached where it cannot be dialled."""
+        """Create the libp2p managers for address advertising, the DHT, relays and AutoNAT, and return them."""
         genesis_hash = self._config.rulebook.spec.genesis_hash
         keys = [key_of(name.encode()) for name in provided_names(genesis_hash)]
         peers, guests, outbox, entropy = self.peers, self.guests, self.outbox, self._entropy
@@ -191,7 +192,7 @@ class Parts:
             probe,
         ]
         if config.serves_relay:
-            from pychain.libp2p.relay_server import RelayServer  # few nodes serve: the others start without it
+            from pychain.libp2p.relay_server import RelayServer  # imported late, as few nodes need it
             from pychain.node.libp2p.relay_service import RelayService
 
             server = RelayServer(config.identity, whereabouts.direct)
@@ -200,7 +201,7 @@ class Parts:
         return managers
 
     def _make_bridge(self, config: Libp2pConfig) -> GossipBridge:
-        """The bridge to gossipsub."""
+        """Create the bridge to gossipsub."""
         return GossipBridge(
             Gossipsub(config.identity, self._random(), message_id),
             self.ledger,
@@ -212,7 +213,7 @@ class Parts:
         )
 
     def _make_protocol(self) -> None:
-        """The managers of all sub-protocols, and the peer protocol that dispatches messages to them."""
+        """Register the managers of all sub-protocols, and create the peer protocol that dispatches messages to them."""
         config, peers = self._config, self.peers
         others = [make(Surroundings(peers, self._entropy, self._random())) for make in config.managers]
         managers: list[Manager] = [
@@ -260,7 +261,7 @@ class Parts:
         )
 
     def _make_others(self) -> None:
-        """Mining, the tables on disk, the seeds, request handlers and queries."""
+        """Create mining, the stored tables, the seeds, the request handlers and the queries."""
         config, ledger, peers, outbox = self._config, self.ledger, self.peers, self.outbox
         pace = Pace(config.rulebook.spec, config.mine_interval_s, self._random())
         self.mining = Mining(ledger, pace, config.mine_to, refreshes=config.refreshes_template)

@@ -1,6 +1,7 @@
 """Block requests: blocks from the API and from the node's own miner, and the operator's invalidations.
 
-They are answered once the result is durable.
+A rejection is answered as soon as it is known. Success is answered only once the result is durable, so that a caller
+who queries the node afterwards sees it.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class _Held(NamedTuple):
 
 
 class BlockRequests:
-    """Carries out requests about blocks. Each is answered exactly once."""
+    """Executes requests about blocks, and answers each exactly once."""
 
     def __init__(
         self,
@@ -63,12 +64,12 @@ class BlockRequests:
         self._headers_only: dict[bytes, list[int]] = {}
         """Requests that wait for the result of a header."""
         self._settling: dict[int, Entry | None] = {}
-        """Requests that wait until the chain is at rest, and the block to invalidate if that is the request."""
+        """Requests that wait until the chain is idle, each with the block that it invalidated, if any."""
         self._resting: list[int] = []
-        """Requests that also wait for the blocks under verification."""
+        """`AwaitRest` requests, which also wait for the blocks that are being verified."""
 
     def waiting(self) -> Iterable[int]:
-        """All pending requests."""
+        """Returns the ids of all unanswered requests."""
         held = () if self._held is None else (self._held.request_id,)
         by_block = (*self._submitted.values(), *self._headers_only.values())
         return [*held, *[each for requests in by_block for each in requests], *self._settling, *self._resting]
@@ -77,7 +78,10 @@ class BlockRequests:
         self._ledger.outbox.emit(Reply(request_id, answer))
 
     def take_block(self, raw: bytes, request_id: int | None) -> None:
-        """Process a block that was mined or submitted here."""
+        """Submit a block that was mined or submitted here to the ledger, or reject a malformed or duplicate one.
+
+        request_id: the request to answer with a BIP 22 result, or None for a block of the node's own miner.
+        """
         answer: str | None
         try:
             header = decode_header(raw[:HEADER_BYTES])
@@ -100,7 +104,7 @@ class BlockRequests:
             self._reply(request_id, answer)
 
     def answer_checked(self, outcomes: Outcomes) -> None:
-        """Answer requests whose header was checked, or whose block turned out to break a rule."""
+        """Answer the requests whose header was checked in this turn, or whose block broke a rule."""
         if outcomes.tips:
             self._release()  # another block came first
         if self._headers_only:
@@ -109,18 +113,21 @@ class BlockRequests:
             return
         for headers in outcomes.headers:
             if headers.error is not None and not headers.is_presync:
+                # A request is filed under its last block, which cannot be accepted if an earlier header failed.
                 self._refused(headers.headers[headers.checked].hash, headers.error)
                 self._refused(headers.headers[-1].hash, headers.error)
             elif headers.last is not None and headers.last.needs_newer:  # its body is not even read
                 self._refused(headers.last.hash, RuleError(Rule.NEEDS_NEWER))
         for verified in outcomes.bodies:
             verification, result = verified.verification, verified.result
+            # A bad body from a peer says nothing about the body that was submitted here.
             if verification.peer is None and isinstance(result, RuleError) and result.rule.blame is Blame.BODY:
                 self._refused(verification.entry.hash, result)
         for invalid in outcomes.invalid:
             self._refused(invalid.entry.hash, invalid.error)
 
     def _header_checked(self, outcomes: Outcomes) -> None:
+        """Answer the `SubmitHeader` requests whose headers were checked in this turn."""
         for headers in outcomes.headers:
             error = headers.error
             answer = None if error is None else Refused(error.rule.code, error.detail or error.rule.meaning)
@@ -128,10 +135,12 @@ class BlockRequests:
                 self._reply(request_id, answer)
 
     def _refused(self, block_hash: bytes, error: RuleError) -> None:
+        """Answer all requests for a block with the code of the rule that it breaks."""
         for request_id in self._submitted.pop(block_hash, []):
             self._reply(request_id, error.rule.code)
 
     def await_rest(self, request_id: int, request: AwaitRest, now: Now) -> None:
+        """Queue a request that is answered once no block is being processed and everything is durable."""
         self._resting.append(request_id)
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
@@ -152,6 +161,7 @@ class BlockRequests:
             elif entry.invalid:
                 answer = (Rule.NEEDS_NEWER if entry.needs_newer else Rule.PREVIOUS_INVALID).code
             else:
+                # The block is stored but not on the durable chain. It may still get there, until the chain is idle.
                 at_rest = self._at_rest() if at_rest is None else at_rest
                 if not at_rest:
                     continue
@@ -161,6 +171,7 @@ class BlockRequests:
         if self._settling and self._at_rest():
             settled, self._settling = self._settling, {}
             for request_id, entry in settled.items():
+                # An invalidated block may have turned out to be final, and then it stays on the chain.
                 self._reply(request_id, None if entry is None or not self._tree.is_final(entry) else _final(entry))
         if self._resting and not self._ledger.bodies.verifying and self._at_rest():
             for request_id in self._resting:
@@ -168,14 +179,19 @@ class BlockRequests:
             self._resting.clear()
 
     def _at_rest(self) -> bool:
+        """Whether the tip is the best candidate and all changes are on disk."""
         return self._ledger.activation.idle and self._ledger.commits.idle
 
     def submit(self, request_id: int, request: SubmitBlock, now: Now) -> None:
+        """Handle `SubmitBlock`: process the block now, or hold a paced block until it is due."""
         if not (request.is_paced and self._hold(_Held(request_id, request.raw), now)):
             self.take_block(request.raw, request_id)
 
     def _hold(self, block: _Held, now: Now) -> bool:
-        """Keep a block on the tip that is not due yet; False for others. A second one could not become the tip."""
+        """Hold a block that extends the tip but is not due yet. Returns False if it should be processed now.
+
+        Only the first such block is held. Later ones are answered at once, because they could not become the tip.
+        """
         header = block.raw[:HEADER_BYTES]
         if self._pace.is_due(now) or header[PREV_HASH] != self._tree.tip.hash:
             return False
@@ -202,10 +218,12 @@ class BlockRequests:
         return None if self._held is None else self._pace.due_ns
 
     def submit_header(self, request_id: int, request: SubmitHeader, now: Now) -> None:
+        """Handle `SubmitHeader`: queue the header, and answer once it is checked."""
         self._headers_only.setdefault(request.header.hash, []).append(request_id)
         self._ledger.headers.submit(HeaderList(None, (request.header,)))
 
     def load(self, request_id: int, request: LoadBlocks, now: Now) -> None:
+        """Handle `LoadBlocks`: queue a chain of blocks, and answer with the result for the last one."""
         try:
             headers = decode_headers([raw[:HEADER_BYTES] for raw in request.raws])
         except DecodeError as error:
@@ -219,6 +237,7 @@ class BlockRequests:
         self._ledger.headers.submit(HeaderList(None, headers, raws=request.raws))
 
     def invalidate(self, request_id: int, request: InvalidateBlock, now: Now) -> None:
+        """Handle `InvalidateBlock`. Refuses a block that is unknown, is genesis, or can no longer be disconnected."""
         entry = self._tree.get(request.block_hash)
         if entry is None or entry is self._tree.genesis:
             text = "no such block" if entry is None else "genesis cannot be invalidated"
@@ -231,6 +250,7 @@ class BlockRequests:
         self._validity_changed(request_id, entry)
 
     def reconsider(self, request_id: int, request: ReconsiderBlock, now: Now) -> None:
+        """Handle `ReconsiderBlock`: clear the invalid marks on the block's branch, and choose the tip again."""
         entry = self._tree.get(request.block_hash)
         if entry is None:
             self._reply(request_id, Refused("not-found", "no such block"))
@@ -239,6 +259,7 @@ class BlockRequests:
         self._validity_changed(request_id)
 
     def prefer(self, request_id: int, request: PreciousBlock, now: Now) -> None:
+        """Handle `PreciousBlock`: prefer the block to others of equal weight, and answer once the tip is durable."""
         entry = self._tree.get(request.block_hash)
         if entry is None:
             self._reply(request_id, Refused("not-found", "no such block"))
@@ -247,7 +268,10 @@ class BlockRequests:
         self._settling[request_id] = None
 
     def forget(self, request_id: int, request: ForgetBlocks, now: Now) -> None:
-        """The caller has made sure that there are no peers, of whose blocks others keep track."""
+        """Handle `ForgetBlocks`.
+
+        The caller must ensure that there are no peers, whose state could refer to the blocks.
+        """
         is_busy = self._ledger.bodies.verifying or self._ledger.headers.wants_turn or not self._at_rest()
         if is_busy or self._tree.tip.row >= request.count:
             self._reply(request_id, Refused("busy", "blocks are still being processed"))
@@ -266,4 +290,5 @@ class BlockRequests:
 
 
 def _final(entry: Entry) -> Refused:
+    """Returns the refusal for a block that can no longer be disconnected."""
     return Refused("final", why_final(entry.height))

@@ -1,4 +1,4 @@
-"""The settings of a node that its core needs."""
+"""The settings of a node's state machine."""
 
 from __future__ import annotations
 
@@ -25,14 +25,21 @@ from pychain.p2p.messages import STANDARD, Codec
 from pychain.p2p.netaddress import NetAddress
 
 AGENT: Final = f"/pychain:{__version__}/"
-"""What nodes call themselves to their peers."""
+"""The default user agent that a node sends to its peers."""
 
 
 class Libp2pConfig(Struct, frozen=True):
-    """identity: signs what is published. addresses: where libp2p programs are told that this node listens. bootstrap:
-    programs to stay connected with, for their DHT and gossipsub. relays: programs through which this node wants to be
-    reached. serves_relay: whether it is a relay for others. connect: nodes behind relays, which are kept connected.
-    whereabouts: what new connections tell of the addresses, if they can tell others than at the start."""
+    """The settings for a node's part in libp2p: gossipsub, the DHT and relays.
+
+    identity: the key that signs published messages and address records.
+    addresses: the listening addresses that are advertised to libp2p peers.
+    bootstrap: libp2p peers to stay connected to, for their DHT and gossipsub.
+    relays: the relays through which this node wants to be reachable.
+    serves_relay: whether this node acts as a relay for others.
+    connect: nodes behind relays to stay connected to.
+    whereabouts: the advertised addresses, shared with new connections so that they see changes. If None, the node
+        creates them from `addresses`.
+    """
 
     identity: Identity
     addresses: tuple[Multiaddr, ...] = ()
@@ -45,25 +52,34 @@ class Libp2pConfig(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """The settings of one node, fixed for its life.
+    """The settings of one node, fixed for its lifetime.
 
-    rulebook: the network's spec with its rules. listen_port: TCP port told to peers, 0 where nothing listens.
-    connect: manual peers, which are kept connected; with `connect_only`, no others are dialled. seeds: `host:port` of
-    nodes that help to find others when none are known or none answer. max_outbound, max_blocks_only: how many
-    connections of each kind the node makes by itself. proxied: all dials go through a proxy, which resolves names: so
-    seeds are dialled, and not resolved. ping_interval_s: mean seconds of silence before a peer is pinged. trickle: a
-    factor on the delays that hide where transactions came from.
-    channel: makes the layer between a peer's stream and its frames. other_channel: makes it for an address where
-    `channel` was not understood, None for no second try. libp2p: how this node takes part in gossipsub and the
-    DHT of libp2p programs, None for not at all. managers: further sub-protocols. mine_to: public
-    key to mine to from the start, None for no mining. mine_interval_s: on dev networks, mean seconds between blocks
-    that are mined here; 0: as they are found; None: a second where the difficulty is fixed (see `ledger.mining.Pace`).
-    refreshes_template: whether the runtime's miner is told of better transfers as they come, and not only of a new tip;
-    a runtime that knows when it will find a block asks for a template instead. mempool: bounds and fees of the mempool.
-    verified: txids of transfers whose signatures are known to be valid, so that a `VerifyTransfers` would be in vain;
-    the runtime adds to them. read_transfers: `semantic.read_transfers`, or what gives the same. defences: against
-    eclipses; only simulations switch any off. external: where others reach this node, if the operator knows; else it
-    learns that from its peers, unless it is `proxied`. codec: reads and writes messages, unless `managers` add some.
+    rulebook: the network's chain spec and consensus rules.
+    agent: the user agent that is sent to peers.
+    listen_port: the TCP port that is advertised to peers, or 0 if the node does not listen.
+    connect: manual peers, which are kept connected.
+    connect_only: whether to dial only the peers in `connect`.
+    seeds: nodes that help to find peers when none are known or none answer.
+    max_outbound: the number of full outbound connections that the node makes.
+    max_blocks_only: the number of block-relay-only connections that the node makes.
+    proxied: whether all dials go through a proxy. The proxy resolves names, so seeds are dialled, not resolved.
+    ping_interval_s: the mean seconds of silence before a peer is pinged.
+    trickle: a factor on the random delays that hide where a transaction came from.
+    channel: creates the layer between a peer's byte stream and its messages, for example encryption.
+    other_channel: the fallback for an address that did not understand `channel`, or None for no second try.
+    libp2p: the settings for gossipsub and the DHT, or None to switch them off.
+    managers: factories for additional sub-protocols.
+    mine_to: the public key to mine to from the start, or None for no mining.
+    mine_interval_s: on dev networks, the mean seconds between blocks that are mined here. 0 means no pacing. None means
+        one second if the difficulty is fixed.
+    refreshes_template: whether the miner gets a new template when the mempool changes, and not only at a new tip. A
+        runtime that knows when it will find a block requests a template then instead.
+    mempool: the limits and the relay fee of the mempool.
+    verified: txids whose signatures are known to be valid and need no `VerifyTransfers`. The runtime adds to them.
+    read_transfers: parses raw transfers. It must give the same results as `semantic.read_transfers`.
+    defences: the defences against eclipse attacks. Only simulations switch any off.
+    external: this node's public addresses. If empty, the node learns them from its peers, unless it is `proxied`.
+    codec: encodes and decodes messages. It is replaced if `managers` add message types.
     """
 
     rulebook: Rulebook

@@ -1,4 +1,4 @@
-"""Effects: all that a node can ask of its runtime. Frozen data, to be carried out in order."""
+"""Effects: everything that a node can ask its runtime to do. They are immutable, and must be executed in order."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ __all__ = [
 
 
 class Stopped(Struct, frozen=True):
-    """The node has stopped: no effects follow. `fault`: one line where it stopped because of a failure."""
+    """The node has stopped. `fault` is a one-line error message if a failure stopped it, or None after a clean stop."""
 
     fault: str | None = None
 

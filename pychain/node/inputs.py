@@ -1,6 +1,6 @@
-"""Inputs: everything that can happen to a node. Frozen data, made by the runtime; `Node.handle` takes one at a time.
+"""Inputs: everything that can happen to a node. The runtime creates them, and passes each to `Node.handle`.
 
-Results of jobs carry the job's id. They may come in any order, and after their subject is gone.
+The result of a job carries the job's id. Results may arrive in any order, and after their peer or block is gone.
 """
 
 from __future__ import annotations
@@ -58,11 +58,11 @@ class Start(Struct, frozen=True):
 
 
 class Tick(Struct, frozen=True, gc=False):
-    """The deadline that the node asked for has come."""
+    """The time that `Node.deadline` returned has been reached."""
 
 
 class Stop(Struct, frozen=True):
-    """Stop cleanly: say goodbye to peers, commit the tables, then emit `Stopped`."""
+    """Stop cleanly: disconnect from peers, commit the tables, and then emit `Stopped`."""
 
 
 class Asked(Struct, frozen=True):

@@ -1,14 +1,24 @@
-"""The node: one input at a time, a turn of the pipeline, effects out.
+"""The node: a state machine that handles one input at a time and returns effects.
 
     input ──> the part that handles it
                  │
-    headers ──> bodies ──> activation ──> transfers      the pipeline: each stage does a bounded piece of work and
-                 │                                       leaves its results as outcomes
-    peers, mining, requests <── outcomes                 the parts that act on outcomes, in this order
+    headers ──> bodies ──> activation ──> transfers      the pipeline: each stage does a bounded
+                 │                                       amount of work, and appends to the outcomes
+    peers, mining, requests <── outcomes                 `on_outcomes` of each part, in this order
                  │
-    timers ──> commit ──> answers                        the end of the turn
+    timers ──> tables ──> commit ──> answers             the end of the turn
 
-Data flows in this direction only, never back within a turn. `assembly` connects the parts.
+One pass through this picture is a turn. Data flows only downwards within a turn, and work that is left over makes
+`deadline` ask for another turn at once. `assembly` creates and connects the parts.
+
+Invariants:
+
+- The node reads no clock and no randomness of its own, and touches the disk only through its store. The same inputs,
+  store and entropy give the same effects, which is what makes simulations repeatable.
+- The order of the calls in a turn decides the order of the effects, so changing it changes simulation digests.
+- Every request gets exactly one `Reply`, also while the node is stopping.
+- A submitted transfer is in the write-ahead log before it is acknowledged or announced.
+- After `Stopped`, the node only refuses requests.
 """
 
 from __future__ import annotations
@@ -59,12 +69,15 @@ class Node:
     """One node of the network as a state machine: inputs in, effects out."""
 
     def __init__(self, config: NodeConfig, store: Store, entropy: Entropy) -> None:
-        """Raises `ConfigError` where the store holds another chain."""
+        """Create a node on a store. Its first input must be `Start`.
+
+        Raises ConfigError if the store holds another chain.
+        """
         self.config = config
         self._parts = parts = Parts(config, store, entropy)
         self._ledger = parts.ledger
         self.queries = parts.queries
-        # What every message needs is at hand: looking it up among so many parts takes longer.
+        # Every message needs these, so they are cached here to save an attribute lookup each.
         self._protocol, self._outbox = parts.protocol, parts.outbox
         self._deadlines, self._talk_deadlines = parts.deadlines, parts.talk_deadlines
         self._turn_ns: int | None = None
@@ -74,7 +87,7 @@ class Node:
         self._handlers = self._table()
 
     def _table(self) -> dict[type[Input], Callable[[Any, Now], object]]:
-        """The handler of each input."""
+        """Returns the handler for each type of input, except the frequent types that `handle` dispatches itself."""
         parts = self._parts
         return {
             Start: self._on_start,
@@ -99,7 +112,7 @@ class Node:
     # --- the contract
 
     def handle(self, incoming: Input, now: Now) -> list[Effect]:
-        """Take one input, do a bounded piece of work, and return the effects for the runtime to carry out, in order."""
+        """Handle one input, do a bounded amount of work, and return the effects for the runtime to run in order."""
         if self._stopped:
             if isinstance(incoming, (Asked, AskedTogether)):
                 for asked in (incoming,) if isinstance(incoming, Asked) else incoming.asked:
@@ -108,12 +121,16 @@ class Node:
         mono_ns = now.mono_ns
         try:
             if type(incoming) is BytesReceived:
+                # Many messages, such as a ping, do not affect the ledger, and need no turn.
                 needs_turn = self._protocol.received(incoming.peer, incoming.data, now)
-            elif type(incoming) is Tick:  # where nothing is due, a clock may have been set
+            elif type(incoming) is Tick:
+                # A tick that is only for a timer that sends messages needs no turn. A tick with no timer due may mean
+                # that the wall clock was changed (setmocktime), so it gets a turn to retry early blocks.
                 needs_turn = self._turn_ns is not None or self._talk_deadlines.next > mono_ns
             elif type(incoming) is BytesDrained:
                 parts = self._parts
                 parts.peers.drained(incoming.peer, incoming.count, now)
+                # Room in a send buffer matters only if this peer's requests were paused for lack of it.
                 if not parts.serving.waits_for(incoming.peer):
                     return []
                 parts.serving.resume(incoming.peer)
@@ -130,7 +147,10 @@ class Node:
         return self._outbox.take()
 
     def deadline(self) -> int | None:
-        """Monotonic ns at which the node needs a `Tick` unless another input comes first, None for never."""
+        """Returns the monotonic time in ns at which the node needs a `Tick`, or None if it needs none.
+
+        Any input can change the deadline, so ask again after each call of `handle`.
+        """
         if self._stopping:
             return None
         if self._turn_ns is not None:
@@ -141,6 +161,10 @@ class Node:
         return None if next_ns == NEVER else next_ns
 
     def _turn(self, now: Now, moving: bool) -> None:
+        """Run the pipeline once, pass its outcomes to each part, run the timers, and start a commit.
+
+        moving: whether the tip may move in this turn.
+        """
         parts, ledger = self._parts, self._ledger
         outcomes = ledger.outcomes
         if not self._stopping:
@@ -148,7 +172,7 @@ class Node:
             if checked:
                 parts.gossip.take_bodies(checked, now)
             ledger.work(now, moving=moving)
-        # Submitted transfers are on the disk before their requests are answered and before peers hear of them.
+        # Submitted transfers are on the disk before their requests are answered and before they are announced.
         parts.tables.own.write_log()
         if outcomes:
             if outcomes.tips:
@@ -163,21 +187,26 @@ class Node:
                 parts.bridge.on_outcomes(outcomes, now)
             parts.mining.on_outcomes(outcomes, now)
             parts.requests.on_outcomes(outcomes, now)
+            # The ledger comes after the other readers, because it clears the outcomes.
             ledger.on_outcomes(outcomes, now)
         if not self._stopping:
             self._deadlines.poll(now)
             self._talk_deadlines.poll(now)
+        # The tables and the block requests are called in every turn, because timers and finished commits affect them
+        # without an outcome. The tables come before the commit, so that their changes are part of it.
         parts.tables.on_outcomes(outcomes, now)
         ledger.commit(at_once=self._stopping)
         if not self._stopping:
             parts.blocks.on_outcomes(outcomes, now)
         elif ledger.commits.idle:
+            # A clean stop waits for the last commit, which has the saved tables.
             self._end(None)
         self._turn_ns = now.mono_ns if ledger.wants_turn else None
 
     # --- start and stop
 
     def _on_start(self, _: Start, now: Now) -> None:
+        """Load the saved tables, and start sync, mining and peer discovery."""
         parts, config = self._parts, self.config
         for notice in parts.tables.load(now):
             parts.outbox.publish(Notice("warning", notice))
@@ -194,6 +223,7 @@ class Node:
             parts.outbox.publish(Notice("info", text))
 
     def _on_stop(self, _: Stop, now: Now) -> None:
+        """Begin a clean stop: stop mining, disconnect all peers and save the tables. A later turn emits `Stopped`."""
         if self._stopping:
             return
         self._stopping = True
@@ -209,11 +239,13 @@ class Node:
         self._end(reason)
 
     def _part_from_peers(self) -> None:
+        """Disconnect all peers with the reason that this node is shutting down."""
         peers = self._parts.peers
         for peer in list(peers.all()):
             peers.hang_up(peer.peer_id, GoodbyeCode.SHUTTING_DOWN, "this node is stopping")
 
     def _end(self, fault: str | None) -> None:
+        """Answer all open requests and emit `Stopped`. `fault` is the error message, or None for a clean stop."""
         self._stopping = self._stopped = True
         self._parts.requests.close(self._ledger.outcomes)
         self._ledger.publish_events()
@@ -222,7 +254,9 @@ class Node:
     # --- inputs that concern several parts
 
     def _on_peer_opened(self, opened: PeerOpened, now: Now) -> None:
+        """Start the peer protocol on a new connection."""
         endpoint, inbound, relays, called_back = opened.endpoint, opened.inbound, self._parts.relays, False
+        # Hole punching can reverse the roles: a connection that looks inbound may be one that this node dialled.
         if inbound and relays is not None:
             called_back = relays.punching.calls_back(endpoint.address)
             met = relays.punching.met(endpoint.address, now)
@@ -232,6 +266,7 @@ class Node:
             self._part_from_peers()
 
     def _on_dial_failed(self, failed: DialFailed, now: Now) -> None:
+        """Report a failed dial to the part that made it, unless the dial was a callback or only to send a goodbye."""
         address, guests = failed.endpoint.address, self._parts.guests
         if self._parts.relays is not None and self._parts.relays.punching.calls_back(address):
             return
@@ -240,6 +275,7 @@ class Node:
         (guests if guests.is_dialling(address) else self._parts.slots).dial_failed(address, now)
 
     def _on_asked(self, asked: Asked, now: Now) -> None:
+        """Dispatch an API request, or refuse it if the node is stopping."""
         if self._stopping:
             self._parts.requests.refuse(asked.request_id)
         else:
@@ -254,19 +290,23 @@ class Node:
             self._parts.addresses.add(address, now)
 
     def _on_port_mapped(self, mapped: PortMapped, now: Now) -> None:
+        """Record the external address that the router has mapped for this node, or that there is none."""
         address = NetAddress(mapped.host, mapped.port) if mapped.host else None
         self._parts.external.mapped(address, mapped.port, now)
 
     def _on_moved(self, moved: Moved, now: Now) -> None:
+        """Handle a change of this machine's network addresses, after which its reachability is unknown again."""
         self._parts.external.new_line(now)
         if self._parts.announcer is not None:
             self._parts.announcer.set_own(moved.addresses, now)
 
     def _on_blocks_verified(self, verified: BlocksVerified, now: Now) -> None:
+        """Process verified blocks, and let sync request more now that the verifier has room."""
         self._ledger.take(verified, now)
         self._parts.sync.look()
 
     def _on_blocks_read(self, read: BlocksRead, now: Now) -> None:
+        """Pass blocks that were read from disk to the ledger, or to the peers' requests if the read was for those."""
         if not self._ledger.take(read, now):
             self._parts.serving.read(read.job, read.blocks)
 
@@ -276,6 +316,7 @@ class Node:
             self._parts.sync.look()
 
     def _on_commit_done(self, done: CommitDone, now: Now) -> None:
+        """Advance the durable tip after a commit, and let sync continue in case it was waiting for the disk."""
         self._parts.sync.look()
         self._ledger.take(done, now)
         self._parts.tables.on_committed()

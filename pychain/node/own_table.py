@@ -41,7 +41,9 @@ _LENGTH_BYTES: Final = 4
 
 
 class _Change(Struct, array_like=True, frozen=True, gc=False):
-    """A transfer was kept at this wall second, or dropped if there is a reason."""
+    """A stored change: the transfer `raw` was submitted at the wall second `time`, or dropped then if there is a
+    reason.
+    """
 
     raw: bytes
     time: int
@@ -49,7 +51,11 @@ class _Change(Struct, array_like=True, frozen=True, gc=False):
 
 
 class _Checkpoint(Struct, array_like=True, frozen=True):
-    """segment: the first one of the log that is not included. mined: height and positions, by block hash."""
+    """A snapshot of the own transfers.
+
+    segment: the first log segment that the snapshot does not include.
+    mined: the block hash, height and positions of the mined own transfers.
+    """
 
     segment: U64
     changes: list[_Change]
@@ -79,12 +85,14 @@ class OwnTable:
     # --- the checkpoint (`tables.Table`)
 
     def dump(self) -> bytes:
+        """Serialise all own transfers as a checkpoint."""
         own = self._own
         changes = [*map(_encoded, own.dropped.values()), *map(_encoded, own.unmined.values())]
         mined = [(block_hash, each.height, each.positions.tolist()) for block_hash, each in own.mined.items()]
         return saved.dump(_MAGIC, _Checkpoint(self._segment, changes, mined))
 
     def load(self, data: bytes) -> None:
+        """Load a checkpoint, or the txids of format 1. Raises DecodeError if it is damaged."""
         if data.startswith(_MAGIC_1):  # only txids: the transfers themselves are in the table of the mempool
             self._ledger.transfers.adopted = frozenset(saved.load(_MAGIC_1, data, _TXIDS))
             return
@@ -97,6 +105,7 @@ class OwnTable:
 
     @property
     def needs_checkpoint(self) -> bool:
+        """Whether the log has grown long enough to be replaced by a checkpoint."""
         return self._log_bytes > max(MIN_LOG_BYTES, 2 * self._own.unmined_bytes)
 
     def begin_checkpoint(self) -> None:
@@ -147,7 +156,10 @@ class OwnTable:
                 self._own.mark_mined(txid, entry.hash, entry.height, place.position)
 
     def _read_back_disconnected(self, now: Now) -> None:
-        """After a power cut, or a run of an older version, the chain may have moved without this table."""
+        """Defer the own transfers that the checkpoint lists as mined in blocks that are no longer on the active chain.
+
+        This happens if the chain moved without this table, after a power cut or a run of an older version.
+        """
         for block_hash in list(self._own.mined):
             entry = self._ledger.tree.get(block_hash)
             if entry is not None and not self._ledger.tip.descends_from(entry):
@@ -156,6 +168,7 @@ class OwnTable:
                         self._own.read_back(decode_block(raw), now.wall_s)
 
     def _replay(self, segment: bytes) -> Iterator[str]:
+        """Apply the entries of a log segment. At the first damaged entry, yields a warning and stops."""
         for entry in _entries(segment):
             try:
                 for change in saved.load(_LOG_MAGIC, entry, _ENTRY):
@@ -168,6 +181,7 @@ class OwnTable:
                 return
 
     def _apply(self, transfer: Transfer, change: _Change) -> None:
+        """Apply a stored change: record the transfer as dropped, or as a deferred own transfer."""
         if change.reason:
             self._own.drop(transfer, change.reason, change.time)
         else:
@@ -176,13 +190,14 @@ class OwnTable:
 
 
 def _encoded(change: Pending | DroppedTransfer) -> _Change:
+    """Convert a pending or dropped own transfer to its stored form."""
     if isinstance(change, Pending):
         return _Change(change.transfer.raw, change.since)
     return _Change(change.transfer.raw, change.time, change.reason)
 
 
 def _entries(segment: bytes) -> Iterator[bytes]:
-    """The entries of a segment. The last one is left out if it was cut off, since its requests were never answered."""
+    """Yields the entries of a log segment. A truncated last entry is skipped, as its requests were never answered."""
     start = 0
     while start + _LENGTH_BYTES <= len(segment):
         end = start + _LENGTH_BYTES + int.from_bytes(segment[start : start + _LENGTH_BYTES], "big")

@@ -49,7 +49,15 @@ class ChainTip(Struct, frozen=True):
 
 
 class SyncState(Struct, frozen=True):
-    """The sync progress of a node. `progress` is the share of the best header's work that is connected, 0 to 1."""
+    """The sync progress of a node.
+
+    headers: the height of the best header.
+    blocks: the height of the durable tip.
+    in_flight: the number of blocks that are being downloaded.
+    verifying: the number of blocks that are being verified.
+    behind: whether the node is syncing.
+    progress: the tip's chain work as a fraction of the best header's, from 0 to 1.
+    """
 
     headers: int
     blocks: int
@@ -60,7 +68,7 @@ class SyncState(Struct, frozen=True):
 
 
 class Queries:
-    """The read side of a `Node`."""
+    """Read-only access to a node's chain, accounts, mempool and peers. Get it from `Node.queries`."""
 
     def __init__(
         self,
@@ -88,7 +96,8 @@ class Queries:
         self._peers = peers
         self.mempool: MempoolReader = ledger.mempool
         self.pending = PendingReader(ledger.mempool, ledger.transfers.own)
-        """The mempool, and the transfers that were submitted here and cannot be in the mempool at the moment."""
+        """The mempool, together with the transfers that were submitted here and cannot be in the mempool at the moment.
+        """
 
     # --- the chain
 
@@ -102,7 +111,7 @@ class Queries:
 
     @property
     def tip(self) -> Entry:
-        """The durable tip."""
+        """The durable tip: the last block of the active chain that has been committed to the store."""
         return self._ledger.commits.durable
 
     @property
@@ -112,8 +121,10 @@ class Queries:
 
     @property
     def is_settling(self) -> bool:
-        """Whether chain and mempool show different moments: a connected block is not durable yet, or transfers of
-        disconnected blocks have yet to return. Such transfers are in neither."""
+        """Whether the chain and the mempool are briefly out of step, so that a transfer may appear in neither.
+
+        This is true while a connected block is not durable yet, or transfers have yet to return to the mempool.
+        """
         commits = self._ledger.commits
         return self._tree.tip is not commits.durable or not (commits.has_state and self._ledger.transfers.matches_tip)
 
@@ -124,15 +135,19 @@ class Queries:
 
     @property
     def best_header(self) -> Entry:
+        """The heaviest header that is not known to be invalid. Its block may not be downloaded yet."""
         return self._tree.best_header
 
     def entry(self, block_hash: bytes) -> Entry | None:
-        """Any known block."""
+        """Returns the entry of a block on any branch, or None if its header is unknown."""
         return self._tree.get(block_hash)
 
     def entries_like(self, part: bytes, at: int, limit: int, start: int, stop: int) -> list[Entry]:
-        """Up to `limit` blocks whose hash has `part` at the offset `at`, among the headers numbered `start` to `stop`
-        in the order in which they became known. Some milliseconds for a hundred thousand."""
+        """Returns up to `limit` blocks whose hash contains the bytes `part` at the offset `at`.
+
+        Only the headers numbered `start` to `stop`, in the order in which they became known, are searched. A hundred
+        thousand headers take a few milliseconds.
+        """
         return [self._tree.entry(row) for row in self._tree.headers.matching(part, at, limit, start, stop)]
 
     @property
@@ -141,7 +156,7 @@ class Queries:
         return len(self._tree)
 
     def at(self, height: int) -> Entry | None:
-        """The block of the active chain at a height."""
+        """Returns the block of the active chain at a height, or None if there is none."""
         return self.tip.ancestor(height) if 0 <= height <= self.tip.height else None
 
     def fork_point(self, one: Entry, other: Entry) -> Entry:
@@ -149,17 +164,19 @@ class Queries:
         return self._tree.fork_point(one, other)
 
     def is_active(self, entry: Entry) -> bool:
+        """Whether a block is on the active chain, up to the durable tip."""
         return self.tip.descends_from(entry)
 
     def confirmations(self, entry: Entry) -> int:
-        """1 for the tip; -1 for a block that is not on the active chain (as Core)."""
+        """Returns a block's confirmations: 1 for the tip, and -1 if it is not on the active chain, as in Core."""
         return self.tip.height - entry.height + 1 if self.is_active(entry) else -1
 
     def median_time(self, entry: Entry) -> int:
+        """Returns the median time past of the chain that ends at `entry`."""
         return median_time(entry)
 
     def next_bits(self, entry: Entry) -> int:
-        """Bits of the block after `entry`."""
+        """Returns the difficulty bits that the block after `entry` must have."""
         return self._mining.next_bits(entry)
 
     def tips(self) -> list[ChainTip]:
@@ -168,27 +185,30 @@ class Queries:
         return [ChainTip(self.tip, 0, "active"), *others]
 
     def other_tips(self, min_height: int = 0) -> Iterator[ChainTip]:
-        """Yields the tips other than the active one from a height up, highest first. The cost is that of the tips which
-        are consumed, and they must be consumed before the node handles anything else."""
+        """Yields the tips of side branches at `min_height` or above, highest first.
+
+        The tips are computed lazily, so consume them before the node handles another input.
+        """
         for entry in self._tree.highest_leaves(min_height):
             fork = self._tree.fork_point(entry, self.tip)
             if fork is not entry:
                 yield ChainTip(entry, entry.height - fork.height, _status(entry))
 
     def warnings(self) -> list[str]:
-        """Faults of the chain and of connections that the operator has to know, a line each."""
+        """Returns the current warnings for the operator about the chain and the connections, one line each."""
         parts = (self._ledger.stored_rules, self._ledger.finality, self._sync, self._isolation)
         return [line for part in parts for line in part.warnings()]
 
     def status(self, entry: Entry) -> BranchStatus:
-        """The status of one block, in the words for tips."""
+        """Returns the status of a block, with the values of getchaintips."""
         return "active" if self.is_active(entry) else _status(entry)
 
     def raw_block(self, entry: Entry) -> bytes | None:
-        """The raw body if it is in memory; the runtime reads others from its store."""
+        """Returns the serialised block if it is in memory, or None if it must be read from the store."""
         return self._ledger.bodies.raw(entry)
 
     def sync(self) -> SyncState:
+        """Returns the node's sync progress."""
         best, tip = self._tree.best_header, self.tip
         progress = 1.0 if tip.work >= best.work else tip.work / best.work
         return SyncState(
@@ -203,10 +223,11 @@ class Queries:
     # --- accounts and transactions
 
     def account(self, key: bytes) -> Account:
+        """Returns the balance and sequence of a public key at the durable tip."""
         return self._ledger.store.account(key)
 
     def immature(self, key: bytes | None = None) -> int:
-        """Immature rewards of the account, or of all: mined but not credited yet."""
+        """Returns the sum of the coinbase rewards that are not yet spendable, for one account or (None) for all."""
         total = 0
         first = max(1, self.tip.height - self.spec.maturity + 1)
         entry = self.tip
@@ -219,11 +240,11 @@ class Queries:
         return total
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
-        """The place of a transaction in the active chain."""
+        """Returns the block and position of a transaction in the active chain, or None if it is not there."""
         return self._ledger.store.transaction(txid)
 
     def dropped(self, txid: bytes) -> DroppedTransfer | None:
-        """Why this node gave up a transfer that was submitted to it. None if it did not, or has forgotten."""
+        """Returns when and why this node dropped a transfer that was submitted to it, or None if there is no record."""
         return self._ledger.transfers.own.dropped.get(txid)
 
     def history(self, key: bytes, limit: int, before: bytes | None = None) -> list[TransactionPlace]:
@@ -253,11 +274,11 @@ class Queries:
         return self._misbehaviour.points(peer_id, now)
 
     def offences(self, peer_id: int) -> tuple[Offence, ...]:
-        """The kinds of offences for which a peer has received points."""
+        """Returns the kinds of offence for which a peer has received misbehaviour points."""
         return self._misbehaviour.offences(peer_id)
 
     def manual_peers(self) -> tuple[Endpoint, ...]:
-        """The endpoints that the operator wants connected."""
+        """Returns the peers that the operator has asked to keep connected."""
         return self._slots.manual
 
     @property
@@ -270,19 +291,19 @@ class Queries:
         return len(self._addresses)
 
     def external_address(self) -> NetAddress | None:
-        """Where others can probably dial this node."""
+        """Returns the first of this node's public addresses, or None if none is known."""
         return next(iter(self._external.addresses), None)
 
     def external_addresses(self) -> tuple[NetAddress, ...]:
-        """All of them: as the operator, a router or several peers say."""
+        """Returns this node's public addresses, as configured, mapped by a router, or observed by several peers."""
         return self._external.addresses
 
     def relayed_addresses(self) -> tuple[Multiaddr, ...]:
-        """Where others reach this node through relays."""
+        """Returns the addresses at which this node can be reached through relays."""
         return () if self._relays is None else self._relays.addresses
 
     def relayed_peers(self) -> tuple[RelayedEndpoint, ...]:
-        """The peers behind relays that the operator wants connected."""
+        """Returns the peers behind relays that the operator has asked to keep connected."""
         return () if self._relays is None else self._relays.wanted
 
     def addresses(self) -> list[Known]:
@@ -294,7 +315,7 @@ class Queries:
 
     @property
     def mine_interval_s(self) -> float | None:
-        """Mean seconds between blocks mined here, on dev networks that space them; None where they come as found."""
+        """The mean seconds between blocks that are mined here, or None if blocks are not paced."""
         return self._mining.interval_s
 
     @property
@@ -309,6 +330,7 @@ class Queries:
 
 
 def _status(entry: Entry) -> BranchStatus:
+    """Returns the getchaintips status of a block that is not on the active chain."""
     if entry.invalid:
         return "invalid"
     if Status.CONNECTED in entry.status:

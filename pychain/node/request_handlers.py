@@ -1,4 +1,4 @@
-"""Request handlers: dispatch requests from the API to the parts of the node that carry them out."""
+"""Request handlers: dispatch requests from the API to the parts of the node that execute them."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ from pychain.p2p.slots import SlotManager
 
 
 class RequestHandlers:
-    """Carries requests out. Each is answered exactly once."""
+    """Executes requests, and answers each exactly once."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class RequestHandlers:
         }
 
     def asked(self, request_id: int, request: Request, now: Now) -> None:
-        """Handle a request."""
+        """Dispatch a request to its handler, which answers it now or in a later turn."""
         self._handlers[type(request)](request_id, request, now)
 
     def refuse(self, request_id: int) -> None:
@@ -113,7 +113,7 @@ class RequestHandlers:
         self._reply(request_id, Refused("stopping", "the node is stopping"))
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
-        """Answer requests that a turn's outcomes decide."""
+        """Answer the requests for blocks and transfers that were decided in this turn."""
         self._blocks.answer_checked(outcomes)
         for refusal in outcomes.refused:
             if refusal.request is not None:
@@ -161,7 +161,7 @@ class RequestHandlers:
 
     def _drop_transfer(self, request_id: int, request: DropTransfer, now: Now) -> None:
         is_dropped = self._transfers.withdraw(request.txid, Policy.DROPPED, now)
-        self._reply(request_id, None if is_dropped else Refused("not-found", "it is not pending"))
+        self._reply(request_id, None if is_dropped else Refused("not-found", "the transfer is not pending"))
 
     # --- mining
 
@@ -192,9 +192,10 @@ class RequestHandlers:
         self._reply(request_id, None)
 
     def _reach_peer(self, request_id: int, request: ReachPeer, now: Now) -> None:
+        """Handle `ReachPeer`: add or remove a peer behind a relay that is kept connected."""
         endpoint, relays = request.endpoint, self._relays
         if relays is None:
-            self._reply(request_id, Refused("no-libp2p", "libp2p is switched off here, and relays are a part of it"))
+            self._reply(request_id, Refused("no-libp2p", "relays need libp2p, which is switched off on this node"))
         elif request.wanted == (endpoint in relays.wanted):
             code, text = (
                 ("already-added", "is already kept connected") if request.wanted else ("not-found", "was not added")
@@ -204,7 +205,7 @@ class RequestHandlers:
             relays.forget(endpoint)
             self._reply(request_id, None)
         else:
-            full = Refused("too-many", "connections to as many peers behind relays are kept already")
+            full = Refused("too-many", "too many peers behind relays are kept connected. Remove one first")
             self._reply(request_id, None if relays.want(endpoint) else full)
 
     def _remove_peer(self, request_id: int, request: RemovePeer, now: Now) -> None:
@@ -212,7 +213,7 @@ class RequestHandlers:
         self._reply(request_id, None if known else Refused("not-found", f"{request.address} was not added"))
 
     def _reaches(self, request_id: int, endpoint: Endpoint) -> bool:
-        """Whether dials can lead there; if not, the request is answered."""
+        """Whether the endpoint can be dialled. An onion address without a proxy cannot, and the request is refused."""
         if self._proxied or not endpoint.address.is_onion:
             return True
         self._reply(request_id, Refused("no-proxy", NO_PROXY))
@@ -232,6 +233,7 @@ class RequestHandlers:
         self._reply(request_id, None)
 
     def _ban(self, request_id: int, request: Ban, now: Now) -> None:
+        """Handle `Ban`: ban a host or network and disconnect its peers, or lift the ban if the duration is 0."""
         try:
             network = parse_network(request.host)
             if request.duration_s == 0:
@@ -257,7 +259,7 @@ class RequestHandlers:
 
 
 def refused(error: RuleError | PolicyError) -> Refused:
-    """The answer for an error of a rule or of the mempool."""
+    """Convert a consensus or mempool error to the `Refused` answer for a request."""
     if isinstance(error, RuleError):
         return Refused(error.rule.code, error.detail or error.rule.meaning)
     return Refused(error.policy.value, error.detail)

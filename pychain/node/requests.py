@@ -1,6 +1,6 @@
-"""Requests from the API that change a node or need its core, and their answers.
+"""Requests from the API that change a node or need a turn, and their answers.
 
-Plain reads are no requests: `Node.queries` serves them at once, from the durable state.
+Plain reads need no request, because `Node.queries` serves them at once from the durable state.
 """
 
 from __future__ import annotations
@@ -18,11 +18,15 @@ INCONCLUSIVE = "inconclusive"
 
 
 class SubmitBlock(Struct, frozen=True):
-    """Submit a raw block as if mined here. Answer: None once it is the durable tip, or a string as in BIP 22: a rule's
-    code, "duplicate", "duplicate-invalid", "inconclusive" (valid so far, but not on the best chain).
+    """Submit a serialised block as if it had been mined here.
 
-    is_paced: it comes from an external miner, so on a development network it may have to wait until it is due. Another
-    one on the same parent is "inconclusive" meanwhile."""
+    The answer is None once the block is on the durable chain. Otherwise it is a string as in BIP 22: a rule's code,
+    "duplicate", "duplicate-invalid", "duplicate-inconclusive", or "inconclusive" (valid so far, but not on the best
+    chain).
+
+    is_paced: whether the block comes from an external miner. On a development network it may then be held until it is
+        due, and another block on the same parent is "inconclusive" in the meantime.
+    """
 
     raw: bytes
     is_paced: bool = False
@@ -30,7 +34,7 @@ class SubmitBlock(Struct, frozen=True):
 
 class LoadBlocks(Struct, frozen=True):
     """Submit raw blocks of a chain, at least one, each the parent of the next. Answer: None once the last one is on the
-    durable chain; otherwise a rule's code, or "inconclusive" where it is not on the best chain."""
+    durable chain; otherwise a rule's code, or "inconclusive" if it is not on the best chain."""
 
     raws: tuple[bytes, ...]
 
@@ -60,7 +64,7 @@ class GetTemplate(Struct, frozen=True):
 
 
 class SetMining(Struct, frozen=True):
-    """Mine to this public key, or stop mining for None. Answer: None."""
+    """Start mining to the public key `recipient`, or stop mining if it is None. Answer: None."""
 
     recipient: bytes | None
 
@@ -73,40 +77,48 @@ class InvalidateBlock(Struct, frozen=True):
 
 
 class ReconsiderBlock(Struct, frozen=True):
-    """Revoke `InvalidateBlock` for a block, its ancestors and descendants. Answers as there."""
+    """Undo `InvalidateBlock` for a block, its ancestors and its descendants.
+
+    Answer: None once the resulting tip is durable, or `Refused` if the block is unknown.
+    """
 
     block_hash: bytes
 
 
 class PreciousBlock(Struct, frozen=True):
-    """Prefer a block to others with the same work until the node stops, as Bitcoin Core's preciousblock. Answers as
-    there."""
+    """Prefer a block to others with the same work until the node stops, like Bitcoin Core's preciousblock.
+
+    Answer: None once the resulting tip is durable, or `Refused` if the block is unknown.
+    """
 
     block_hash: bytes
 
 
 class ForgetBlocks(Struct, frozen=True):
-    """Forget all headers but the first `count` that became known, and their blocks, as if they had never come. Answer:
-    None once that is durable, or `Refused`: "busy" while there are peers, blocks in processing, or a later tip."""
+    """Forget all headers except the first `count` that became known, and their blocks.
+
+    Answer: None once that is durable. It is `Refused` ("busy") if peers are connected, blocks are being processed, or
+        the tip would be forgotten.
+    """
 
     count: int
 
 
 class SubmitHeader(Struct, frozen=True):
-    """Submit a header without its block. Answer: None where it is valid, or `Refused` with a rule's code."""
+    """Submit a header without its block. Answer: None if it is valid, or `Refused` with a rule's code."""
 
     header: Header
 
 
 class AddPeer(Struct, frozen=True):
-    """Add a manual peer: keep a connection to an endpoint from now on. Answer: None, or `Refused` where its address was
+    """Add a manual peer: keep a connection to an endpoint from now on. Answer: None, or `Refused` if its address was
     added already."""
 
     endpoint: Endpoint
 
 
 class ReachPeer(Struct, frozen=True):
-    """Keep a connection with a peer that a relay leads to, or no longer. Answer: None, or `Refused`."""
+    """Add (`wanted`) or remove a peer behind a relay that is kept connected. Answer: None, or `Refused`."""
 
     endpoint: RelayedEndpoint
     wanted: bool
@@ -119,13 +131,13 @@ class RemovePeer(Struct, frozen=True):
 
 
 class TryPeer(Struct, frozen=True):
-    """Dial an endpoint once. Answer: None."""
+    """Dial an endpoint once. Answer: None, or `Refused` if networking is off or a proxy is needed."""
 
     endpoint: Endpoint
 
 
 class DisconnectPeer(Struct, frozen=True):
-    """Close one connection. Answer: None, or `Refused` where there is no such peer."""
+    """Close one connection. Answer: None, or `Refused` if there is no such peer."""
 
     peer: int
 
@@ -146,21 +158,23 @@ class PingPeers(Struct, frozen=True):
 
 
 class SetNetworking(Struct, frozen=True):
-    """Switch networking on, or off: then all peers are disconnected. Answer: None."""
+    """Switch networking on or off. Switching it off disconnects all peers. Answer: None."""
 
     active: bool
 
 
 class DropTransfers(Struct, frozen=True):
-    """Drop pending transfers, of up to `accounts` accounts at a time, and all transfers on the way into the mempool
-    except those whose signatures are being checked. The node forgets which unmined transfers were submitted to it.
-    Answer: None; the mempool's length tells whether to repeat it."""
+    """Drop the pending transfers of up to `accounts` accounts, and all transfers on their way into the mempool.
+
+    Transfers whose signatures are being verified are not dropped. The node forgets which unmined transfers were
+    submitted to it. Answer: None. Repeat the request until the mempool is empty.
+    """
 
     accounts: int
 
 
 class DropTransfer(Struct, frozen=True):
-    """Drop a pending transfer, and the later ones of its account. Answer: None, or `Refused` where there is none."""
+    """Drop a pending transfer and the later ones of its account. Answer: None, or `Refused` if it is not pending."""
 
     txid: bytes
 

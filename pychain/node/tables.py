@@ -18,9 +18,9 @@ from pychain.node.own_table import OwnTable
 from pychain.p2p import saved
 
 SAVE_INTERVAL_NS = 60 * NS
-"""A crash loses at most this much of bans and of transfers from peers; a clean stop loses nothing."""
+"""A crash loses at most this period's bans and transfers from peers. A clean stop loses nothing."""
 ADDRESSES_INTERVAL_NS = 15 * 60 * NS
-"""The same of addresses (Core's number): they are many, and old ones do as well."""
+"""Addresses are saved less often (as in Core), because there are many and slightly older ones serve as well."""
 MAX_POOL_BYTES_A_TURN = 4 * 1024 * 1024
 """A larger mempool is saved only at a clean stop (as Core does always), since saving it takes too long for a turn."""
 
@@ -38,8 +38,10 @@ class Table(Protocol):
     def dump(self) -> bytes: ...
 
     def load(self, data: bytes) -> None:
-        """Add what `dump` wrote to what is there, which wins. Raises `DecodeError` on any damage, and then changes
-        nothing."""
+        """Merge data from `dump` into the table. Existing entries win.
+
+        Raises DecodeError, and changes nothing, if the data is damaged.
+        """
         ...
 
 
@@ -58,10 +60,10 @@ class PendingTable:
 
 
 class Tables:
-    """Loads the tables at the start, and puts changed ones into commits.
+    """Loads the tables at the start, and puts changed tables into commits.
 
-    A table that a newer version wrote is set aside under another name before this one writes its own. The newer one
-    takes it back, together with what was written meanwhile.
+    A table that a newer version wrote is backed up under another name before this version writes its own. After an
+    upgrade, the newer version merges the backup with what was written in the meantime.
     """
 
     def __init__(
@@ -70,7 +72,7 @@ class Tables:
         tables: Mapping[str, Table],
         addresses: Mapping[str, Table],
     ) -> None:
-        """`tables` and `addresses`: by the names that they have on the disk."""
+        """`tables` are saved every minute, and `addresses` less often. Both are keyed by their names on disk."""
         self._ledger = ledger
         self._pool = {_MEMPOOL: PendingTable(ledger.transfers)}
         self.own = OwnTable(ledger)
@@ -78,16 +80,17 @@ class Tables:
         self._tables = {**addresses, **tables}
         self._last: dict[str, bytes] = {}
         self._moved: dict[str, dict[str, bytes]] = {}
-        """By the name of a table: rows that change in the commit in which it is next written."""
+        """For each table, the backup rows to write or clear in the commit that next writes the table."""
         self._next_save_ns: int | None = None
-        """None while nothing has happened since the last time, and before `load`."""
+        """When to save next. None before `load`, and while nothing has happened since the last save."""
         self._has_polled = True
+        """Whether the timer has saved in this turn, which then does not count as activity."""
         self._next_full_save_ns = 0
         """When addresses are saved too."""
         self._wake = ledger.deadlines.add(self)
 
     def load(self, now: Now) -> list[str]:
-        """Load the tables. One that cannot be read starts empty, with a line about it in the result."""
+        """Load all tables, and return warnings. A table that cannot be read starts empty."""
         self._next_save_ns = now.mono_ns + SAVE_INTERVAL_NS
         self._next_full_save_ns = self._next_save_ns  # a new node has learned the first ones by then
         self._wake(self._next_save_ns)
@@ -96,7 +99,10 @@ class Tables:
         return notices + self.own.recover(now)
 
     def _load(self, name: str, table: Table) -> Iterator[str]:
-        """Load a table, and what an older version has set aside of it."""
+        """Load a table and the backups of it that an older version made.
+
+        Yields a warning for each that is unreadable.
+        """
         moved = self._moved[name] = {}
         version = saved.version(table.dump())
         for row in (name, *[_aside(name, each) for each in range(1, version + 1)]):
@@ -114,7 +120,7 @@ class Tables:
                 yield f"the table '{name}' is unreadable and starts empty: {error}"
 
     def poll(self, now: Now) -> None:
-        """Save if it is time."""
+        """Save the tables if that is due. Large transfer tables are skipped, because they would stall the turn."""
         if self._next_save_ns is not None and now.mono_ns >= self._next_save_ns:
             self._next_save_ns, self._has_polled = None, True
             is_full = now.mono_ns >= self._next_full_save_ns
@@ -127,11 +133,11 @@ class Tables:
                 self._save_own()
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
-        """The node has had a turn, in which tables may have changed: save them within a minute. A node that only saves
-        has nothing to save."""
+        """Write the log of own transfers, and schedule a save. The node calls this in every turn, before the commit."""
         self.own.write_log()
         if self.own.needs_checkpoint:
             self._save_own()
+        # The turn of a save does not schedule another save, so that an idle node stays idle.
         if self._next_save_ns is None and not self._has_polled:
             self._next_save_ns = now.mono_ns + SAVE_INTERVAL_NS
             self._wake(self._next_save_ns)
@@ -147,15 +153,17 @@ class Tables:
         self._save_own()
 
     def on_committed(self) -> None:
-        """A commit is durable."""
+        """Discard the old log segments of own transfers, if their checkpoint is durable now."""
         if not self._ledger.overlay.has_table(_OWN):
             self.own.on_checkpoint_durable()
 
     def _save_own(self) -> None:
+        """Put a checkpoint of the own transfers into the next commit."""
         self.own.begin_checkpoint()
         self._save({_OWN: self.own})
 
     def _save(self, tables: Mapping[str, Table]) -> None:
+        """Put each of these tables into the next commit, if its content has changed since it was last saved."""
         for name, table in tables.items():
             content = table.dump()
             if self._last.get(name) != content:
@@ -165,5 +173,5 @@ class Tables:
 
 
 def _aside(name: str, version: int) -> str:
-    """The name under which a table of a newer version is kept."""
+    """Returns the name under which a table in a newer format version is backed up."""
     return f"{name} {version}"

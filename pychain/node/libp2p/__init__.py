@@ -1,1 +1,1 @@
-"""The node's side of libp2p's programs: their DHT, gossip and relays. Nothing outside this folder needs it."""
+"""The node's managers for libp2p: the DHT, gossipsub, AutoNAT and relays. A node can run without them."""

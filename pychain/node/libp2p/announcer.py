@@ -1,4 +1,4 @@
-"""Tells libp2p programs where this node is reached: those that are connected, and others through the DHT."""
+"""Advertises this node's addresses to connected libp2p peers (identify push), and to others through the DHT."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from pychain.p2p.peers import Peers
 
 
 class Announcer(Manager):
-    """Joins what is known of this node's addresses, and speaks when they change."""
+    """Combines this node's local, public and relayed addresses, and advertises them when they change."""
 
     def __init__(self, whereabouts: Whereabouts, external: ExternalAddress, peers: Peers) -> None:
-        """`whereabouts` begins with the addresses of this machine."""
+        """`whereabouts` must initially hold the addresses of this machine."""
         self.whereabouts = whereabouts
         self._external = external
         self._peers = peers
@@ -31,22 +31,24 @@ class Announcer(Manager):
         """Called with all addresses when they change."""
 
     def set_own(self, addresses: tuple[NetAddress, ...], now: Now) -> None:
-        """The machine has other addresses now."""
+        """Replace this machine's local addresses, and advertise the change."""
         self._own = _multiaddrs(addresses)
         self.refresh(now)
 
     def set_relayed(self, addresses: tuple[Multiaddr, ...], now: Now) -> None:
-        """Other addresses lead through relays now."""
+        """Replace the addresses that lead through relays, and advertise the change."""
         self._change(self.whereabouts.direct, addresses, now)
 
     def refresh(self, now: Now) -> None:
-        """The public address may be another one."""
+        """Read the public addresses again, and advertise them if they have changed."""
         self._change(self._direct(), self.whereabouts.relayed, now)
 
     def _direct(self) -> tuple[Multiaddr, ...]:
+        """Returns the addresses that need no relay, the public ones first."""
         return tuple(dict.fromkeys([*_multiaddrs(self._external.addresses), *self._own]))
 
     def _change(self, direct: tuple[Multiaddr, ...], relayed: tuple[Multiaddr, ...], now: Now) -> None:
+        """Store new addresses. If they differ from the old ones, notify the listeners and all libp2p peers."""
         if not self.whereabouts.change(direct, relayed, now.wall_s):
             return
         for listener in self.listeners:
@@ -57,20 +59,25 @@ class Announcer(Manager):
                 self._peers.send_channel_output(peer)
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
+        """Push our addresses to a peer once identify has shown which protocols it supports."""
         if any(isinstance(event, Identified) for event in events):
             self._inform(peer, channel)
 
     def seen_by(self, peer: Peer, channel: Libp2pChannel) -> tuple[Multiaddr, ...]:
-        """Where a program sees us, if we know no address of ours that it can use. This one is fit for it alone."""
+        """Returns the address at which a peer observes us, if we know no other that it can reach. Else it is empty.
+
+        The address is unconfirmed, so it may be advertised only to that peer.
+        """
         seen = None if self.whereabouts.towards(peer.address) else self._external.seen_by(peer, channel)
         return () if seen is None else _multiaddrs((seen,))
 
     def _inform(self, peer: Peer, channel: Libp2pChannel) -> None:
-        """Tell a peer what it has not heard, as soon as it is known whether it wants to. A record is signed only for
-        addresses that we believe ourselves: the peer may show it to others."""
+        """Send our addresses to a peer that supports identify push, unless it has them already."""
         if PUSH not in channel.protocols:
             return
         addresses = self.whereabouts.towards(peer.address)
+        # The signed record leaves out the address that only this peer has observed, because the peer may pass the
+        # record on.
         record = self.whereabouts.record(addresses)
         if seen := self.seen_by(peer, channel):
             addresses = *seen, *self.whereabouts.concerning(peer.address)

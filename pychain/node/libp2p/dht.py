@@ -1,12 +1,12 @@
-"""The node's part in the DHT of its network: libp2p programs find nodes there, and each other.
+"""The node's part in its network's Kademlia DHT, in which libp2p programs find nodes and each other.
 
-The table is filled by the node's peers, whichever protocol they speak, since all prove their peer ids. Every peer
-provides the network's name, `/pychain/<genesis>`. Further names are those of the gossip topics, under which programs
-look for others who listen; what is provided under any other name is dropped, so that the DHT of one network holds
-nothing of another.
+The routing table is filled with the node's peers, whichever protocol they use, because all of them prove their peer
+ids. Every node is a provider of the network's name, `/pychain/<genesis>`. The names of the gossip topics may be
+provided too, so that programs can find other subscribers. Provider records for any other name are dropped, so the DHT
+of one network holds nothing of another.
 
-Nodes learn of each other by the peer protocol. Only where the operator names a member of the DHT (`--bootstrap`), the
-node searches there for nodes too.
+Nodes normally discover each other through the peer protocol. A node searches the DHT for nodes only if the operator has
+named a member of it (`--bootstrap`).
 """
 
 from __future__ import annotations
@@ -39,24 +39,27 @@ PROTOCOL: Final = "/pychain/kad/1.0.0"
 SEARCH_NS: Final = seconds(600)
 """Time between two searches for nodes."""
 FIRST_SEARCH_NS: Final = seconds(10)
-"""The same after a search that found none; it doubles up to `SEARCH_NS`."""
+"""The time until the second search. It doubles after each search, up to `SEARCH_NS`."""
 _FAMILY: Final = "/pychain/"
 _PUBSUB: Final = "floodsub:"
-"""go-libp2p-pubsub puts it before a topic when it looks for others in a DHT."""
+"""The prefix that go-libp2p-pubsub puts before a topic when it searches a DHT for subscribers."""
 
 
 def network_name(genesis_hash: bytes) -> str:
-    """The name of a network in libp2p: its nodes provide it, and say it in identify as their protocol version."""
+    """Returns a network's name in libp2p.
+
+    Its nodes provide it in the DHT, and send it as identify's protocol version.
+    """
     return _FAMILY + hash_hex(genesis_hash)
 
 
 def provided_names(genesis_hash: bytes) -> tuple[str, ...]:
-    """The names under which something may be provided in a network's DHT."""
+    """Returns the names for which a network's DHT accepts provider records."""
     return network_name(genesis_hash), *[_PUBSUB + topic for topic in topics(genesis_hash)]
 
 
 class DhtMember(Manager):
-    """Joins a `Kademlia` with the node's connections."""
+    """Connects a `Kademlia` state machine to the node's connections."""
 
     def __init__(
         self,
@@ -69,7 +72,7 @@ class DhtMember(Manager):
         *,
         asks: bool,
     ) -> None:
-        """`asks`: whether it searches, too."""
+        """`asks`: whether this node also searches the DHT, instead of only answering queries."""
         self._dht = dht
         self._network = network_name(genesis_hash)
         self._nodes = key_of(self._network.encode())
@@ -79,9 +82,9 @@ class DhtMember(Manager):
         self._announcer = announcer
         self._asks = asks
         self._links: dict[int, tuple[Peer, KademliaLink]] = {}
-        """By connection: a program may have several."""
+        """The DHT link of each connection. One libp2p peer may have several connections."""
         self._waiting: dict[PeerId, list[Question]] = {}
-        """Questions to peers that are being dialled."""
+        """Queries that wait for their peer to be dialled."""
         self._search: int | None = None
         self._search_ns = 0
         self._pause_ns = FIRST_SEARCH_NS
@@ -91,7 +94,7 @@ class DhtMember(Manager):
     # --- connections
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
-        """A node says where it listens, and it provides what this network is."""
+        """Add a listening node that supports libp2p to the routing table, and record it as a provider."""
         assert peer.hello is not None
         address = peer.listen_address
         if peer.identity is None or address is None or not peer.hello.services & LIBP2P_SERVICE:
@@ -108,6 +111,7 @@ class DhtMember(Manager):
             known[1].closed()
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
+        """Pass a connection's libp2p events to the DHT, or disconnect the peer if it is on another pychain network."""
         if peer.identity is None:
             return
         for event in events:
@@ -129,9 +133,10 @@ class DhtMember(Manager):
         self._ask(now)
 
     def _is_elsewhere(self, version: str) -> bool:
+        """Whether an identify protocol version names another pychain network."""
         return version.startswith(_FAMILY) and version != self._network
 
-    # --- our questions
+    # --- our queries
 
     def deadline(self) -> int | None:
         return earliest(self._dht.deadline(), self._search_ns if len(self._dht.table) else None) if self._asks else None
@@ -148,7 +153,7 @@ class DhtMember(Manager):
         self._ask(now)
 
     def _ask(self, now: Now) -> None:
-        """Ask what the DHT wants to know, and learn what it has found."""
+        """Send the DHT's pending queries, dialling peers if needed, and process the results of finished searches."""
         if not self._asks:
             return
         for question in self._dht.output(now.mono_ns):
@@ -172,12 +177,15 @@ class DhtMember(Manager):
             self.wake(deadline)
 
     def _dial(self, contact: Contact) -> bool:
+        """Start dialling a contact at the first address that can be dialled. Returns False if there is none."""
         return any(self._guests.dial(Endpoint(address, contact.peer)) for address in _dialable(contact))
 
     def _learn(self, nodes: tuple[Contact, ...], now: Now) -> None:
+        """Add the addresses of nodes that a search has found to the address manager."""
         others = [address for contact in nodes if contact.peer != self._dht.ours for address in _dialable(contact)]
         for address in others:
-            self._addresses.add(address, now, source=PROTOCOL)  # all as one source, which fills few places
+            # They all count as one source, so that the DHT can fill only a small part of the address table.
+            self._addresses.add(address, now, source=PROTOCOL)
 
 
 def _dialable(contact: Contact) -> list[NetAddress]:

@@ -1,9 +1,9 @@
-"""The bridge to gossipsub: blocks and transactions go to libp2p programs that subscribe to them, and come from there.
+"""The bridge to gossipsub: exchanges blocks and transactions with the libp2p programs that subscribe to them.
 
-Each network has two topics, `/pychain/<genesis>/blocks` and `/txs`. What comes is judged by the node before it goes on.
-What the node learns from its own peers it publishes after a random time, unless gossip has brought it meanwhile: so
-there are no loops, and the author of a message says nothing about where a transaction came from. Programs that speak
-gossipsub alone, and not the peer protocol, are guests (`p2p.guests`).
+Each network has two topics, `/pychain/<genesis>/blocks` and `/pychain/<genesis>/txs`. The node validates an incoming
+message before it is forwarded. Blocks and transactions from the peer protocol are published after a random delay,
+unless gossipsub has delivered them in the meantime. This prevents loops, and a message's author does not reveal where a
+transaction came from. Programs that use only gossipsub, and not the peer protocol, are managed by `p2p.libp2p_peers`.
 """
 
 from __future__ import annotations
@@ -38,19 +38,22 @@ from pychain.p2p.sync import SyncManager
 from pychain.p2p.timers import Timers
 
 MAX_BLOCK_MESSAGE: Final = 64 * 1024
-"""Bytes of a block's message that is accepted."""
+"""The largest block message that is accepted, in bytes."""
 MAX_PUBLISHED: Final = MAX_BLOCK_MESSAGE - 512
-"""The same of ours, so that it goes through rust-libp2p, which takes 64 KiB with author and signature by default. Of a
-block whose compact form is larger only the header is published."""
+"""The largest block message that is published.
+
+It leaves room for author and signature within rust-libp2p's default limit of 64 KiB. If the compact block is larger,
+only the header is published.
+"""
 BLOCK_DELAY_NS: Final = seconds(0.1)
 TRANSACTION_DELAY_NS: Final = seconds(1)
-"""Mean time that others have to publish what we know, too."""
+"""The mean delay before a transaction is published, during which another node may publish it first."""
 OWN_DELAY_NS: Final = seconds(10)
-"""The same for what was submitted here: others should be known as its publishers."""
+"""The longer delay for transactions submitted here, so that other nodes usually appear as their publishers."""
 MAX_WAITING: Final = 10_000
-"""Messages that wait to be published; gossip does not get what is beyond."""
+"""The most messages that wait to be published. Further ones are not published."""
 LATEST: Final = 6
-"""Blocks so far below the tip are still passed on."""
+"""A block is forwarded only if it is less than this many blocks below the tip."""
 
 
 def message_id(message: Message) -> bytes:
@@ -59,7 +62,7 @@ def message_id(message: Message) -> bytes:
 
 
 def topics(genesis_hash: bytes) -> tuple[str, str]:
-    """Those of blocks and of transactions."""
+    """Returns a network's gossipsub topics for blocks and for transactions."""
     chain = f"/pychain/{hash_hex(genesis_hash)}"
     return f"{chain}/blocks", f"{chain}/txs"
 
@@ -70,7 +73,7 @@ class _Linked(NamedTuple):
 
 
 class GossipBridge(Manager):
-    """Connects a gossipsub router with the node's intakes."""
+    """Connects a gossipsub router to the ledger."""
 
     def __init__(
         self,
@@ -92,9 +95,9 @@ class GossipBridge(Manager):
         self._random = random
         self._blocks, self._txs = topics(ledger.tree.rulebook.spec.genesis_hash)
         self._links: dict[int, _Linked] = {}
-        """By connection: a program may have several."""
+        """The gossip link of each connection. One libp2p peer may have several connections."""
         self._judging: dict[bytes, bytes] = {}
-        """Transactions that gossip brought and the mempool has not decided about: txid -> message id."""
+        """The message id of each gossiped transaction that the mempool has not yet accepted or refused, by txid."""
         self._waiting: dict[bytes, tuple[str, bytes]] = {}
         """Messages to publish: topic and data, by message id."""
         self._timers: Timers[bytes] = Timers()
@@ -102,6 +105,7 @@ class GossipBridge(Manager):
     # --- connections
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
+        """Pass a connection's libp2p events to the gossipsub router, and validate the messages that arrive."""
         if peer.identity is None or not (events or peer.peer_id in self._links):
             return
         if peer.peer_id not in self._links:
@@ -127,7 +131,7 @@ class GossipBridge(Manager):
             self._flush()
 
     def _flush(self) -> None:
-        """Send what the router has for its peers."""
+        """Send the router's pending output to its peers."""
         told = dict(self._router.output())
         for name, data in told.items():
             self._router.links[name][-1].send(data)
@@ -138,6 +142,10 @@ class GossipBridge(Manager):
     # --- from gossip
 
     def _judge(self, peer: Peer, arrived: Arrived, now: Now) -> None:
+        """Validate a gossiped message, and give the router the verdict unless the mempool must decide first.
+
+        Messages are ignored while the node is syncing, or if the peer is over its rate limit.
+        """
         verdict: Verdict | None = Verdict.IGNORE
         if peer.buckets.allow(None, now.mono_ns) and not self._ledger.is_behind():
             try:
@@ -149,7 +157,10 @@ class GossipBridge(Manager):
             self._router.judge(arrived.identifier, verdict)
 
     def _take_block(self, peer: Peer, arrived: Arrived, now: Now) -> Verdict:
-        """A header, and the compact block if it is small. Passed on once the header is valid."""
+        """Validate and process a block message: a header, optionally followed by the compact block.
+
+        Returns the verdict. A recent block is accepted for forwarding as soon as its header is valid.
+        """
         if len(arrived.data) > MAX_BLOCK_MESSAGE:
             return Verdict.REJECT
         header = decode_header(arrived.data[:HEADER_BYTES])
@@ -160,6 +171,7 @@ class GossipBridge(Manager):
         entry = self._tree.get(header.hash)
         if entry is None:
             parent = self._tree.get(header.prev_hash)
+            # This path has no presync, so a header with less work than our tip is not stored.
             if parent is None or parent.work + work_from_bits(header.bits) < self._tree.tip.work:
                 return Verdict.IGNORE
             try:
@@ -175,7 +187,10 @@ class GossipBridge(Manager):
         return Verdict.ACCEPT if is_news else Verdict.IGNORE
 
     def _take_transaction(self, arrived: Arrived) -> Verdict | None:
-        """None where the mempool has to decide first."""
+        """Submit a gossiped transaction to the mempool.
+
+        Returns the verdict, or None if the mempool must decide first.
+        """
         if len(arrived.data) > MAX_TX_BYTES:
             return Verdict.REJECT
         (txid,) = transaction_ids([arrived.data])
@@ -184,13 +199,14 @@ class GossipBridge(Manager):
         if txid in self._judging or not self._ledger.transfers.unknown((txid,)):
             return Verdict.IGNORE
         self._judging[txid] = arrived.identifier
-        self._ledger.transfers.submit((arrived.data,), None)  # gossip passes through programs that check nothing
+        # No peer is blamed for it, because gossip also passes through programs that validate nothing.
+        self._ledger.transfers.submit((arrived.data,), None)
         return None
 
     # --- to gossip
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
-        """Judge what the mempool has decided about, and publish what is new."""
+        """Give the router the mempool's verdicts, and schedule new transactions and blocks for publishing."""
         if not self._links:
             return
         for refusal in outcomes.refused:
@@ -211,6 +227,7 @@ class GossipBridge(Manager):
         self._flush()
 
     def _publish_later(self, topic: str, data: bytes, mean_ns: int, now: Now) -> None:
+        """Schedule a message to be published after a random delay, unless it was seen or too many are waiting."""
         identifier = sha256(sha256(data).digest()).digest()
         if len(self._waiting) < MAX_WAITING and not self._router.has_seen(identifier):
             at_ns = now.mono_ns + self._random.below(2 * mean_ns)
@@ -219,7 +236,7 @@ class GossipBridge(Manager):
             self.wake(at_ns)
 
     def poll(self, now: Now) -> None:
-        """Publish what is due, and keep up the mesh and the guests' connections."""
+        """Publish the messages that are due, maintain the mesh, and disconnect peers whose score is too low."""
         if not self._links:
             return
         for identifier in self._timers.due(now.mono_ns):
@@ -236,8 +253,8 @@ class GossipBridge(Manager):
 
 
 def block_message(block: Block) -> bytes:
-    """A block as it is published: its header, and its compact form if that is small. All nodes make the same bytes, so
-    that a block is one message."""
+    """Returns the gossip message for a block: its header, followed by its compact form if that is small enough."""
+    # The nonce comes from the block hash, so that all nodes produce the same bytes and thus the same message id.
     nonce = int.from_bytes(block.hash[:8], "little")
     data = block.header.raw + STANDARD.encode(compact_block(block, nonce))
     return data if len(data) <= MAX_PUBLISHED else block.header.raw

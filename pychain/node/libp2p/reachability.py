@@ -1,6 +1,6 @@
-"""Whether others can dial this node: libp2p programs try it for us, and we for them (AutoNAT).
+"""AutoNAT: finds out whether this node can be dialled by asking libp2p peers to dial back, and does so for them.
 
-What local peers find says nothing about the Internet, so only others are asked.
+Peers on the local network are not asked, because their result says nothing about the Internet.
 """
 
 from __future__ import annotations
@@ -32,29 +32,31 @@ from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
 
 FIRST_NS: Final = seconds(15)
-"""Time from a program's first word to the first question. What it connected for may be to answer ours: such connections
-are over by then, and two programs do not test each other for ever."""
+"""The delay between identifying a peer and the first request to it.
+
+A connection that was only a dial-back has closed by then, so two programs do not test each other for ever.
+"""
 ASK_NS: Final = seconds(30)
-"""Time between two questions to one program while the verdict is open."""
+"""The time between two requests to one peer while reachability is unknown."""
 ASK_AGAIN_NS: Final = seconds(900)
-"""The same after that."""
+"""The time between two requests to one peer once reachability is known."""
 MAX_NETWORKS: Final = 1024
-"""Networks whose questions are counted."""
+"""The most network groups whose dial-back requests are rate-limited individually."""
 
 
 class _Server(Struct, eq=False):
-    """A program that can try to dial us."""
+    """A connected libp2p peer, with its links for AutoNAT version 1 (`first`) and version 2 (`second`)."""
 
     peer: Peer
     channel: Libp2pChannel
     first: AutonatLink
     second: AutonatV2Link
     next_ns: int | None = None
-    """When to ask it; None where it does not serve."""
+    """When to send it the next request, or None if it is not to be asked."""
 
 
 class _Trial(Struct, eq=False):
-    """Somebody wants to know whether it can be dialled."""
+    """A dial-back that this node is making for a peer."""
 
     server: _Server
     stream: int
@@ -63,7 +65,7 @@ class _Trial(Struct, eq=False):
 
 
 class ReachabilityProbe(Manager):
-    """Asks, and answers those who ask."""
+    """The AutoNAT client and server of a node."""
 
     def __init__(
         self,
@@ -75,7 +77,11 @@ class ReachabilityProbe(Manager):
         entropy: Entropy,
         on_verdict: Callable[[bool, Now], None],
     ) -> None:
-        """`ours` has the port for peers. `on_verdict` hears whether others reach us, when that changes."""
+        """Create the probe.
+
+        ours: the local hello, which has the listening port.
+        on_verdict: called with whether this node is reachable, whenever that changes.
+        """
         self._config = config
         self._ours = ours
         self._peers = peers
@@ -94,6 +100,7 @@ class ReachabilityProbe(Manager):
     # --- connections
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
+        """Handle a connection's AutoNAT events: requests to dial back, and the results of our own requests."""
         if peer.identity is None or not events:
             return
         if any(isinstance(event, Connected) for event in events):
@@ -119,16 +126,17 @@ class ReachabilityProbe(Manager):
         if not peer.inbound:
             self._on_failure(peer.address, now)
 
-    # --- our questions
+    # --- our requests
 
     def _on_identified(self, server: _Server, now: Now) -> None:
+        """Schedule a first request to a peer, if this node listens and the peer is a non-local AutoNAT server."""
         served = server.channel.protocols
         if self._ours.listen_port and not server.peer.address.is_local and (PROTOCOL in served or REQUEST in served):
             server.next_ns = now.mono_ns + FIRST_NS
             self.wake(server.next_ns)
 
     def reopen(self, now: Now) -> None:
-        """This node has another line: all are asked again."""
+        """Discard the results so far and ask all servers again soon, because this node's network has changed."""
         self.witnesses = Witnesses()
         for server in self._servers.values():
             if server.next_ns is not None:
@@ -136,7 +144,7 @@ class ReachabilityProbe(Manager):
                 self.wake(server.next_ns)
 
     def _ask(self, server: _Server, now: Now) -> None:
-        """Have a program dial the address that it sees, at the port where we listen."""
+        """Ask a peer to dial back the IP address that it observes for us, at our listening port."""
         is_open = self.witnesses.verdict is Reachability.UNKNOWN
         server.next_ns = now.mono_ns + (ASK_NS if is_open else ASK_AGAIN_NS)
         seen = server.channel.connection.about.observed
@@ -151,6 +159,7 @@ class ReachabilityProbe(Manager):
         self._peers.send_channel_output(server.peer)
 
     def _on_tried(self, server: _Server, reached: bool, now: Now) -> None:
+        """Record the result of a peer's dial-back, and report if it changes the verdict on our reachability."""
         others = {each.peer.address.source_group for each in self._servers.values() if each.next_ns is not None}
         if self.witnesses.add(server.peer.address.source_group, reached, len(others)):
             self._on_verdict(reached, now)
@@ -165,17 +174,18 @@ class ReachabilityProbe(Manager):
         return earliest(*[server.next_ns for server in self._servers.values()])
 
     def poll(self, now: Now) -> None:
-        """Ask those who are due."""
+        """Send the dial-back requests that are due."""
         for server in list(self._servers.values()):
             if server.next_ns is not None and server.next_ns <= now.mono_ns:
                 self._ask(server, now)
 
-    # --- others' questions
+    # --- requests from peers
 
     def _on_asked(self, server: _Server, asked: DialAsked, now: Now) -> None:
-        """Dial a peer, and only on the host from which it asks."""
+        """Handle a peer's dial-back request: dial its addresses, or refuse."""
         peer = server.peer
         self._guests.welcome(peer, now)
+        # Only the requester's own host is dialled, so that nobody can use this node to connect to third parties.
         addresses = [each for each in dialable(asked.addresses) if each.host == peer.address.host]
         if not addresses or not self._may_ask(peer, now):
             server.first.answer(asked.stream, Status.DIAL_REFUSED)
@@ -189,6 +199,7 @@ class ReachabilityProbe(Manager):
             server.first.answer(asked.stream, Status.DIAL_REFUSED)
 
     def _may_ask(self, peer: Peer, now: Now) -> bool:
+        """Spend a token of the peer's network group and a global one. Returns False if either limit is reached."""
         group = peer.address.source_group
         if group not in self._networks:
             if len(self._networks) >= MAX_NETWORKS:
@@ -197,7 +208,7 @@ class ReachabilityProbe(Manager):
         return self._networks[group].take(1, now.mono_ns) and self._rate.take(1, now.mono_ns)
 
     def _on_reached(self, peer: Peer) -> None:
-        """Perhaps a dial for somebody has succeeded: who answers has proved its identity."""
+        """If a new connection is a dial-back, close it, and report success if it has reached the requester."""
         if peer.inbound or peer.address not in self._trials:
             return
         trial = self._trials[peer.address]
@@ -206,6 +217,7 @@ class ReachabilityProbe(Manager):
         self._peers.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "this was a test whether the address answers")
 
     def _on_failure(self, address: NetAddress, now: Now) -> None:
+        """Record that a dial has failed or ended, and report failure if it was a dial-back's last address."""
         trial = self._trials.pop(address, None)
         if trial is not None:
             trial.left.pop(address, None)
@@ -213,6 +225,7 @@ class ReachabilityProbe(Manager):
                 self._decide(trial, Status.DIAL_ERROR)
 
     def _decide(self, trial: _Trial, status: Status, address: Multiaddr | None = None) -> None:
+        """End a dial-back, and send its result to the requester if that is still connected."""
         for each in trial.left:
             del self._trials[each]
         trial.left.clear()

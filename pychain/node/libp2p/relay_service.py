@@ -1,4 +1,4 @@
-"""The node as a relay for others, on request (`--relay-server`): who uses it needs a place as a guest."""
+"""The node as a circuit relay for others (`--relay-server`). Each user of the relay needs a libp2p peer slot."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pychain.p2p.peers import Peers
 
 
 class RelayService(Manager):
-    """Joins a `RelayServer` with the node's connections."""
+    """Connects a `RelayServer` to the node's connections."""
 
     def __init__(self, server: RelayServer, peers: Peers, guests: Guests) -> None:
         self._server = server
@@ -21,6 +21,7 @@ class RelayService(Manager):
         self._guests = guests
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
+        """Pass a connection's libp2p events to the relay server, and send what it produces."""
         if peer.identity is None:
             return
         took_part = [self._server.take(channel.connection, network_of(peer), event, now) for event in events]
@@ -34,6 +35,7 @@ class RelayService(Manager):
             self._flush()
 
     def _flush(self) -> None:
+        """Send the relay server's pending output, and schedule its next deadline."""
         touched = self._server.take_touched()
         for peer in list(self._peers.all()) if touched else ():
             if peer.identity in touched and peer.is_open:
@@ -46,6 +48,6 @@ class RelayService(Manager):
         return self._server.deadline()
 
     def poll(self, now: Now) -> None:
-        """End the circuits whose time is over."""
+        """Close the circuits that have reached their time limit."""
         self._server.poll(now.mono_ns)
         self._flush()

@@ -1,7 +1,8 @@
-"""Relays: a node that nobody can dial is reached through them, and reaches others that are like it.
+"""The circuit relay client: makes a node behind a NAT reachable, and reaches other such nodes.
 
-The operator names relays (`--relay`); those among the bootstrap peers are used where others found that this node cannot
-be dialled. Each is asked for a reservation, and the address that leads through it is told in identify and in the DHT.
+The relays that the operator names (`--relay`) are always used. Bootstrap peers that are relays are used only if AutoNAT
+finds that this node cannot be dialled. The node asks each relay for a reservation, and advertises the relayed address
+in identify and in the DHT.
 """
 
 from __future__ import annotations
@@ -40,21 +41,21 @@ from pychain.p2p.timers import Timers
 RETRY_NS: Final = seconds(30)
 """Time between two attempts to get a reservation, or to reach a peer."""
 MAX_ADDRESSES_OF_RELAY: Final = 4
-"""Addresses of one relay that are told to others."""
+"""The most addresses through one relay that are advertised."""
 MAX_CIRCUITS_OF_RELAYS: Final = 8
 """Connections that are accepted through the relays of one network. Each costs a handshake."""
 MAX_RELAYED_PEERS: Final = 32
-"""Peers behind relays that the operator may want."""
+"""The most peers behind relays that the operator can add."""
 
 
 class _Relay(Struct, eq=False):
-    """A connection to a program that relays."""
+    """A connection to a relay."""
 
     peer: Peer
     channel: Libp2pChannel
     client: RelayClient
     addresses: tuple[Multiaddr, ...] = ()
-    """Those that lead through it to us."""
+    """Our addresses through this relay. Empty without a reservation."""
     expires_s: int = 0
     next_ns: int | None = None
     """When to reserve, or to renew it."""
@@ -87,18 +88,18 @@ class Relays(Manager):
         self.punching = Punching(peers)
         self._wanted: dict[PeerId, RelayedEndpoint] = {}
         self._timers: Timers[PeerId] = Timers()
-        """When wanted peers are looked after."""
+        """When to check next that each wanted peer is connected."""
         for endpoint in config.connect:
             self.want(endpoint)
 
     @property
     def addresses(self) -> tuple[Multiaddr, ...]:
-        """Where this node is reached through relays."""
+        """The addresses at which this node can be reached through relays, with its peer id."""
         ours = self._config.identity.peer_id
         return tuple([address.with_peer(ours) for address in self._announcer.whereabouts.relayed])
 
     def need_relay(self, needed: bool) -> None:
-        """Others can (not) dial this node."""
+        """Set whether bootstrap peers should be used as relays, and schedule reservations accordingly."""
         self._needs_relay = needed
         for relay in self._relays.values():
             if relay.peer.address in self._others and needed is not bool(relay.addresses):
@@ -106,7 +107,7 @@ class Relays(Manager):
         self.wake(0)
 
     def _uses(self, relay: _Relay) -> bool:
-        """Whether we want to be reached through it."""
+        """Whether this node should hold a reservation at this relay."""
         return relay.peer.address in self._named or (self._needs_relay and relay.peer.address in self._others)
 
     # --- peers behind relays
@@ -117,7 +118,7 @@ class Relays(Manager):
         return tuple(self._wanted.values())
 
     def want(self, endpoint: RelayedEndpoint) -> bool:
-        """Keep a connection with a peer behind a relay; False where there are too many."""
+        """Stay connected to a peer behind a relay from now on. Returns False if there are too many such peers."""
         if len(self._wanted) >= MAX_RELAYED_PEERS:
             return False
         self._wanted[endpoint.peer_id] = endpoint
@@ -126,7 +127,7 @@ class Relays(Manager):
         return True
 
     def forget(self, endpoint: RelayedEndpoint) -> bool:
-        """Keep it no longer; whether it was wanted."""
+        """Stop reconnecting to a peer behind a relay. Returns False if it had not been added."""
         self._timers.cancel(endpoint.peer_id)
         return self._wanted.pop(endpoint.peer_id, None) is not None
 
@@ -134,7 +135,7 @@ class Relays(Manager):
         return any(each.identity == peer and each.hello is not None for each in self._peers.all())
 
     def _look_after(self, name: PeerId, now: Now) -> None:
-        """Reach a wanted peer, if it is not connected."""
+        """Connect to a wanted peer through its relay, unless it is connected, and schedule the next check."""
         self._timers.set(name, now.mono_ns + RETRY_NS)
         if self._is_connected(name):
             return
@@ -146,6 +147,7 @@ class Relays(Manager):
         self._guests.dial(endpoint, from_listener=True)
 
     def _connect(self, relay: _Relay, target: PeerId) -> None:
+        """Ask a relay for a circuit to `target`, unless there is one already."""
         if not any(circuit.peer == target for circuit in relay.client.circuits.values()):
             relay.client.connect(target)
             self._peers.send_channel_output(relay.peer)
@@ -153,6 +155,7 @@ class Relays(Manager):
     # --- connections
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
+        """Pass a connection's libp2p events to its relay client. Circuits from relays that we do not use are reset."""
         if not events:
             return
         for event in events:
@@ -177,6 +180,7 @@ class Relays(Manager):
             self._announce(now)
 
     def _on_identified(self, peer: Peer, channel: Libp2pChannel, now: Now) -> None:
+        """Start using an identified peer as a relay, if we dialled it, it offers relaying, and we have a use for it."""
         if HOP not in channel.connection.about.protocols or peer.peer_id in self._relays:
             return
         is_relay = peer.address in self._named or peer.address in self._others
@@ -185,7 +189,7 @@ class Relays(Manager):
             return
 
         def has_room() -> bool:
-            """Whoever comes through a relay counts as one of its network."""
+            """Whether another inbound circuit fits. All relays in one network group share the limit."""
             near = [each for each in self._relays.values() if each.peer.address.netgroup == peer.address.netgroup]
             callers = [circuit for each in near for circuit in each.client.circuits.values() if circuit.inbound]
             return len(callers) < MAX_CIRCUITS_OF_RELAYS
@@ -198,11 +202,12 @@ class Relays(Manager):
                 self._connect(relay, target)
 
     def _end(self, dialled: bool) -> Connection:
-        """Our end of a relayed connection."""
+        """Create our end of a relayed connection."""
         ours = About(agent=self._agent, protocols=(DCUTR,), addresses=self._announcer.whereabouts.direct)
         return Connection(self._config.identity, dialled, self._entropy, ours)
 
     def _on_told(self, relay: _Relay, told: Told, now: Now) -> None:
+        """Handle an event of a relay client: a reservation, a refusal, or traffic on or the end of a circuit."""
         match told:
             case Reserved(reservation):
                 self._on_reserved(relay, reservation, now)
@@ -222,10 +227,12 @@ class Relays(Manager):
     # --- reservations
 
     def _reserve(self, relay: _Relay, now: Now) -> None:
+        """Request a reservation at a relay, and schedule a retry."""
         relay.next_ns = now.mono_ns + RETRY_NS
         relay.client.reserve()
 
     def _on_reserved(self, relay: _Relay, reservation: Reservation, now: Now) -> None:
+        """Advertise the addresses of a new reservation, and schedule its renewal for half of its lifetime."""
         left_s = max(reservation.expires_s - now.wall_s, 0)
         relay.next_ns = now.mono_ns + max(seconds(left_s) // 2, RETRY_NS)
         relay.expires_s = reservation.expires_s
@@ -237,12 +244,12 @@ class Relays(Manager):
         self._announce(now)
 
     def _dialled_at(self, relay: _Relay) -> list[Multiaddr]:
-        """Where this node can perhaps be dialled: where the relay sees it, and where it listens."""
+        """Returns the candidate addresses for hole punching: the one that the relay observes, and our direct ones."""
         seen = relay.channel.connection.about.observed
         return list(dict.fromkeys([*([] if seen is None else [seen]), *self._announcer.whereabouts.direct]))
 
     def _announce(self, now: Now) -> None:
-        """Tell everybody where this node is reached, if that has changed."""
+        """Advertise the current relayed addresses, and log the new ones."""
         addresses = tuple(dict.fromkeys([address for relay in self._relays.values() for address in relay.addresses]))
         before = self._announcer.whereabouts.relayed
         self._announcer.set_relayed(addresses, now)
@@ -263,7 +270,7 @@ class Relays(Manager):
             self.wake(deadline)
 
     def poll(self, now: Now) -> None:
-        """Reserve, dial, and look after peers where that is due."""
+        """Do what is due: reconnect wanted peers, renew or drop reservations, and continue hole punching."""
         for name in list(self._timers.due(now.mono_ns)):
             self._look_after(name, now)
         for relay in list(self._relays.values()):
@@ -280,7 +287,7 @@ class Relays(Manager):
         self._wake_in_time()
 
 
-# From a relayed connection to a direct one: both ends dial each other at the moment on which they agreed.
+# Hole punching turns a relayed connection into a direct one: both ends dial each other at an agreed moment.
 #
 # A relayed connection carries identify, ping and that agreement (DCUtR), nothing else. The peer protocol needs a direct
 # one.
@@ -290,11 +297,11 @@ ATTEMPTS: Final = 3
 ATTEMPT_NS: Final = seconds(5)
 """How long a dial may take before the next attempt."""
 PUNCH_RATE: Final = Rate(tokens=1, period_ns=seconds(5), burst=16)
-"""Attempts with all who reach us through relays: each chooses some addresses, which we dial."""
+"""The limit on dials for all peers that reach us through relays, because they choose the addresses that we dial."""
 
 
 class _Meeting(Struct, eq=False):
-    """A relayed connection, and how far it is."""
+    """A relayed connection, and the state of its hole punching."""
 
     client: RelayClient
     circuit: Circuit
@@ -305,36 +312,45 @@ class _Meeting(Struct, eq=False):
     next_ns: int | None = None
     """When to propose a direct connection again; for the side that was dialled."""
     punch: Punch | None = None
-    """What to dial, and when."""
+    """The agreed addresses to dial, and the time to do so."""
 
 
 class Punching:
-    """All relayed connections of a node."""
+    """Upgrades a node's relayed connections to direct ones by hole punching (DCUtR)."""
 
     def __init__(self, peers: Peers) -> None:
         self._peers = peers
         self._meetings: dict[Circuit, _Meeting] = {}
         self._rate = TokenBucket(PUNCH_RATE, 0)
         self._dialled: dict[NetAddress, tuple[PeerId, int]] = {}
-        """Whom we dial as the beginning side, and until when it may still be there."""
+        """The addresses that we are dialling as the handshake's initiator, each with its peer id and an expiry time."""
         self._called_back: dict[NetAddress, None] = {}
-        """Public addresses that we dial for somebody behind no router."""
+        """The public addresses that we are dialling directly for peers that reached us through a relay."""
 
     def calls_back(self, address: NetAddress) -> bool:
-        """Whether a dial that has just ended was for somebody who wanted to reach us, and could not."""
+        """Whether a dial that has just ended was a callback to a peer that came through a relay.
+
+        Forgets the address.
+        """
         return self._called_back.pop(address, address) is None
 
     def _is_connected(self, peer: PeerId) -> bool:
         return any(each.identity == peer and each.is_open for each in self._peers.all())
 
     def met(self, address: NetAddress, now: Now) -> Endpoint | None:
-        """The other end of a connection that came from there, if we dial it ourselves: its packet was faster than ours.
-        Then we begin all the same."""
+        """Returns the endpoint that we are hole punching to at this address, or None.
+
+        If there is one, an inbound connection from there only means that the peer's packet was faster than ours. This
+        node must still act as the initiator.
+        """
         peer, until_ns = self._dialled.get(address, (None, 0))
         return None if peer is None or until_ns < now.mono_ns else Endpoint(address, peer)
 
     def took(self, client: RelayClient, relay: NetAddress, told: Relayed, ours: Iterable[Multiaddr], now: Now) -> None:
-        """Something came on a relayed connection. ours: where we can perhaps be dialled."""
+        """Handle the events of a relayed connection, and advance its hole punching.
+
+        ours: the addresses at which this node may be reachable.
+        """
         circuit = told.circuit
         meeting = self._meetings.get(circuit)
         if meeting is None:
@@ -353,7 +369,7 @@ class Punching:
         self.poll(now)
 
     def parted(self, circuit: Circuit) -> None:
-        """A relayed connection is gone."""
+        """Forget a relayed connection that has closed."""
         self._meetings.pop(circuit, None)
 
     def deadline(self) -> int | None:
@@ -365,7 +381,7 @@ class Punching:
         )
 
     def poll(self, now: Now) -> None:
-        """Dial, propose again, or end what is over."""
+        """Make the dials and new attempts that are due, and close relayed connections that have expired."""
         self._dialled = {address: each for address, each in self._dialled.items() if each[1] >= now.mono_ns}
         for meeting in list(self._meetings.values()):
             if meeting.punch is not None and meeting.punch.at_ns <= now.mono_ns:
@@ -377,7 +393,10 @@ class Punching:
                 meeting.client.part(meeting.circuit)
 
     def _begin(self, meeting: _Meeting, addresses: Iterable[Multiaddr], now: Now) -> None:
-        """Dial the peer where it has a public address; elsewhere both must dial."""
+        """Dial a peer directly if it has a public address and the rate limit allows it.
+
+        Otherwise start hole punching.
+        """
         public = [address for address in dialable(addresses) if not address.is_local]
         if not public or not self._rate.take(1, now.mono_ns):
             self._propose(meeting, now)
@@ -387,6 +406,7 @@ class Punching:
         self._peers.dial(Endpoint(public[0], meeting.circuit.peer), as_listener=True)
 
     def _propose(self, meeting: _Meeting, now: Now) -> None:
+        """Start a DCUtR exchange, if the peer supports it, is not yet connected directly, and attempts remain."""
         meeting.next_ns = None
         speaks = PROTOCOL in meeting.circuit.connection.about.protocols
         if speaks and meeting.attempts < ATTEMPTS and not self._is_connected(meeting.circuit.peer):
@@ -396,6 +416,7 @@ class Punching:
             meeting.client.flush()
 
     def _dial(self, meeting: _Meeting, punch: Punch, now: Now) -> None:
+        """Dial the peer's addresses from our listening port, as agreed in the DCUtR exchange."""
         meeting.punch = None
         circuit = meeting.circuit
         if self._is_connected(circuit.peer) or (circuit.inbound and not self._rate.take(1, now.mono_ns)):
