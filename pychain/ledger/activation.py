@@ -62,7 +62,7 @@ MAX_UNCOMMITTED_BYTES = 64 * 1024 * 1024
 """Activation waits for the disk while more than this (or `MAX_UNCOMMITTED_TRANSACTIONS`) waits for a commit."""
 
 
-class _Undone(Struct):
+class _Disconnected(Struct):
     """A block that a transition has disconnected. `block` is None if its body is damaged."""
 
     entry: Entry
@@ -87,7 +87,7 @@ class _Transition:
         self.to_connect = list(reversed(plan.connect))
         """The blocks that remain to be connected. As in `to_undo`, the next block is the last item."""
         self.layer = AccountLayer(overlay)
-        self.undone: list[_Undone] = []
+        self.undone: list[_Disconnected] = []
         """The blocks disconnected so far, the lowest first."""
         self.connected: list[_Connected] = []
         self.rewards: dict[bytes, Reward] = {}
@@ -169,7 +169,7 @@ class Activation:
                     continue
                 self._transition = _Transition(plan_reorg(self._tree, target), self._overlay)
             # A transition spans turns, and its blocks may have become invalid or final in between.
-            elif self._transition.is_invalid or self._is_too_late(self._transition.plan):
+            elif self._transition.is_invalid or self._disconnects_final_block(self._transition.plan):
                 self._transition = None
                 continue
             budget -= self._advance(self._transition, budget)
@@ -198,7 +198,7 @@ class Activation:
             self._finish(transition)
         return cost
 
-    def _is_too_late(self, plan: ReorgPlan) -> bool:
+    def _disconnects_final_block(self, plan: ReorgPlan) -> bool:
         """Whether the plan would disconnect a block that has become final since the plan was made."""
         return bool(plan.disconnect) and self._tree.is_final(plan.disconnect[-1])
 
@@ -212,12 +212,12 @@ class Activation:
         # reorganisation.
         block = self._bodies.recent(entry.hash)
         if block is None and not self._bodies.is_damaged(entry):
-            self._wait_for(transition.to_undo)
+            self._read_bodies(transition.to_undo)
             return 0
         # Undo records are applied from the lowest block up, and the first value of an account is kept, because the
         # lowest block's record has the account's state at the fork point.
         transition.layer.changes.table.put(rows, replace=False)
-        transition.undone.append(_Undone(transition.to_undo.pop(), block))
+        transition.undone.append(_Disconnected(transition.to_undo.pop(), block))
         return BLOCK_WORK + len(rows) // ROW.size
 
     def _connect(self, transition: _Transition, budget: int) -> int:
@@ -292,9 +292,9 @@ class Activation:
             self._bodies.forget_damage(entry)
             self._outcomes.lost_bodies.append(entry)
             return
-        self._wait_for(transition.to_connect)
+        self._read_bodies(transition.to_connect)
 
-    def _wait_for(self, entries: list[Entry]) -> None:
+    def _read_bodies(self, entries: list[Entry]) -> None:
         """Start reading the bodies of the next blocks, which are at the end of `entries`, and end this turn's work."""
         self._bodies.prefetch(entries[: -READ_BLOCKS - 1 : -1])
         self._waiting = True
@@ -389,7 +389,7 @@ class Finality:
         self._tree = tree
         self._overlay = overlay
         self._outbox = outbox
-        self._told: Entry | None = None
+        self._warned_about: Entry | None = None
         """The first block of the branch that the last warning was about."""
 
     def undo(self, entry: Entry) -> bytes | None:
@@ -404,7 +404,7 @@ class Finality:
         except (DecodeError, DamagedStoreError):
             pass
         self._tree.finalize(entry)
-        self._tell()
+        self._publish_warning()
         return None
 
     def allows(self, target: Entry) -> bool:
@@ -425,7 +425,7 @@ class Finality:
         """Make sure that the chain can move to the best header, so that no blocks are downloaded in vain."""
         while not self.allows(self._tree.best_header):
             pass  # each refusal leaves another best header
-        self._tell()
+        self._publish_warning()
 
     def warnings(self) -> list[str]:
         """Returns a warning for the operator if there is a heavier branch that the node cannot switch to."""
@@ -440,13 +440,13 @@ class Finality:
         )
         return [text]
 
-    def _tell(self) -> None:
+    def _publish_warning(self) -> None:
         """Publish the warning about a heavier branch that cannot be followed, once for each branch."""
         missed = self._tree.missed
         first = None if missed is None else missed.ancestor(self._tree.fork_point(self._tree.tip, missed).height + 1)
-        if first is not None and first is not self._told:
+        if first is not None and first is not self._warned_about:
             self._outbox.publish(Notice("warning", *self.warnings()))
-        self._told = first
+        self._warned_about = first
 
 
 def why_final(height: int) -> str:

@@ -56,8 +56,8 @@ class Bodies:
         self._overlay = overlay
         self._outbox = outbox
         self._outcomes = outcomes
-        self._gathered: list[tuple[Verification, bytes]] = []
-        self._gathered_bytes = 0
+        self._queued: list[tuple[Verification, bytes]] = []
+        self._queued_bytes = 0
         self._verifying: dict[int, list[Verification]] = {}
         self._under_verification: dict[bytes, int] = {}
         """Number of pending verifications of each block."""
@@ -76,27 +76,27 @@ class Bodies:
         asked: whether this node requested the block.
         """
         # A local body is verified even while a peer's copy is being verified, because the peer's copy may be wrong.
-        if self._is_here(entry) or (peer is not None and entry.hash in self._under_verification):
+        if self._is_stored(entry) or (peer is not None and entry.hash in self._under_verification):
             return
         self._under_verification[entry.hash] = self._under_verification.get(entry.hash, 0) + 1
-        self._gathered.append((Verification(entry, peer, asked), raw))
-        self._gathered_bytes += len(raw)
-        if len(self._gathered) >= BATCH_BLOCKS or self._gathered_bytes >= BATCH_BYTES:
+        self._queued.append((Verification(entry, peer, asked), raw))
+        self._queued_bytes += len(raw)
+        if len(self._queued) >= BATCH_BLOCKS or self._queued_bytes >= BATCH_BYTES:
             self.flush()
 
     def flush(self) -> None:
         """Emit one verification job for all queued bodies."""
-        if self._gathered:
+        if self._queued:
             job = self._outbox.new_job()
-            self._verifying[job] = [verification for verification, _ in self._gathered]
-            heights = tuple([verification.entry.height for verification, _ in self._gathered])
-            self._outbox.emit(VerifyBlocks(job, tuple([raw for _, raw in self._gathered]), heights))
-            self._gathered = []
-            self._gathered_bytes = 0
+            self._verifying[job] = [verification for verification, _ in self._queued]
+            heights = tuple([verification.entry.height for verification, _ in self._queued])
+            self._outbox.emit(VerifyBlocks(job, tuple([raw for _, raw in self._queued]), heights))
+            self._queued = []
+            self._queued_bytes = 0
 
     def is_settled(self, entry: Entry) -> bool:
         """Whether the body is stored or being verified, so that it need not be downloaded."""
-        return self._is_here(entry) or entry.hash in self._under_verification
+        return self._is_stored(entry) or entry.hash in self._under_verification
 
     def expect(self, block_hash: bytes) -> None:
         """Record that a body is being rebuilt from a compact block. It is not downloaded until `no_longer_expect`."""
@@ -109,7 +109,7 @@ class Bodies:
         """Whether the body must be fetched."""
         return not self.is_settled(entry) and entry.hash not in self._expected
 
-    def _is_here(self, entry: Entry) -> bool:
+    def _is_stored(self, entry: Entry) -> bool:
         """Whether the body is stored and not waiting for a repair."""
         return entry.has_body and entry.hash not in self._in_repair
 
@@ -123,7 +123,7 @@ class Bodies:
             genesis = self._tree.rulebook.spec.genesis
             self._overlay.put_body(genesis.hash, genesis.raw)
             return False
-        if not self._is_here(entry) or len(self._in_repair) >= MAX_REPAIRS:
+        if not self._is_stored(entry) or len(self._in_repair) >= MAX_REPAIRS:
             return False
         self._in_repair[entry.hash] = None
         return True
@@ -163,7 +163,7 @@ class Bodies:
                 continue
             self._in_repair.pop(entry.hash, None)
             self._overlay.put_body(result.hash, result.raw)
-            self._keep(result)
+            self._cache_block(result)
         self._tree.bodies_arrived(arrived)
         for broken in invalid:
             # A block that needs a newer version is not stored as invalid, so that an updated node checks it again.
@@ -207,7 +207,7 @@ class Bodies:
         # The block that is needed first is kept last, so that a large block behind it cannot evict it.
         for block_hash, block in reversed(list(zip(hashes, result.blocks, strict=False))):
             if isinstance(block, Block):
-                self._keep(block)
+                self._cache_block(block)
             else:
                 self._damaged[block_hash] = None
         return True
@@ -220,7 +220,7 @@ class Bodies:
         """Clear the record of a failed read, because the body will be downloaded again."""
         self._damaged.pop(entry.hash, None)
 
-    def _keep(self, block: Block) -> None:
+    def _cache_block(self, block: Block) -> None:
         """Add a block to the cache, and evict the oldest blocks while the cache is too large."""
         if block.hash in self._recent:
             return

@@ -21,7 +21,7 @@ from pychain.ledger.outbox import Outbox
 from pychain.ledger.overlay import Overlay
 from pychain.ledger.tree import BlockTree, Entry
 
-GATHERED = 500
+ENCODE_THRESHOLD = 500
 """Changed headers are encoded once there are this many, which takes some milliseconds.
 
 Encoding them earlier would waste work, because a header changes again when its body arrives and when it is connected.
@@ -37,7 +37,7 @@ class Commits:
         self._tree = tree
         self._overlay = overlay
         self._outbox = outbox
-        self._under_way: tuple[int, Entry] | None = None
+        self._in_progress: tuple[int, Entry] | None = None
         """The job id and the tip of the commit in progress."""
         self.durable: Entry = tree.tip
         """The durable tip: the tip of the last finished commit. Queries show this tip."""
@@ -47,7 +47,7 @@ class Commits:
     @property
     def idle(self) -> bool:
         """Whether everything is on disk."""
-        return self._under_way is None and self._overlay.empty and not self._tree.changed
+        return self._in_progress is None and self._overlay.empty and not self._tree.changed
 
     def work(self, block_follows: bool) -> None:
         """Start a commit of the accumulated changes, unless one is in progress.
@@ -60,16 +60,16 @@ class Commits:
             block_follows
             and not overlay.moves_tip
             and overlay.body_bytes < HELD_BYTES
-            and self._tree.changed < GATHERED
+            and self._tree.changed < ENCODE_THRESHOLD
         ):
             return
         # Headers are also encoded while a commit is in progress, so that a large backlog does not stall a single turn.
-        if self._under_way is None or self._tree.changed >= GATHERED:
+        if self._in_progress is None or self._tree.changed >= ENCODE_THRESHOLD:
             self._overlay.put_index(self._tree.take_changes())
-        if self._under_way is None and not self._overlay.empty:
+        if self._in_progress is None and not self._overlay.empty:
             job = self._outbox.new_job()
             # Remember the tip now, because the working tip may move on while the batch is being written.
-            self._under_way = (job, self._tree.tip)
+            self._in_progress = (job, self._tree.tip)
             self._outbox.emit(Commit(job, self._overlay.seal()))
 
     def forget(self, count: int) -> None:
@@ -78,10 +78,10 @@ class Commits:
 
     def done(self, job: int) -> NewTip | None:
         """Record that a commit is durable. Returns the `NewTip` event, or None if the durable tip has not moved."""
-        assert self._under_way is not None
-        expected, tip = self._under_way
+        assert self._in_progress is not None
+        expected, tip = self._in_progress
         assert job == expected, "a commit was reported out of order"
-        self._under_way = None
+        self._in_progress = None
         self._overlay.settle()
         self.has_state = True
         before, self.durable = self.durable, tip

@@ -23,7 +23,7 @@ class Entries(Protocol):
 
 
 _BODY = int(Status.BODY)
-_REMEMBERED = 4096
+_MAX_CACHED_HEADERS = 4096
 """Headers that a growing branch caches, about two megabytes; then the cache is cleared."""
 
 
@@ -150,7 +150,7 @@ class EntryBranch:
         """Returns the branch's header at a height."""
         known = self._known.get(height)
         if known is None:
-            if len(self._known) >= _REMEMBERED:
+            if len(self._known) >= _MAX_CACHED_HEADERS:
                 # Headers that are not in the index yet exist only in this cache, so they must stay.
                 self._known = {above: each for above, each in self._known.items() if above > self._indexed}
             known = self._known[height] = self._index.header(self._index.ancestor(self.row, height))

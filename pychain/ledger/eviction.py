@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pychain.ledger.pending import Pending, Queue
 
-HEAPED = 2
+MAX_ENTRIES_PER_ACCOUNT = 2
 """The heap is rebuilt when it has this many entries per account, since most of them must be stale."""
 STEP = 4
 """Accounts moved to the new heap with each push, so that no single push is slow."""
@@ -64,20 +64,20 @@ class QueueEnds:
 
     def _push(self, queue: Queue) -> None:
         """Add a queue's last transfer to the heap, and start or continue a rebuild if many entries are stale."""
-        end = _end(queue)
+        end = _heap_entry(queue)
         heapq.heappush(self._heap, end)
         if self._sweep:
             heapq.heappush(self._next, end)
-            self._take_over()
-        elif len(self._heap) > HEAPED * len(self._queues) + 64:
+            self._continue_rebuild()
+        elif len(self._heap) > MAX_ENTRIES_PER_ACCOUNT * len(self._queues) + 64:
             self._sweep = list(self._queues)
 
-    def _take_over(self) -> None:
+    def _continue_rebuild(self) -> None:
         """Move `STEP` accounts to the new heap, and switch to that heap once all have been moved."""
         for _ in range(min(STEP, len(self._sweep))):
             queue = self._queues.get(self._sweep.pop())
             if queue:
-                heapq.heappush(self._next, _end(queue))
+                heapq.heappush(self._next, _heap_entry(queue))
         if not self._sweep:
             self._heap, self._next = self._next, []
 
@@ -99,7 +99,7 @@ class QueueEnds:
             end = heapq.heappop(heap)
             rate, _, sender = end
             queue = shortened.get(sender, self._queues.get(sender, ()))
-            if not queue or _end(queue) != end:
+            if not queue or _heap_entry(queue) != end:
                 continue
             if heap is not uncovered:
                 popped.append(end)
@@ -109,13 +109,13 @@ class QueueEnds:
             excess -= len(queue[-1].transfer.raw)
             shortened[sender] = queue[:-1]
             if len(queue) > 1:
-                heapq.heappush(uncovered, _end(queue[:-1]))
+                heapq.heappush(uncovered, _heap_entry(queue[:-1]))
         for end in popped:
             heapq.heappush(self._heap, end)
         return chosen
 
 
-def _end(queue: Queue) -> _End:
+def _heap_entry(queue: Queue) -> _End:
     """Returns the heap entry of a queue. The queue's last chunk is its suffix with the lowest fee rate."""
     fees = size = 0
     rates = []

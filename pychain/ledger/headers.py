@@ -118,7 +118,7 @@ class HeaderIntake:
             current = queue[0]
             end = min(len(current.headers), current.checked + budget)
             budget -= max(1, end - current.checked)
-            if self._check(current, end, now.wall_s):
+            if self._check_list(current, end, now.wall_s):
                 queue.popleft()
                 self._uncount(current)
                 self._outcomes.headers.append(current)
@@ -149,15 +149,15 @@ class HeaderIntake:
 
         Raises RuleError if the header breaks a rule.
         """
-        row = self._known(header)
+        row = self._find_known(header)
         if row is None:
             check_proof_of_work(self._tree.rulebook.spec, header)
-            branch = self._begin(header)
-            self._judge(header, branch, wall_s)
-            row = self._settle([header], branch)
+            branch = self._parent_branch(header)
+            self._check_and_append(header, branch, wall_s)
+            row = self._add_to_tree([header], branch)
         return row
 
-    def _known(self, header: Header) -> int | None:
+    def _find_known(self, header: Header) -> int | None:
         """Returns the row of a known header, or None if it is new. Raises RuleError if it is known to be invalid."""
         headers = self._tree.headers
         row = headers.find(header.hash)
@@ -165,7 +165,7 @@ class HeaderIntake:
             raise RuleError(Rule.PREVIOUS_INVALID, "this block or an ancestor is invalid")
         return row
 
-    def _begin(self, header: Header) -> EntryBranch:
+    def _parent_branch(self, header: Header) -> EntryBranch:
         """Returns the branch that ends at a new header's parent.
 
         Raises RuleError if the parent is unknown or invalid.
@@ -176,7 +176,7 @@ class HeaderIntake:
             raise RuleError(Rule.PREVIOUS_INVALID)
         return branch
 
-    def _judge(self, header: Header, branch: EntryBranch, wall_s: int) -> None:
+    def _check_and_append(self, header: Header, branch: EntryBranch, wall_s: int) -> None:
         """Check a new header in the context of its branch, and append it to the branch. Raises RuleError."""
         rulebook = self._tree.rulebook
         try:
@@ -189,7 +189,7 @@ class HeaderIntake:
         check_not_too_new(rulebook, header, wall_s)
         branch.grow(header)
 
-    def _settle(self, fresh: Sequence[Header], branch: EntryBranch) -> int:
+    def _add_to_tree(self, fresh: Sequence[Header], branch: EntryBranch) -> int:
         """Add the headers that were appended to a branch to the tree. Returns the row of the last one."""
         row = self._tree.extend(fresh, branch.row)[-1]
         branch.settle(row)
@@ -204,15 +204,15 @@ class HeaderIntake:
             self._branch = EntryBranch(entry)
         return self._branch
 
-    def _check(self, headers: HeaderList, end: int, wall_s: int) -> bool:
+    def _check_list(self, headers: HeaderList, end: int, wall_s: int) -> bool:
         """Check a list up to index `end`, recording any fault in the list. Returns True if the list is finished."""
         presync = self._presync_of(headers, wall_s)
         is_released = True
         try:
             if presync is None:
-                self._store(headers, end, wall_s)
+                self._store_headers(headers, end, wall_s)
             else:
-                is_released = self._presync(presync, headers, end, wall_s)
+                is_released = self._advance_presync(presync, headers, end, wall_s)
         except RuleError as error:
             # Drop the traceback, because its frames would keep the blocks alive until a full garbage collection.
             headers.error = error.with_traceback(None)
@@ -224,7 +224,7 @@ class HeaderIntake:
             return True
         return headers.checked == len(headers.headers) and is_released
 
-    def _store(self, headers: HeaderList, end: int, wall_s: int) -> None:
+    def _store_headers(self, headers: HeaderList, end: int, wall_s: int) -> None:
         """Check and store a list's headers up to `end`, and set aside one that is too new. Raises RuleError."""
         try:
             self._accept_all(headers, headers.headers[headers.checked : end], wall_s)
@@ -245,22 +245,22 @@ class HeaderIntake:
         try:
             for header in part:
                 if fresh and header.prev_hash != fresh[-1].hash:
-                    row, fresh = self._settle(fresh, branch), []
-                if not fresh and (known := self._known(header)) is not None:
+                    row, fresh = self._add_to_tree(fresh, branch), []
+                if not fresh and (known := self._find_known(header)) is not None:
                     row = known
                     headers.checked += 1
                     continue
                 # Proof of work comes first, so that a peer cannot trigger the contextual checks for free.
                 check_proof_of_work(spec, header)
                 if not fresh:
-                    branch = self._begin(header)
-                self._judge(header, branch, wall_s)
+                    branch = self._parent_branch(header)
+                self._check_and_append(header, branch, wall_s)
                 fresh.append(header)
                 headers.checked += 1
         finally:
             # Also after a fault, because the headers before it are valid and the cached branch already includes them.
             if fresh:
-                row = self._settle(fresh, branch)
+                row = self._add_to_tree(fresh, branch)
             if row is not None:
                 headers.last = self._tree.entry(row)
 
@@ -299,7 +299,7 @@ class HeaderIntake:
         self._presyncs[headers.peer] = presync
         return presync
 
-    def _presync(self, presync: Presync, headers: HeaderList, end: int, wall_s: int) -> bool:
+    def _advance_presync(self, presync: Presync, headers: HeaderList, end: int, wall_s: int) -> bool:
         """Pass a list's headers up to `end` to a presync, and store the headers that it releases.
 
         Returns True once the list is finished and no more headers are ready to be stored.
@@ -326,13 +326,13 @@ class HeaderIntake:
 
 def _claimed_work(headers: Sequence[Header]) -> int:
     """Returns the total work that the headers claim by their bits. Their proof of work is not checked."""
-    spent: dict[int, int] = {}
+    counts: dict[int, int] = {}
     for header in headers:
-        spent[header.bits] = spent.get(header.bits, 0) + 1
-    return sum(count * _work_or_none(bits) for bits, count in spent.items())
+        counts[header.bits] = counts.get(header.bits, 0) + 1
+    return sum(count * _work_or_zero(bits) for bits, count in counts.items())
 
 
-def _work_or_none(bits: int) -> int:
+def _work_or_zero(bits: int) -> int:
     """Returns the work for these bits, or 0 if they are not a valid target."""
     try:
         return work_from_bits(bits)
@@ -413,19 +413,19 @@ class Presync:
         return self._last
 
     @property
-    def _has_shown(self) -> bool:
+    def _has_enough_work(self) -> bool:
         """Whether the headers of this pass have reached the required work."""
         return self._work >= self._required
 
     @property
     def ready(self) -> int:
         """Number of headers that may be stored now."""
-        return len(self._held) if self._has_shown else max(0, len(self._held) - HELD_BACK)
+        return len(self._held) if self._has_enough_work else max(0, len(self._held) - HELD_BACK)
 
     @property
     def done(self) -> bool:
         """Whether the chain has shown its work twice, and all its headers so far are released."""
-        return self.state is Pass.STORE and self._has_shown and not self._held
+        return self.state is Pass.STORE and self._has_enough_work and not self._held
 
     def take(self, headers: Sequence[Header]) -> None:
         """Process headers that follow `last`.
@@ -437,7 +437,7 @@ class Presync:
                 raise PresyncError("the headers do not continue the last ones")
             check_proof_of_work(self._spec, header)
             if self._count % COMMITMENT_PERIOD == self._first_bit:
-                self._commit(header)
+                self._apply_commitment(header)
             self._last = header.hash
             self._work += work_from_bits(header.bits)
             self._count += 1
@@ -456,21 +456,21 @@ class Presync:
 
         The caller must then request the headers after `start` again.
         """
-        if self.state is Pass.WORK and self._has_shown:
+        if self.state is Pass.WORK and self._has_enough_work:
             self.state = Pass.STORE
             self._last, self._work, self._count = self._start.hash, self._start.work, 0
             return True
         return False
 
-    def _commit(self, header: Header) -> None:
+    def _apply_commitment(self, header: Header) -> None:
         """Store a header's commitment bit in pass 1, or compare it in pass 2. Raises PresyncError if it differs."""
         bit = native.sha256d(self._salt + header.hash)[0] & 1
-        place = self._count // COMMITMENT_PERIOD
+        bit_index = self._count // COMMITMENT_PERIOD
         if self.state is Pass.WORK:
-            if place % 8 == 0:
+            if bit_index % 8 == 0:
                 self._bits.append(0)
-            self._bits[-1] |= bit << place % 8
-        elif place >= 8 * len(self._bits) or bit != self._bits[place // 8] >> place % 8 & 1:
+            self._bits[-1] |= bit << bit_index % 8
+        elif bit_index >= 8 * len(self._bits) or bit != self._bits[bit_index // 8] >> bit_index % 8 & 1:
             raise PresyncError("the headers differ from those of the first pass")
 
 

@@ -202,10 +202,10 @@ class Ledger:
         for entry in self.outcomes.lost_bodies:
             # A body that is in repair was already reported by `repair`.
             if entry.hash not in self.bodies.in_repair:
-                self._tell_lost(entry, "is no longer stored")
+                self._warn_lost_body(entry, "is no longer stored")
         self.outcomes.clear()
 
-    def _tell_lost(self, entry: Entry, how: str) -> None:
+    def _warn_lost_body(self, entry: Entry, how: str) -> None:
         """Warn that a block's body must be downloaded again. `how` describes what happened to it."""
         text = f"block {entry.height} ({hash_hex(entry.hash)}) {how} and will be fetched again"
         self.outbox.publish(Notice("warning", text))
@@ -232,7 +232,7 @@ class Ledger:
         entry = self.tree.get(block_hash)
         if entry is None or not self.bodies.repair(entry):
             return False
-        self._tell_lost(entry, "is damaged on the disk")
+        self._warn_lost_body(entry, "is damaged on the disk")
         return True
 
     # --- the view of the chain that `p2p.sync` uses
@@ -285,7 +285,7 @@ class Ledger:
         return entry is not None and not entry.invalid and self.bodies.is_needed(entry)
 
     def is_next(self, block_hash: bytes) -> bool:
-        """Whether the block extends the tip and the mempool is not empty, so that a compact block is worth requesting."""
+        """Whether the block extends the tip and the mempool is not empty, so a compact block is worthwhile."""
         entry = self.tree.get(block_hash)
         return entry is not None and entry.parent is self.tree.tip and len(self.mempool) > 0
 

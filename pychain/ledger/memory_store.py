@@ -141,7 +141,7 @@ class MemoryStore:
 
     @property
     def _rows(self) -> _Rows:
-        self._must_be_open()
+        self._require_open()
         return self._shown
 
     def tip(self) -> bytes | None:
@@ -157,7 +157,7 @@ class MemoryStore:
 
     def account(self, key: bytes) -> Account:
         """Returns the account of a public key, or `ABSENT` if there is none."""
-        self._must_be_open()
+        self._require_open()
         return self._shown.accounts.get(key, ABSENT)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
@@ -194,13 +194,13 @@ class MemoryStore:
 
     def body(self, block_hash: bytes) -> bytes | None:
         """Returns a serialised block, or None if it is not stored. Raises DamagedBlockError if it is damaged."""
-        self._must_be_open()
+        self._require_open()
         if block_hash in self._broken:
             raise _damage(block_hash)
         return self._bodies.get(block_hash)
 
     def has_body(self, block_hash: bytes) -> bool:
-        self._must_be_open()
+        self._require_open()
         return block_hash in self._bodies
 
     def stored(self) -> tuple[bytes, ...]:
@@ -243,12 +243,12 @@ class MemoryStore:
 
     def advance(self) -> None:
         """Make all finished commits visible to reads."""
-        self._must_be_open()
-        self._show()
+        self._require_open()
+        self._apply_finished()
 
     def prefetch(self, keys: Sequence[bytes]) -> None:
         """Do nothing, because all accounts are in memory."""
-        self._must_be_open()
+        self._require_open()
 
     def tend(self, quiet: bool) -> bool:
         """Do nothing and return False, because this store defers no maintenance."""
@@ -275,7 +275,7 @@ class MemoryStore:
 
     def release_memory(self) -> None:
         """Do nothing, because this store has no cache."""
-        self._must_be_open()
+        self._require_open()
 
     def close(self) -> None:
         """Close the store, so that reads and commits raise StoreError. `crash` reopens it."""
@@ -304,7 +304,7 @@ class MemoryStore:
             self._write([item for item in batch.bodies.items() if item[0] in torn])
         self._started.clear()
         self._closed, self._failure = False, None
-        self._show()
+        self._apply_finished()
         self.damaged = tuple([_damage(block_hash) for block_hash in self._newest if block_hash in self._broken])
 
     def copy(self) -> MemoryStore:
@@ -318,11 +318,11 @@ class MemoryStore:
 
     # --- inside
 
-    def _must_be_open(self) -> None:
+    def _require_open(self) -> None:
         if self._closed:
             raise StoreError("the store is closed")
 
-    def _show(self) -> None:
+    def _apply_finished(self) -> None:
         """Apply the finished commits to the state that reads see."""
         while self._finished:
             self._shown.apply(self._finished.popleft())

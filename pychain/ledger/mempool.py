@@ -237,7 +237,7 @@ class Mempool:
 
     def paying(self, recipient: bytes, limit: int) -> list[Pending]:
         """Returns up to `limit` pending transfers to an account, newest first."""
-        self._index()
+        self._build_indexes()
         return self._recipients.paying(recipient, limit)
 
     def next_sequence(self, sender: bytes) -> int:
@@ -246,10 +246,10 @@ class Mempool:
         For a stale queue, this is the value that will hold once the queue is rebuilt.
         """
         account = self._accounts.account(sender)
-        came_back = self._stale.get(sender)
-        if came_back is None:
+        returning = self._stale.get(sender)
+        if returning is None:
             return account.sequence + len(self.queue(sender))
-        queue, _ = self._fitting(account, self._offered(sender, came_back))
+        queue, _ = self._longest_valid_queue(account, self._queue_candidates(sender, returning))
         return account.sequence + len(queue)
 
     def entry_rate(self) -> int:
@@ -287,7 +287,7 @@ class Mempool:
         Returns the index that the transfer would have in its account's queue.
         """
         if self._stale:
-            self._settle_account(transfer.sender)
+            self._rebuild_if_stale(transfer.sender)
         if transfer.txid in self._by_txid:
             raise PolicyError(Policy.KNOWN, "it is in the mempool")
         if isinstance(transfer, SharedTransfer) and (refusal := self._next_block_refusal(transfer)):
@@ -379,11 +379,11 @@ class Mempool:
         place = transfer.sequence - queue[0].transfer.sequence if queue else 0
         pending = Pending(transfer, wall_s)
         if place < len(queue):
-            self._leave(queue[place], Policy.REPLACED)
+            self._unregister(queue[place], Policy.REPLACED)
             queue = (*queue[:place], pending, *queue[place + 1 :])
         else:
             queue += (pending,)
-        self._enter(pending)
+        self._register(pending)
         self._set_queue(transfer.sender, queue)
         if self.bytes > self.limits.max_bytes:
             self._evict(exempt=transfer.sender)
@@ -400,7 +400,7 @@ class Mempool:
         for _ in range(min(budget, len(self._unexamined))):
             sender = self._unexamined.pop()
             while (queue := self.queue(sender)) and queue[-1].since + self.limits.expiry_s < wall_s:
-                self._drop_end(queue[-1], Policy.EXPIRED)
+                self._drop_last(queue[-1], Policy.EXPIRED)
         return not self._unexamined
 
     def drop(self, accounts: int) -> None:
@@ -408,17 +408,17 @@ class Mempool:
         self._stale = {sender: {} for sender in self._stale}
         for sender in list(islice(self._queues, accounts)):
             while queue := self.queue(sender):
-                self._drop_end(queue[-1], Policy.DROPPED)
+                self._drop_last(queue[-1], Policy.DROPPED)
 
     def withdraw(self, txid: bytes, why: Policy = Policy.DROPPED) -> bool:
         """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
         if (pending := self._by_txid.get(txid)) is not None:
-            self._settle_account(pending.transfer.sender)
+            self._rebuild_if_stale(pending.transfer.sender)
         # Rebuilding the queue may have removed the transfer, for example because it was mined.
         if pending is None or txid not in self._by_txid:
             return False
         while txid in self._by_txid:
-            self._drop_end(self.queue(pending.transfer.sender)[-1], why)
+            self._drop_last(self.queue(pending.transfer.sender)[-1], why)
         return True
 
     # --- following the chain
@@ -438,9 +438,9 @@ class Mempool:
                 self._stale.setdefault(sender, {})
         for transfer in returned:
             self._mined.pop(transfer.txid, None)
-            came_back = self._stale.setdefault(transfer.sender, {})
+            returning = self._stale.setdefault(transfer.sender, {})
             if transfer.txid not in self._by_txid:
-                came_back[transfer.sequence] = Pending(transfer, wall_s)
+                returning[transfer.sequence] = Pending(transfer, wall_s)
         self._mined.update(dict.fromkeys(mined))
 
     def recheck_shared(self) -> None:
@@ -457,59 +457,61 @@ class Mempool:
     def settle(self, budget: int) -> None:
         """Rebuild stale queues against the new tip, processing about `budget` transfers at most."""
         while self._stale and budget > 0:
-            sender, came_back = self._stale.popitem()
-            budget -= 1 + len(self.queue(sender)) + len(came_back)
-            self._form_queue(sender, came_back)
+            sender, returning = self._stale.popitem()
+            budget -= 1 + len(self.queue(sender)) + len(returning)
+            self._rebuild_queue(sender, returning)
         if not self._stale:
             self._mined.clear()
         # Transfers that returned from disconnected blocks may have pushed the mempool over its limit.
         self._evict()
 
-    def _settle_account(self, sender: bytes) -> None:
+    def _rebuild_if_stale(self, sender: bytes) -> None:
         """Rebuild one account's queue now, if it is stale."""
-        came_back = self._stale.pop(sender, None)
-        if came_back is not None:
-            self._form_queue(sender, came_back)
+        returning = self._stale.pop(sender, None)
+        if returning is not None:
+            self._rebuild_queue(sender, returning)
             self._evict()
 
-    def _form_queue(self, sender: bytes, came_back: dict[int, Pending]) -> None:
-        """Rebuild an account's queue from its pending transfers and those in `came_back` from disconnected blocks.
+    def _rebuild_queue(self, sender: bytes, returning: dict[int, Pending]) -> None:
+        """Rebuild an account's queue from its pending transfers and those in `returning` from disconnected blocks.
 
         Transfers that no longer fit are removed, and reported unless they were mined.
         """
         account, before = self._accounts.account(sender), self.queue(sender)
         # The fast path is for the usual case, in which the first transfers were mined and the rest is still funded.
         # Multisig queues are excluded, because their timelocks must be checked again.
-        is_plain = before and not came_back and not isinstance(before[0].transfer, SharedTransfer)
+        is_plain = before and not returning and not isinstance(before[0].transfer, SharedTransfer)
         if is_plain and (used := account.sequence - before[0].transfer.sequence) >= 0:
             rest = before[used:]
             if cost_of(rest) <= account.balance:
                 for pending in before[:used]:
-                    self._leave(pending, Policy.CONFLICT)
+                    self._unregister(pending, Policy.CONFLICT)
                 self._set_queue(sender, rest)
                 return
-        queue, obstacle = self._fitting(account, self._offered(sender, came_back))
+        queue, obstacle = self._longest_valid_queue(account, self._queue_candidates(sender, returning))
         stays = {pending.transfer.txid for pending in queue}
         for pending in before:
             if pending.transfer.txid not in stays:
-                self._leave(pending, _misfit(pending.transfer.sequence - account.sequence, len(queue), obstacle))
-        for pending in came_back.values():
+                self._unregister(
+                    pending, _exclusion_reason(pending.transfer.sequence - account.sequence, len(queue), obstacle)
+                )
+        for pending in returning.values():
             if pending.transfer.txid in stays:
-                self._enter(pending)
+                self._register(pending)
                 self._changes.append(Change(pending.transfer, None))
             elif pending.transfer.txid not in self._mined:
-                why = _misfit(pending.transfer.sequence - account.sequence, len(queue), obstacle)
+                why = _exclusion_reason(pending.transfer.sequence - account.sequence, len(queue), obstacle)
                 self._changes.append(Change(pending.transfer, why))
         self._set_queue(sender, tuple(queue))
 
-    def _offered(self, sender: bytes, came_back: dict[int, Pending]) -> dict[int, Pending]:
+    def _queue_candidates(self, sender: bytes, returning: dict[int, Pending]) -> dict[int, Pending]:
         """Returns the candidates for an account's new queue, by sequence.
 
         A returned transfer wins over a pending one.
         """
-        return {pending.transfer.sequence: pending for pending in self.queue(sender)} | came_back
+        return {pending.transfer.sequence: pending for pending in self.queue(sender)} | returning
 
-    def _fitting(self, account: Account, offered: Mapping[int, Pending]) -> tuple[list[Pending], Policy]:
+    def _longest_valid_queue(self, account: Account, offered: Mapping[int, Pending]) -> tuple[list[Pending], Policy]:
         """Returns the longest valid queue that can be built from `offered`, and the reason why it ends there."""
         queue: list[Pending] = []
         left = account.balance
@@ -528,7 +530,7 @@ class Mempool:
 
     # --- the queues and their ends
 
-    def _enter(self, pending: Pending) -> None:
+    def _register(self, pending: Pending) -> None:
         """Add a transfer to the totals and indexes. The caller updates its queue."""
         transfer = pending.transfer
         self.revision += 1
@@ -541,9 +543,9 @@ class Mempool:
         if self._is_indexed:
             self._recipients.add(pending)
         elif len(self._by_txid) > UNINDEXED:
-            self._index()
+            self._build_indexes()
 
-    def _index(self) -> None:
+    def _build_indexes(self) -> None:
         """Build the eviction and recipient indexes, unless they exist. They are maintained from then on."""
         if not self._is_indexed:
             self._is_indexed = True
@@ -555,10 +557,10 @@ class Mempool:
     def _cheapest(self, excess: int, exempt: bytes | None = None) -> list[Victim]:
         """Returns the cheapest transfers whose eviction frees `excess` bytes, except those of the account `exempt`."""
         if excess > 0:
-            self._index()
+            self._build_indexes()
         return self._ends.cheapest(excess, exempt)
 
-    def _leave(self, pending: Pending, why: Policy) -> None:
+    def _unregister(self, pending: Pending, why: Policy) -> None:
         """Remove a transfer from the totals and indexes, and report it unless it was mined.
 
         The caller updates its queue.
@@ -582,20 +584,20 @@ class Mempool:
         if self._is_indexed:
             self._ends.mark_changed(sender)
 
-    def _drop_end(self, pending: Pending, why: Policy) -> None:
+    def _drop_last(self, pending: Pending, why: Policy) -> None:
         """Remove a transfer that is the last of its queue."""
         sender = pending.transfer.sender
-        self._leave(pending, why)
+        self._unregister(pending, why)
         self._set_queue(sender, self._queues[sender][:-1])
 
     def _evict(self, exempt: bytes | None = None) -> None:
         """Evict the cheapest transfers, except those of the account `exempt`, until the mempool is within its limit."""
         if self.bytes > self.limits.max_bytes:
             for victim in self._cheapest(self.bytes - self.limits.max_bytes, exempt):
-                self._drop_end(victim.pending, Policy.FULL)
+                self._drop_last(victim.pending, Policy.FULL)
 
 
-def _misfit(place: int, length: int, obstacle: Policy) -> Policy:
+def _exclusion_reason(place: int, length: int, obstacle: Policy) -> Policy:
     """Returns the reason why a transfer is not in its account's rebuilt queue.
 
     place: the transfer's sequence minus the account's next sequence.

@@ -59,17 +59,17 @@ class Mining:
         self._pace = pace
         self.recipient = recipient
         """Public key that blocks pay to, None while this node does not mine."""
-        self._on: tuple[Entry, int | None] | None = None
+        self._mining_on: tuple[Entry, int | None] | None = None
         """Tip and mempool revision of the template being mined; no revision for a block without transfers."""
         self._made_ns = 0
-        self._asked: list[int] = []
+        self._template_requests: list[int] = []
         """Requests that wait for a template."""
-        self._asked_ns: int | None = None
+        self._last_request_ns: int | None = None
         """When a template was last requested."""
         self._selection: Selection | None = None
         """The latest selection of transfers, for the tip and mempool revision in `_selected`."""
         self._selected: tuple[Entry, int] = (ledger.tip, -1)
-        self._is_choosing = False
+        self._is_selecting = False
         self._submitted: bytes | None = None
         """The hash of the last block that was mined or submitted here."""
         self._is_late = False
@@ -88,11 +88,11 @@ class Mining:
     @property
     def is_active(self) -> bool:
         """Whether this node mines now, or waits until its next block is due."""
-        return self.recipient is not None and (self._on is not None or self._now_ns < self._pace.due_ns)
+        return self.recipient is not None and (self._mining_on is not None or self._now_ns < self._pace.due_ns)
 
     def is_wanted(self, now: Now) -> bool:
         """Whether this node is set to mine, or an external miner has recently requested a template."""
-        is_asked = self._asked_ns is not None and now.mono_ns < self._asked_ns + WANTED_NS
+        is_asked = self._last_request_ns is not None and now.mono_ns < self._last_request_ns + WANTED_NS
         return self.recipient is not None or is_asked
 
     def start(self, now: Now) -> None:
@@ -102,10 +102,10 @@ class Mining:
 
     def ask(self, request_id: int) -> None:
         """Queue a request for a template on the working tip. It is answered once the transfers are selected."""
-        self._asked.append(request_id)
+        self._template_requests.append(request_id)
         self._wake(0)
 
-    def _choose(self) -> Selection | None:
+    def _advance_selection(self) -> Selection | None:
         """Do one slice of selecting the next block's transfers. Returns the selection once it is complete, else None.
 
         A new tip restarts the selection. A change of the mempool does so only after the selection is complete, so a
@@ -144,31 +144,31 @@ class Mining:
 
     def pause(self) -> None:
         """Stop mining until a later turn starts it again."""
-        if self._on is not None:
-            self._on = None
+        if self._mining_on is not None:
+            self._mining_on = None
             self._outbox.emit(StopMining())
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Schedule a new template if the tip or the mempool has changed, or if a block mined here was rejected."""
         if outcomes.tips:
             self._pace.tip_moved(now)
-            if self._asked:
+            if self._template_requests:
                 self._wake(0)
         for headers in outcomes.headers:
             if headers.peer is None and headers.has_failed:
-                self._on = None  # if that was the block of our miner, it waits for another template
+                self._mining_on = None  # if that was the block of our miner, it waits for another template
             elif headers.peer is None and headers.raws:
                 self._submitted = headers.headers[-1].hash
         for invalid in outcomes.invalid:
             if invalid.entry.hash == self._submitted:
-                self._on = None
+                self._mining_on = None
                 self._drop_invalid_transfers(invalid, now)
         if self.recipient is None:
             return
-        on = self._on
+        on = self._mining_on
         if on is None or on[0] is not self._tree.tip or on[1] is None or outcomes.headers:
             self._wake(0)
-        elif self._has_news(on[1]):
+        elif self._has_newer_transfers(on[1]):
             self._wake(self._made_ns + REFRESH_NS)
 
     def _drop_invalid_transfers(self, invalid: InvalidBlock, now: Now) -> None:
@@ -187,42 +187,44 @@ class Mining:
         """Answer template requests, and start, update or stop the miner. A node that is syncing does not mine."""
         self._now_ns = now.mono_ns
         if self._tree.tip.invalid:  # it is being disconnected, and a block on it would be refused
-            self._is_choosing = False
+            self._is_selecting = False
             self.pause()
             return
         searches = self.recipient is not None and not self._ledger.is_behind() and self._pace.is_due(now)
         if not searches:
             self.pause()
         outdated = searches and self._is_outdated(now)
-        if self._asked:
-            self._asked_ns = now.mono_ns
-        self._is_choosing = outdated or bool(self._asked)
-        if not self._is_choosing:
+        if self._template_requests:
+            self._last_request_ns = now.mono_ns
+        self._is_selecting = outdated or bool(self._template_requests)
+        if not self._is_selecting:
             return
-        selection = self._choose()
+        selection = self._advance_selection()
         if selection is not None:
-            self._is_choosing = False
+            self._is_selecting = False
             template = self._template(selection, now)
-            answer = _too_early(template) if template.early_s else template
-            for request_id in self._asked:
+            answer = _refusal_for_clock(template) if template.early_s else template
+            for request_id in self._template_requests:
                 self._outbox.emit(Reply(request_id, answer))
-            self._asked.clear()
+            self._template_requests.clear()
         if outdated and selection is not None:
-            self._search(selection, self._selected[1], now)
-        elif outdated and (self._on is None or self._on[0] is not self._tree.tip):
-            self._search(self._new_selection(()), None, now)  # better an empty block meanwhile than one on an old tip
+            self._start_search(selection, self._selected[1], now)
+        elif outdated and (self._mining_on is None or self._mining_on[0] is not self._tree.tip):
+            self._start_search(
+                self._new_selection(()), None, now
+            )  # better an empty block meanwhile than one on an old tip
 
     def _is_outdated(self, now: Now) -> bool:
         """Whether the template being mined is missing, on an old tip, or due for a refresh of its transfers."""
-        if self._on is None or self._on[0] is not self._tree.tip or self._on[1] is None:
+        if self._mining_on is None or self._mining_on[0] is not self._tree.tip or self._mining_on[1] is None:
             return True
-        return self._has_news(self._on[1]) and now.mono_ns >= self._made_ns + REFRESH_NS
+        return self._has_newer_transfers(self._mining_on[1]) and now.mono_ns >= self._made_ns + REFRESH_NS
 
-    def _has_news(self, revision: int) -> bool:
+    def _has_newer_transfers(self, revision: int) -> bool:
         """Whether templates are refreshed, and the mempool has changed since `revision`."""
         return self._refreshes and revision != self._mempool.revision
 
-    def _search(self, selection: Selection, revision: int | None, now: Now) -> None:
+    def _start_search(self, selection: Selection, revision: int | None, now: Now) -> None:
         """Start the miner on a template with this selection, or pause it if the chain's time is ahead of our clock.
 
         revision: the mempool revision of the selection, or None for a temporary empty block.
@@ -233,32 +235,37 @@ class Mining:
         was_late, self._is_late = self._is_late, template.early_s > LATE_S
         if template.early_s:  # the chain is ahead of our clock: wait for it
             if self._is_late and not was_late:
-                self._outbox.publish(Notice("warning", f"mining pauses: {_early(template)}. Check the clock"))
+                text = f"mining pauses: {_describe_clock_lag(template)}. Check the clock"
+                self._outbox.publish(Notice("warning", text))
             self.pause()
             return
-        self._on = (self._tree.tip, revision)
+        self._mining_on = (self._tree.tip, revision)
         self._outbox.emit(StartMining(template, self.recipient))
 
     def deadline(self) -> int | None:
         """Returns the monotonic time at which `poll` must run next, or None if it need not."""
-        if self._is_choosing:
+        if self._is_selecting:
             return self._now_ns
-        if self._asked:  # they wait for a valid tip
+        if self._template_requests:  # they wait for a valid tip
             return self._now_ns + REFRESH_NS
         if self.recipient is None:
             return None
         if self._now_ns < self._pace.due_ns:
             return self._pace.due_ns
-        if self._on is None:
+        if self._mining_on is None:
             return self._now_ns + REFRESH_NS
-        return self._made_ns + REFRESH_NS if self._on[1] is None or self._has_news(self._on[1]) else None
+        return (
+            self._made_ns + REFRESH_NS
+            if self._mining_on[1] is None or self._has_newer_transfers(self._mining_on[1])
+            else None
+        )
 
 
-def _too_early(template: BlockTemplate) -> Refused:
-    return Refused("time-too-new", _early(template))
+def _refusal_for_clock(template: BlockTemplate) -> Refused:
+    return Refused("time-too-new", _describe_clock_lag(template))
 
 
-def _early(template: BlockTemplate) -> str:
+def _describe_clock_lag(template: BlockTemplate) -> str:
     return f"the clock is behind the chain: no block can be valid for {template.early_s} s more"
 
 

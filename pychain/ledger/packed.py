@@ -137,9 +137,9 @@ class PackedHeaders:
         work = done = 0
         for height in range(0, count, _MARK_EVERY):
             end = _U32.size * (height + 1)
-            work += _work(bits[done:end])
+            work += _total_work(bits[done:end])
             self._marks[height], done = work, end
-        self._leaves = {count - 1: work + _work(bits[done:])}
+        self._leaves = {count - 1: work + _total_work(bits[done:])}
         self._leaves_by_height = [(count - 1, count - 1)]
         self._rows = HashTable(self._hashes)
         self._rows.fill(count)
@@ -377,7 +377,7 @@ def _own(raw: bytes) -> bytes:
     return raw[: PREV_HASH.start] + raw[PREV_HASH.stop :]
 
 
-def _work(bits: bytes) -> int:
+def _total_work(bits: bytes) -> int:
     """Returns the total work of concatenated 4-byte `bits` fields, with a fast path for when all are equal."""
     count = len(bits) // _U32.size
     if count and bits == bits[: _U32.size] * count:
@@ -444,8 +444,8 @@ class HashTable:
                 self._smaller, self._moved, self._to_move, self._used = self._slots, 0, self._rows, 0
                 self._slots = _empty(len(self._slots) * (2 if 4 * self._rows >= len(self._slots) else 1))
             if self._smaller is not None:
-                self._move(_MOVED_PER_ROW * len(some))
-            self._place(some, self._rows)
+                self._migrate_rows(_MOVED_PER_ROW * len(some))
+            self._insert_rows(some, self._rows)
             self._rows += len(some)
 
     def truncate(self, count: int) -> None:
@@ -478,7 +478,7 @@ class HashTable:
             slot = slot + 1 & mask
         return None
 
-    def _place(self, hashes: Sequence[bytes], first: int) -> None:
+    def _insert_rows(self, hashes: Sequence[bytes], first: int) -> None:
         """Insert consecutive rows, starting with row number `first`, into the current slot array."""
         slots = self._slots
         mask = len(slots) - 1
@@ -489,10 +489,10 @@ class HashTable:
             slots[slot] = following
         self._used += len(hashes)
 
-    def _move(self, count: int) -> None:
+    def _migrate_rows(self, count: int) -> None:
         """Move up to `count` rows from the previous table, and release that table once all have moved."""
         end = min(self._moved + count, self._to_move)
-        self._place(split_hashes(bytes(self._hashes[HASH_BYTES * self._moved : HASH_BYTES * end])), self._moved)
+        self._insert_rows(split_hashes(bytes(self._hashes[HASH_BYTES * self._moved : HASH_BYTES * end])), self._moved)
         self._moved = end
         if end == self._to_move:
             self._smaller = None

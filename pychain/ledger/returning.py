@@ -56,7 +56,7 @@ class Returning:
         lost: list[Transfer] = []
         # All tip changes must be processed first, or a transfer that was mined again would look like a conflict.
         while not self._moves and self._undone and budget > 0:
-            budget -= self._look(next(iter(self._undone.values())), budget, accounts, returned, lost)
+            budget -= self._scan_block(next(iter(self._undone.values())), budget, accounts, returned, lost)
         if not self:
             self._mined.clear()
         return returned, lost
@@ -73,7 +73,7 @@ class Returning:
             for txid in block.txid_list():
                 self._mined.pop(txid, None)
 
-    def _look(
+    def _scan_block(
         self, block: Block, budget: int, accounts: BulkAccountReader, returned: list[Transfer], lost: list[Transfer]
     ) -> int:
         """Sort up to `budget` transfers of a disconnected block into `returned` and `lost`. Returns the cost."""

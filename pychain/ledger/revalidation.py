@@ -82,7 +82,7 @@ class StoredRules:
             self._refuse_unmarked(before, [self._active_at(height) for height in self._upgrades.required_marks])
         if is_of_0_3 and self._upgrades.retargets:  # it adopted a retarget rule without checking the stored headers
             self._refuse_headers(self._upgrades.retargets[-1].height)
-        self._note_unmarked(before)
+        self._record_unmarked(before)
         self._disconnected = self._describe_disconnected()
         self._cut = self._review_cut()
         self._save()
@@ -135,7 +135,7 @@ class StoredRules:
         """Whether the active chain has passed the optional mark with a block that lacks it."""
         return self._active_height(self._record.unmarked) is not None
 
-    def _note_unmarked(self, before: Sequence[Adopted]) -> None:
+    def _record_unmarked(self, before: Sequence[Adopted]) -> None:
         """Record whether the active block at the optional mark's height has the mark, which older versions did not."""
         entry = self._active_at(self._upgrades.optional_mark)
         if entry is not None:
@@ -160,7 +160,7 @@ class StoredRules:
         # Blocks that the earlier spec rejected are checked again too, even below the lowest changed upgrade.
         refused = self._entries(self._record.refused)
         lowest = min([*changed, *[entry.height for entry in refused]], default=None)
-        self._forgive(before, changed, refused)
+        self._clear_stale_marks(before, changed, refused)
         self._refuse_unmarked(before, [entry for height in upgrades.required_marks for entry in tree.at(height)])
         if lowest is not None and (removed or upgrades.retargets):
             self._refuse_headers(lowest)
@@ -195,7 +195,7 @@ class StoredRules:
                     f"spec of '{self._spec.name}' {allowed}. Put `shared_accounts = 1` under [upgrades]"
                 )
 
-    def _forgive(self, before: Sequence[Adopted], changed: Sequence[int], refused: Sequence[Entry]) -> None:
+    def _clear_stale_marks(self, before: Sequence[Adopted], changed: Sequence[int], refused: Sequence[Entry]) -> None:
         """Clear the invalid marks that the earlier table may have caused.
 
         Besides the blocks in `refused`, these are blocks at the height of a mark. A block that breaks another rule of

@@ -28,12 +28,12 @@ class StoredIndex:
         self._parents = [ZERO_HASH]
         """The hashes of their parents."""
         for part in slices:
-            self._take(part)
+            self._append_slice(part)
 
     def __len__(self) -> int:
         return len(self.statuses)
 
-    def _take(self, part: IndexSlice) -> None:
+    def _append_slice(self, part: IndexSlice) -> None:
         """Append a slice of the index, and record where new runs start in it."""
         parents = parent_hashes(part.raw)
         before = (self.hashes[-HASH_BYTES:] or ZERO_HASH) + part.hashes[:-HASH_BYTES]
@@ -78,9 +78,9 @@ class StoredIndex:
         if len(pieces) == 1 and len(pieces[0]) == len(self):
             return self.own, self.hashes, self.statuses
         return (
-            _cut(self.own, pieces, OWN_BYTES),
-            _cut(self.hashes, pieces, HASH_BYTES),
-            _cut(self.statuses, pieces, 1),
+            _select_ranges(self.own, pieces, OWN_BYTES),
+            _select_ranges(self.hashes, pieces, HASH_BYTES),
+            _select_ranges(self.statuses, pieces, 1),
         )
 
     def gaps(self, pieces: list[range]) -> Iterator[int]:
@@ -100,6 +100,6 @@ class StoredIndex:
         raise OSError("the header index is damaged: a chain in it does not lead to genesis")
 
 
-def _cut(column: bytearray, pieces: list[range], width: int) -> bytearray:
+def _select_ranges(column: bytearray, pieces: list[range], width: int) -> bytearray:
     """Concatenate the items of a column, each `width` bytes long, at the positions in `pieces`."""
     return bytearray().join([column[width * piece.start : width * piece.stop] for piece in pieces])

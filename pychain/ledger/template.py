@@ -149,7 +149,7 @@ class Selection:
             if budget <= 0:
                 return False
         while self._ranked and self._room >= TRANSFER_BYTES and self._misses < MAX_MISSES:
-            budget -= self._take_best()
+            budget -= self._add_best_chunk()
             if budget <= 0:
                 return False
         self.is_made = True
@@ -161,7 +161,7 @@ class Selection:
             _, _, fees, size = chunks[-1]
             heapq.heappush(self._ranked, (-((fees << _RATE_BITS) // size), order, chunks, queue))
 
-    def _take_best(self) -> int:
+    def _add_best_chunk(self) -> int:
         """Add the best chunk to the block, or rank again the part of it that fits.
 
         Returns the work done, in transfers.

@@ -168,7 +168,7 @@ class TransferIntake:
         """Clear the recently rejected txids, so that they are requested again if peers announce them."""
         self._rejected = None
 
-    def _reject(self, txid: bytes) -> None:
+    def _remember_rejection(self, txid: bytes) -> None:
         """Remember a txid as rejected, so that it is not requested again before the next tip."""
         if self._rejected is None:
             self._rejected = RollingSet(RECENT_REJECTS)
@@ -199,15 +199,15 @@ class TransferIntake:
 
         They were loaded from disk, come from disconnected blocks, wait to return, or are being verified.
         """
-        transfers = [candidate.transfer for candidate in self._undecided()]
+        transfers = [candidate.transfer for candidate in self._unverified_candidates()]
         transfers += [waiting.transfer for waiting in self._holding.waiting.by_txid.values() if waiting.peer is None]
         return [*self._arrived.own(), *self._returning.raws(), *(transfer.raw for transfer in transfers)]
 
     def requests(self) -> list[int]:
         """Returns the ids of the API requests whose transfers wait for signature verification."""
-        return [candidate.request for candidate in self._undecided() if candidate.request is not None]
+        return [candidate.request for candidate in self._unverified_candidates() if candidate.request is not None]
 
-    def _undecided(self) -> Iterator[Candidate]:
+    def _unverified_candidates(self) -> Iterator[Candidate]:
         """Returns the candidates that are being verified, are queued for that, or wait as contenders."""
         return chain(*self._jobs.values(), self._batch, *self._contenders.values())
 
@@ -218,19 +218,19 @@ class TransferIntake:
         """
         self._is_busy = True
         (read,) = self._read((raw,))
-        self._take(read, None, request, now)
+        self._process_parsed(read, None, request, now)
 
-    def _take(self, read: ReadTransfer, peer: int | None, request: int | None, now: Now) -> None:
+    def _process_parsed(self, read: ReadTransfer, peer: int | None, request: int | None, now: Now) -> None:
         """Refuse a transfer that failed to parse, or start admitting it. Its source is a peer, a request or neither."""
         txid, transfer = read
         if isinstance(transfer, RuleError):
-            self._reject(txid)
-            self._outcomes.refused.append(Refusal(txid, self._rule_broken(transfer), peer, request))
+            self._remember_rejection(txid)
+            self._outcomes.refused.append(Refusal(txid, self._parse_error(transfer), peer, request))
         else:
             is_own = request is not None or (peer is None and txid in self.adopted)
-            self._examine(Candidate(transfer, peer, request, is_own), now)
+            self._start_admission(Candidate(transfer, peer, request, is_own), now)
 
-    def _rule_broken(self, error: RuleError) -> RuleError:
+    def _parse_error(self, error: RuleError) -> RuleError:
         """Returns the error to report for a malformed transfer.
 
         Before multisig is active, a malformed multisig transfer only has an unknown type, which is not penalised.
@@ -244,7 +244,7 @@ class TransferIntake:
         self._is_busy = True  # the check may rebuild a stale queue, whose changes must be processed
         ((_, transfer),) = self._read((raw,))
         if isinstance(transfer, RuleError):
-            raise self._rule_broken(transfer)
+            raise self._parse_error(transfer)
         if transfer.txid in self.own.deferred.get(transfer.sender, ()):
             raise PolicyError(Policy.KNOWN, "this node keeps it until the mempool can accept it")
         self._check(transfer, is_own=True)
@@ -268,7 +268,7 @@ class TransferIntake:
     def _end_check(self, transfer: Transfer) -> None:
         self._unchecked -= self._checking.pop(transfer.txid)
 
-    def _examine(self, candidate: Candidate, now: Now) -> None:
+    def _start_admission(self, candidate: Candidate, now: Now) -> None:
         """Run the policy checks on a transfer, and then refuse it, admit it, or queue it for signature verification."""
         transfer = candidate.transfer
         coming = self._by_sender.get(transfer.sender)
@@ -286,16 +286,16 @@ class TransferIntake:
             self._by_sender[transfer.sender] = {transfer.sequence: transfer}
         elif transfer.sequence in coming:
             # The transfer that is being verified may be a forgery, so this one waits for the result.
-            self._contend(candidate, now)
+            self._queue_contender(candidate, now)
             return
         else:
             coming[transfer.sequence] = transfer
         self._begin_check(transfer)
         self._batch.append(candidate)
         # This transfer now counts as pending, which may close the gap before an orphan.
-        self._examine_waiting(transfer.sender, transfer.sequence + 1, now)
+        self._retry_orphans(transfer.sender, transfer.sequence + 1, now)
 
-    def _contend(self, candidate: Candidate, now: Now) -> None:
+    def _queue_contender(self, candidate: Candidate, now: Now) -> None:
         """Queue a transfer behind the unverified one with its sender and sequence, or refuse it if too many wait."""
         transfer = candidate.transfer
         contenders = self._contenders.setdefault((transfer.sender, transfer.sequence), [])
@@ -308,24 +308,24 @@ class TransferIntake:
             if candidate.peer is not None:
                 self._outcomes.missed.append(candidate.peer)
 
-    def _examine_contenders(self, transfer: Transfer, now: Now) -> None:
+    def _retry_contenders(self, transfer: Transfer, now: Now) -> None:
         """Process the transfers that waited for the verification of `transfer`, which has their sender and sequence."""
         contenders = self._contenders.pop((transfer.sender, transfer.sequence), ())
         for candidate in contenders:
             self._end_check(candidate.transfer)
         for candidate in contenders:
-            self._examine(candidate, now)
+            self._start_admission(candidate, now)
 
-    def _examine_waiting(self, sender: bytes, sequence: int, now: Now) -> None:
+    def _retry_orphans(self, sender: bytes, sequence: int, now: Now) -> None:
         """Process the sender's orphans with this sequence, because their predecessor has arrived."""
         if self._holding.waiting.by_txid:
-            self._examine_again(self._holding.waiting.pop(sender, sequence), now)
+            self._retry_held(self._holding.waiting.pop(sender, sequence), now)
 
-    def _examine_again(self, transfers: Iterable[Waiting], now: Now) -> None:
+    def _retry_held(self, transfers: Iterable[Waiting], now: Now) -> None:
         """Run the admission again for transfers from the orphan pool, except own transfers that were dropped."""
         for waiting in transfers:
             if waiting.transfer.txid not in self.own.dropped:
-                self._examine(Candidate(waiting.transfer, waiting.peer, waiting_since=waiting.since), now)
+                self._start_admission(Candidate(waiting.transfer, waiting.peer, waiting_since=waiting.since), now)
 
     def _refuse(self, candidate: Candidate, error: PolicyError, now: Now) -> None:
         """Handle a transfer that failed a policy check: hold it if it may become valid, and report the refusal.
@@ -353,7 +353,7 @@ class TransferIntake:
             error = PolicyError(policy, f"{error.detail}; {kept}. Send this transfer after that one")
         elif not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._by_sender:
             # Only if no transfer of this account is being verified, because a forged one may have caused the refusal.
-            self._reject(transfer.txid)
+            self._remember_rejection(transfer.txid)
         self._outcomes.refused.append(Refusal(transfer.txid, error, candidate.peer, candidate.request, waits))
 
     def _start_checks(self) -> None:
@@ -376,10 +376,10 @@ class TransferIntake:
         self._is_busy = True
         self._verdicts[job] = valid
         while self._jobs and (first := next(iter(self._jobs))) in self._verdicts:
-            self._decide(self._jobs.pop(first), self._verdicts.pop(first), now)
+            self._apply_verdicts(self._jobs.pop(first), self._verdicts.pop(first), now)
         self._handle_changes(now)
 
-    def _decide(self, candidates: Sequence[Candidate], valid: Sequence[bool], now: Now) -> None:
+    def _apply_verdicts(self, candidates: Sequence[Candidate], valid: Sequence[bool], now: Now) -> None:
         """Admit the transfers whose signatures are valid, and refuse the others."""
         for candidate, is_valid in zip(candidates, valid, strict=True):
             transfer = candidate.transfer
@@ -393,7 +393,7 @@ class TransferIntake:
             else:
                 self._refuse(candidate, PolicyError(Policy.SIGNATURE, "the signature is invalid"), now)
             if self._contenders:
-                self._examine_contenders(transfer, now)
+                self._retry_contenders(transfer, now)
 
     def _admit(self, candidate: Candidate, now: Now) -> None:
         """Add a transfer with a verified signature to the mempool, or refuse it if it no longer passes the checks."""
@@ -427,7 +427,7 @@ class TransferIntake:
         if not candidate.is_own and transfer.sender in self.own.deferred:  # it may have closed a gap before them
             self._to_offer_again[transfer.sender] = None
             self._is_following = True
-        self._examine_waiting(transfer.sender, transfer.sequence + 1, now)
+        self._retry_orphans(transfer.sender, transfer.sequence + 1, now)
 
     def _handle_changes(self, now: Now) -> None:
         """Report the transfers that left the mempool or returned to it, and hold those that may become valid again."""
@@ -443,7 +443,7 @@ class TransferIntake:
 
     # --- the chain moves
 
-    def _follow_tip(self, change: TipChange, now: Now) -> None:
+    def _apply_tip_change(self, change: TipChange, now: Now) -> None:
         """Apply one tip change: mark the affected queues as stale, and queue the disconnected and held transfers."""
         if change.disconnected:
             self.mempool.recheck_shared()
@@ -460,7 +460,7 @@ class TransferIntake:
         while self._to_offer_again and budget > 0:
             sender, _ = self._to_offer_again.popitem()
             budget -= 1 + self._offer_deferred(sender, now)
-            self._examine_again(self._holding.waiting.pop_up_to(sender, self.mempool.next_sequence(sender)), now)
+            self._retry_held(self._holding.waiting.pop_up_to(sender, self.mempool.next_sequence(sender)), now)
 
     def _offer_deferred(self, sender: bytes, now: Now) -> int:
         """Move an account's deferred transfers to the mempool as far as it accepts them. Returns how many it tried."""
@@ -514,9 +514,9 @@ class TransferIntake:
         self._is_at_best, self._is_durable = is_at_best, is_durable
         self._handle_changes(now)  # before a new tip: a transfer that was evicted may be in its block
         if self._outcomes.tips or self._is_following:
-            self._follow(now)
+            self._catch_up_with_tip(now)
         if is_at_best:
-            self._look_at_arrived(now)
+            self._process_arrivals(now)
         self._handle_changes(now)
         if self.matches_tip:
             self._holding.drop_unfundable(now.wall_s)
@@ -524,13 +524,13 @@ class TransferIntake:
             self._start_checks()
         self._is_busy = bool(self._is_following or self._batch or self._arrived)
 
-    def _follow(self, now: Now) -> None:
+    def _catch_up_with_tip(self, now: Now) -> None:
         """Do one bounded step of bringing the mempool in line with the tip."""
         for change in self._outcomes.tips:
-            self._follow_tip(change, now)
+            self._apply_tip_change(change, now)
         is_at_rest = self._is_at_best and self._is_durable
         if is_at_rest and self._returning:
-            self._take_back(now)
+            self._return_disconnected(now)
         self.mempool.settle(SETTLED_WITH_TIP if self._is_at_best and self._outcomes.tips else SETTLED_A_TURN)
         self._handle_changes(now)
         # The store must show the working tip, because it decides whether a deferred transfer was mined.
@@ -543,9 +543,9 @@ class TransferIntake:
         """Whether there is work that can be done now, without waiting for a result."""
         if not self._is_busy:
             return False
-        may_look = self._arrived and self._unchecked < MAX_UNCHECKED
-        may_take_back = (self._returning or self._to_offer_again) and self._is_durable
-        return (self._is_at_best and bool(may_look or may_take_back)) or not self.mempool.is_settled
+        may_process = self._arrived and self._unchecked < MAX_UNCHECKED
+        may_return = (self._returning or self._to_offer_again) and self._is_durable
+        return (self._is_at_best and bool(may_process or may_return)) or not self.mempool.is_settled
 
     @property
     def matches_tip(self) -> bool:
@@ -575,19 +575,19 @@ class TransferIntake:
     def withdraw(self, txid: bytes, why: Policy, now: Now) -> bool:
         """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
         self._is_busy = True
-        self._reject(txid)
+        self._remember_rejection(txid)
         was_pending = self._holding.withdraw(txid, why, now.wall_s)
         self._handle_changes(now)
         return was_pending
 
-    def _take_back(self, now: Now) -> None:
+    def _return_disconnected(self, now: Now) -> None:
         """Return some transfers of disconnected blocks to the mempool, and drop those whose sequence is now used."""
         returned, lost = self._returning.take(SETTLED_A_TURN, self._accounts)
         self.mempool.rebase((), [each for each in returned if each.txid not in self.own.dropped], (), now.wall_s)
         for transfer in lost:
             self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)
 
-    def _look_at_arrived(self, now: Now) -> None:
+    def _process_arrivals(self, now: Now) -> None:
         """Parse and check a bounded number of queued transfers, unless too many signatures wait for verification."""
         if self._unchecked >= MAX_UNCHECKED:
             return
@@ -596,4 +596,4 @@ class TransferIntake:
             if peer is not None:
                 self._outcomes.arrivals.append(Arrival(peer, transfers))
             for txid in self.unknown(transfers):
-                self._take((txid, transfers[txid]), peer, None, now)
+                self._process_parsed((txid, transfers[txid]), peer, None, now)

@@ -75,7 +75,7 @@ class BlockTree:
         """The end of the active chain."""
         self._tip_is_invalid = False
         """True from the invalidation of an active block until activation has disconnected it."""
-        self._best, self._most = 0, self._weight(0)
+        self._best, self._best_weight = 0, self._weight(0)
         """Row and weight of the best header."""
 
     def __len__(self) -> int:
@@ -99,7 +99,7 @@ class BlockTree:
     @property
     def best_weight(self) -> int:
         """The weight of `best_header`."""
-        return self._most
+        return self._best_weight
 
     @property
     def lead(self) -> int:
@@ -112,12 +112,16 @@ class BlockTree:
 
         Its branch leaves the active chain below the final block.
         """
-        return None if self._missed is None or self._weight(self._missed) <= self._most else self.entry(self._missed)
+        return (
+            None
+            if self._missed is None or self._weight(self._missed) <= self._best_weight
+            else self.entry(self._missed)
+        )
 
     @property
     def beyond(self) -> Entry | None:
         """The first block that needs a newer version, if it is on the heaviest branch of all. Otherwise None."""
-        if self._beyond is None or self._weight(self._beyond) <= self._most:
+        if self._beyond is None or self._weight(self._beyond) <= self._best_weight:
             return None
         last_known = self._last_before(self._beyond, self._is_invalid)
         return self.entry(self.headers.ancestor(self._beyond, self.headers.height(last_known) + 1))
@@ -145,7 +149,7 @@ class BlockTree:
 
     def weight(self, entry: Entry) -> int:
         """Returns the fork-choice weight of the chain that ends at `entry`."""
-        return self._most if entry.row == self._best else self.rulebook.weight(entry.work, entry.height)
+        return self._best_weight if entry.row == self._best else self.rulebook.weight(entry.work, entry.height)
 
     def outweighs_tip(self, entry: Entry) -> bool:
         """Whether the chain up to this block is heavier than the active one."""
@@ -181,13 +185,13 @@ class BlockTree:
         last = rows[-1]  # the heaviest of them
         if not self._is_invalid(last):
             weight = self._weight(last)
-            if weight > self._most:
+            if weight > self._best_weight:
                 if parent == self._best or self._has_final(last):
-                    self._best, self._most = last, weight
+                    self._best, self._best_weight = last, weight
                 else:
-                    self._miss(last)
+                    self._record_excluded(last)
         elif self.headers.has(last, NEWER_BRANCH):
-            self._pass_by(last)
+            self._record_needs_newer(last)
         return rows
 
     def restore(self, slices: Iterable[IndexSlice], tip_hash: bytes) -> None:
@@ -234,7 +238,7 @@ class BlockTree:
         """Record that the bodies of these rows are verified and stored, and update the candidate for the next tip."""
         arrived = dict.fromkeys(rows)
         self._changed.update(arrived)
-        self._consider(self.headers.link(arrived, _READY))
+        self._update_candidate(self.headers.link(arrived, _READY))
 
     def body_lost(self, entry: Entry) -> None:
         """Record that a block's stored body is lost. It and its descendants cannot connect until it is downloaded."""
@@ -286,15 +290,15 @@ class BlockTree:
     def _weight(self, row: int) -> int:
         return self.rulebook.weight(self.headers.work(row), self.headers.height(row))
 
-    def _consider(self, linked: Sequence[int]) -> None:
+    def _update_candidate(self, linked: Sequence[int]) -> None:
         """Make the best of these linked rows the candidate, if it beats the tip and the current candidate."""
-        sound = [row for row in linked if not self.headers.has(row, INVALID_BRANCH)]
+        valid = [row for row in linked if not self.headers.has(row, INVALID_BRANCH)]
         # Weight grows along a chain, so a row whose child is in the list need not be ranked.
-        surpassed = dict.fromkeys(map(self.headers.parent, sound))
+        surpassed = dict.fromkeys(map(self.headers.parent, valid))
         bar = self._rank(self.valid_tip.row)
         if self._candidate is not None:
             bar = max(bar, self._candidate[0])
-        for row in sound:
+        for row in valid:
             if row not in surpassed:
                 rank = self._rank(row)
                 if rank > bar and self._has_final(row):
@@ -313,7 +317,7 @@ class BlockTree:
         It and its ancestors count as valid from now on, and branches without it are never chosen. This is not stored.
         """
         self._final = entry.row
-        self._revoke([row for row in self._invalid if entry.descends_from(self.entry(row))])
+        self._clear_invalid_marks([row for row in self._invalid if entry.descends_from(self.entry(row))])
 
     def is_final(self, entry: Entry) -> bool:
         """Whether this block is known to be final: the highest such block or an ancestor of it."""
@@ -330,7 +334,7 @@ class BlockTree:
         height = self.headers.height(self._final)
         return self.headers.height(row) >= height and self.headers.ancestor(row, height) == self._final
 
-    def _miss(self, row: int) -> None:
+    def _record_excluded(self, row: int) -> None:
         """Remember the heaviest header on a branch that lacks the final block."""
         if self._missed is None or self._weight(row) > self._weight(self._missed):
             self._missed = row
@@ -352,14 +356,14 @@ class BlockTree:
         self._mark_branch_invalid(entry.row)
         self.recount()
 
-    def _pass_by(self, row: int) -> None:
+    def _record_needs_newer(self, row: int) -> None:
         """Remember the heaviest header on a branch that needs a newer version."""
         if self._beyond is None or self._weight(row) > self._weight(self._beyond):
             self._beyond = row
 
     def reconsider(self, entry: Entry) -> None:
         """Clear the invalid marks of `entry`, its ancestors and descendants, as Bitcoin Core's reconsiderblock."""
-        self._revoke([row for row in self._invalid if _are_related(entry, self.entry(row))])
+        self._clear_invalid_marks([row for row in self._invalid if _are_related(entry, self.entry(row))])
 
     def marked_invalid(self) -> list[Entry]:
         """Returns the blocks that have an invalid mark of their own, which the store keeps."""
@@ -368,16 +372,16 @@ class BlockTree:
     def forgive(self, entries: Sequence[Entry]) -> None:
         """Clear the invalid marks of these blocks, which must be among `marked_invalid`, because the rules changed."""
         if entries:
-            self._revoke([entry.row for entry in entries])
+            self._clear_invalid_marks([entry.row for entry in entries])
 
-    def _revoke(self, changed: Sequence[int]) -> None:
+    def _clear_invalid_marks(self, changed: Sequence[int]) -> None:
         """Clear the invalid marks of these rows, which have marks of their own."""
-        for judged in changed:
-            self.headers.clear(judged, _INVALID)
-            self._changed[judged] = None
-            del self._invalid[judged]
-        for judged in changed:
-            for row in self.headers.descendants(judged):
+        for marked in changed:
+            self.headers.clear(marked, _INVALID)
+            self._changed[marked] = None
+            del self._invalid[marked]
+        for marked in changed:
+            for row in self.headers.descendants(marked):
                 self.headers.clear(row, INVALID_BRANCH | NEWER_BRANCH)
         # A descendant may still be invalid through another mark, so apply the remaining marks again.
         for row in self._invalid:
@@ -390,30 +394,30 @@ class BlockTree:
         self._tip_is_invalid = self._is_invalid(self.tip.row)
         self._best = self.valid_tip.row
         bar = self._rank(self._best)
-        self._most = bar[0]
+        self._best_weight = bar[0]
         for leaf in self.headers.leaves():
             if self._weight(leaf) < bar[0]:
                 continue  # its ancestors are lighter still
             if self.headers.has(leaf, NEWER_BRANCH):
-                self._pass_by(leaf)
-            sound = self._last_before(leaf, self._is_invalid)
-            weight = self._weight(sound)
+                self._record_needs_newer(leaf)
+            valid = self._last_before(leaf, self._is_invalid)
+            weight = self._weight(valid)
             if not self._has_final(leaf):
-                self._miss(sound)
+                self._record_excluded(valid)
                 continue
-            if weight > self._most:
-                self._best, self._most = sound, weight
-            linked = self._last_before(sound, self._is_not_linked)
+            if weight > self._best_weight:
+                self._best, self._best_weight = valid, weight
+            linked = self._last_before(valid, self._is_not_linked)
             if not self._is_active(linked, self.headers.height(linked)):
-                self._consider((linked,))
+                self._update_candidate((linked,))
 
     def _mark_branch_invalid(self, row: int) -> None:
         """Flag a row and its descendants as invalid. Without a stored INVALID mark, they only need a newer version."""
         self._invalid[row] = None
         headers = self.headers
-        for_good = headers.has(row, _INVALID)
+        is_permanent = headers.has(row, _INVALID)
         for descendant in headers.descendants(row):
-            if for_good:
+            if is_permanent:
                 headers.clear(descendant, NEWER_BRANCH)
                 headers.set(descendant, INVALID_BRANCH)
             elif not headers.has(descendant, INVALID_BRANCH):

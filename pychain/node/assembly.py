@@ -97,7 +97,7 @@ class Parts:
         ours = OurSide(spec.genesis_hash, config.agent, 0 if config.proxied else config.listen_port, services)
         ours.named = said(spec.upgrades)
         self.external = ExternalAddress(peers, ours, config.external, learns=not config.proxied)
-        self.external.on_change = self._on_external
+        self.external.on_change = self._on_external_address
         self.announcer: Announcer | None = None
         self.handshake = Handshake(peers, self._entropy, ours)
         self.slots = SlotManager(
@@ -125,7 +125,7 @@ class Parts:
         self.ping = PingManager(peers, self._entropy, random, seconds(config.ping_interval_s))
         self.fees = FeeFilterManager(peers)
 
-    def _on_external(self, now: Now) -> None:
+    def _on_external_address(self, now: Now) -> None:
         """Log this node's new public addresses, and advertise them to libp2p peers."""
         peer_id = None if self._config.libp2p is None else self._config.libp2p.identity.peer_id
         for address in self.external.addresses:

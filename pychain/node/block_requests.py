@@ -63,16 +63,21 @@ class BlockRequests:
         """Requests that wait for the result of a block."""
         self._headers_only: dict[bytes, list[int]] = {}
         """Requests that wait for the result of a header."""
-        self._settling: dict[int, Entry | None] = {}
+        self._awaiting_chain: dict[int, Entry | None] = {}
         """Requests that wait until the chain is idle, each with the block that it invalidated, if any."""
-        self._resting: list[int] = []
+        self._awaiting_idle: list[int] = []
         """`AwaitRest` requests, which also wait for the blocks that are being verified."""
 
     def waiting(self) -> Iterable[int]:
         """Returns the ids of all unanswered requests."""
         held = () if self._held is None else (self._held.request_id,)
         by_block = (*self._submitted.values(), *self._headers_only.values())
-        return [*held, *[each for requests in by_block for each in requests], *self._settling, *self._resting]
+        return [
+            *held,
+            *[each for requests in by_block for each in requests],
+            *self._awaiting_chain,
+            *self._awaiting_idle,
+        ]
 
     def _reply(self, request_id: int, answer: Answer) -> None:
         self._ledger.outbox.emit(Reply(request_id, answer))
@@ -106,27 +111,27 @@ class BlockRequests:
     def answer_checked(self, outcomes: Outcomes) -> None:
         """Answer the requests whose header was checked in this turn, or whose block broke a rule."""
         if outcomes.tips:
-            self._release()  # another block came first
+            self._submit_held()  # another block came first
         if self._headers_only:
-            self._header_checked(outcomes)
+            self._answer_header_requests(outcomes)
         if not self._submitted:
             return
         for headers in outcomes.headers:
             if headers.error is not None and not headers.is_presync:
                 # A request is filed under its last block, which cannot be accepted if an earlier header failed.
-                self._refused(headers.headers[headers.checked].hash, headers.error)
-                self._refused(headers.headers[-1].hash, headers.error)
+                self._reject_block(headers.headers[headers.checked].hash, headers.error)
+                self._reject_block(headers.headers[-1].hash, headers.error)
             elif headers.last is not None and headers.last.needs_newer:  # its body is not even read
-                self._refused(headers.last.hash, RuleError(Rule.NEEDS_NEWER))
+                self._reject_block(headers.last.hash, RuleError(Rule.NEEDS_NEWER))
         for verified in outcomes.bodies:
             verification, result = verified.verification, verified.result
             # A bad body from a peer says nothing about the body that was submitted here.
             if verification.peer is None and isinstance(result, RuleError) and result.rule.blame is Blame.BODY:
-                self._refused(verification.entry.hash, result)
+                self._reject_block(verification.entry.hash, result)
         for invalid in outcomes.invalid:
-            self._refused(invalid.entry.hash, invalid.error)
+            self._reject_block(invalid.entry.hash, invalid.error)
 
-    def _header_checked(self, outcomes: Outcomes) -> None:
+    def _answer_header_requests(self, outcomes: Outcomes) -> None:
         """Answer the `SubmitHeader` requests whose headers were checked in this turn."""
         for headers in outcomes.headers:
             error = headers.error
@@ -134,14 +139,14 @@ class BlockRequests:
             for request_id in self._headers_only.pop(headers.headers[-1].hash, []):
                 self._reply(request_id, answer)
 
-    def _refused(self, block_hash: bytes, error: RuleError) -> None:
+    def _reject_block(self, block_hash: bytes, error: RuleError) -> None:
         """Answer all requests for a block with the code of the rule that it breaks."""
         for request_id in self._submitted.pop(block_hash, []):
             self._reply(request_id, error.rule.code)
 
     def await_rest(self, request_id: int, request: AwaitRest, now: Now) -> None:
         """Queue a request that is answered once no block is being processed and everything is durable."""
-        self._resting.append(request_id)
+        self._awaiting_idle.append(request_id)
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Answer the requests that waited for the chain or the disk. The node calls this at the end of every turn."""
@@ -149,9 +154,9 @@ class BlockRequests:
 
     def answer_durable(self) -> None:
         """Answer the requests whose block is durable or cannot become the tip, or that waited for an idle chain."""
-        if not (self._submitted or self._settling or self._resting):
+        if not (self._submitted or self._awaiting_chain or self._awaiting_idle):
             return
-        at_rest: bool | None = None
+        is_idle: bool | None = None
         for block_hash in list(self._submitted):
             entry = self._tree.get(block_hash)
             if entry is None or not self._ledger.bodies.is_settled(entry) or not entry.has_body:
@@ -162,23 +167,25 @@ class BlockRequests:
                 answer = (Rule.NEEDS_NEWER if entry.needs_newer else Rule.PREVIOUS_INVALID).code
             else:
                 # The block is stored but not on the durable chain. It may still get there, until the chain is idle.
-                at_rest = self._at_rest() if at_rest is None else at_rest
-                if not at_rest:
+                is_idle = self._is_chain_idle() if is_idle is None else is_idle
+                if not is_idle:
                     continue
                 answer = INCONCLUSIVE
             for request_id in self._submitted.pop(block_hash):
                 self._reply(request_id, answer)
-        if self._settling and self._at_rest():
-            settled, self._settling = self._settling, {}
+        if self._awaiting_chain and self._is_chain_idle():
+            settled, self._awaiting_chain = self._awaiting_chain, {}
             for request_id, entry in settled.items():
                 # An invalidated block may have turned out to be final, and then it stays on the chain.
-                self._reply(request_id, None if entry is None or not self._tree.is_final(entry) else _final(entry))
-        if self._resting and not self._ledger.bodies.verifying and self._at_rest():
-            for request_id in self._resting:
+                self._reply(
+                    request_id, None if entry is None or not self._tree.is_final(entry) else _refusal_for_final(entry)
+                )
+        if self._awaiting_idle and not self._ledger.bodies.verifying and self._is_chain_idle():
+            for request_id in self._awaiting_idle:
                 self._reply(request_id, None)
-            self._resting.clear()
+            self._awaiting_idle.clear()
 
-    def _at_rest(self) -> bool:
+    def _is_chain_idle(self) -> bool:
         """Whether the tip is the best candidate and all changes are on disk."""
         return self._ledger.activation.idle and self._ledger.commits.idle
 
@@ -203,7 +210,7 @@ class BlockRequests:
             self._reply(block.request_id, "duplicate-inconclusive" if is_same else INCONCLUSIVE)
         return True
 
-    def _release(self) -> None:
+    def _submit_held(self) -> None:
         """Process the block that was held."""
         if self._held is not None:
             held, self._held = self._held, None
@@ -212,7 +219,7 @@ class BlockRequests:
     def poll(self, now: Now) -> None:
         """Process a held block that is due."""
         if self._pace.is_due(now):
-            self._release()
+            self._submit_held()
 
     def deadline(self) -> int | None:
         return None if self._held is None else self._pace.due_ns
@@ -244,7 +251,7 @@ class BlockRequests:
             self._reply(request_id, Refused("not-found" if entry is None else "genesis", text))
             return
         if self._tree.tip.descends_from(entry) and not self._ledger.finality.allows(entry.ancestor(entry.height - 1)):
-            self._reply(request_id, _final(entry))
+            self._reply(request_id, _refusal_for_final(entry))
             return
         self._ledger.stored_rules.invalidate(entry)
         self._validity_changed(request_id, entry)
@@ -265,30 +272,30 @@ class BlockRequests:
             self._reply(request_id, Refused("not-found", "no such block"))
             return
         self._tree.prefer(entry)
-        self._settling[request_id] = None
+        self._awaiting_chain[request_id] = None
 
     def forget(self, request_id: int, request: ForgetBlocks, now: Now) -> None:
         """Handle `ForgetBlocks`.
 
         The caller must ensure that there are no peers, whose state could refer to the blocks.
         """
-        is_busy = self._ledger.bodies.verifying or self._ledger.headers.wants_turn or not self._at_rest()
+        is_busy = self._ledger.bodies.verifying or self._ledger.headers.wants_turn or not self._is_chain_idle()
         if is_busy or self._tree.tip.row >= request.count:
             self._reply(request_id, Refused("busy", "blocks are still being processed"))
             return
         self._ledger.commits.forget(request.count)
         self._ledger.headers.restart()
         self._sync.replan()
-        self._settling[request_id] = None
+        self._awaiting_chain[request_id] = None
 
     def _validity_changed(self, request_id: int, invalidated: Entry | None = None) -> None:
         """Choose the tip again, and answer once it is durable."""
         self._ledger.activation.abandon()
         self._ledger.finality.check_best_header()
         self._sync.replan()
-        self._settling[request_id] = invalidated
+        self._awaiting_chain[request_id] = invalidated
 
 
-def _final(entry: Entry) -> Refused:
+def _refusal_for_final(entry: Entry) -> Refused:
     """Returns the refusal for a block that can no longer be disconnected."""
     return Refused("final", why_final(entry.height))

@@ -84,9 +84,9 @@ class Node:
         """The time of the last turn, if it left work that can be done without waiting for a result."""
         self._stopping = False
         self._stopped = False
-        self._handlers = self._table()
+        self._handlers = self._make_handlers()
 
-    def _table(self) -> dict[type[Input], Callable[[Any, Now], object]]:
+    def _make_handlers(self) -> dict[type[Input], Callable[[Any, Now], object]]:
         """Returns the handler for each type of input, except the frequent types that `handle` dispatches itself."""
         parts = self._parts
         return {
@@ -200,7 +200,7 @@ class Node:
             parts.blocks.on_outcomes(outcomes, now)
         elif ledger.commits.idle:
             # A clean stop waits for the last commit, which has the saved tables.
-            self._end(None)
+            self._finish_stop(None)
         self._turn_ns = now.mono_ns if ledger.wants_turn else None
 
     # --- start and stop
@@ -229,22 +229,22 @@ class Node:
         self._stopping = True
         self._ledger.activation.abandon()
         self._parts.outbox.emit(StopMining())
-        self._part_from_peers()
+        self._disconnect_peers()
         self._parts.tables.save()
 
     def _fail(self, reason: str) -> None:
         """Stop after a local fault that the node cannot recover from; the durable tip is intact."""
         self._parts.outbox.emit(StopMining())
-        self._part_from_peers()
-        self._end(reason)
+        self._disconnect_peers()
+        self._finish_stop(reason)
 
-    def _part_from_peers(self) -> None:
+    def _disconnect_peers(self) -> None:
         """Disconnect all peers with the reason that this node is shutting down."""
         peers = self._parts.peers
         for peer in list(peers.all()):
             peers.hang_up(peer.peer_id, GoodbyeCode.SHUTTING_DOWN, "this node is stopping")
 
-    def _end(self, fault: str | None) -> None:
+    def _finish_stop(self, fault: str | None) -> None:
         """Answer all open requests and emit `Stopped`. `fault` is the error message, or None for a clean stop."""
         self._stopping = self._stopped = True
         self._parts.requests.close(self._ledger.outcomes)
@@ -263,7 +263,7 @@ class Node:
             endpoint, inbound = met or endpoint, met is None
         self._parts.protocol.opened(opened.peer, endpoint, inbound, now, called_back=called_back)
         if self._stopping:  # the connection was opened meanwhile
-            self._part_from_peers()
+            self._disconnect_peers()
 
     def _on_dial_failed(self, failed: DialFailed, now: Now) -> None:
         """Report a failed dial to the part that made it, unless the dial was a callback or only to send a goodbye."""

@@ -87,7 +87,7 @@ class OwnTable:
     def dump(self) -> bytes:
         """Serialise all own transfers as a checkpoint."""
         own = self._own
-        changes = [*map(_encoded, own.dropped.values()), *map(_encoded, own.unmined.values())]
+        changes = [*map(_encode_change, own.dropped.values()), *map(_encode_change, own.unmined.values())]
         mined = [(block_hash, each.height, each.positions.tolist()) for block_hash, each in own.mined.items()]
         return saved.dump(_MAGIC, _Checkpoint(self._segment, changes, mined))
 
@@ -128,7 +128,7 @@ class OwnTable:
         """Append the changes since the last call. Raises StoreError if the disk fails."""
         if self._own.unlogged:
             changes, self._own.unlogged = self._own.unlogged, []
-            entry = saved.dump(_LOG_MAGIC, [None if change is None else _encoded(change) for change in changes])
+            entry = saved.dump(_LOG_MAGIC, [None if change is None else _encode_change(change) for change in changes])
             self._log.append(self._segment, len(entry).to_bytes(_LENGTH_BYTES, "big") + entry)
             self._log_bytes += _LENGTH_BYTES + len(entry)
 
@@ -189,7 +189,7 @@ class OwnTable:
             self._own.defer(transfer)
 
 
-def _encoded(change: Pending | DroppedTransfer) -> _Change:
+def _encode_change(change: Pending | DroppedTransfer) -> _Change:
     """Convert a pending or dropped own transfer to its stored form."""
     if isinstance(change, Pending):
         return _Change(change.transfer.raw, change.since)

@@ -182,7 +182,7 @@ class RequestHandlers:
         if self._slots.is_manual(request.endpoint.address):
             self._reply(request_id, Refused("already-added", f"{request.endpoint.address} is already kept connected"))
             return
-        if not self._reaches(request_id, request.endpoint):
+        if not self._check_dialable(request_id, request.endpoint):
             return
         try:
             self._slots.add_manual(request.endpoint, now)
@@ -212,7 +212,7 @@ class RequestHandlers:
         known = self._slots.remove_manual(request.address)
         self._reply(request_id, None if known else Refused("not-found", f"{request.address} was not added"))
 
-    def _reaches(self, request_id: int, endpoint: Endpoint) -> bool:
+    def _check_dialable(self, request_id: int, endpoint: Endpoint) -> bool:
         """Whether the endpoint can be dialled. An onion address without a proxy cannot, and the request is refused."""
         if self._proxied or not endpoint.address.is_onion:
             return True
@@ -220,7 +220,7 @@ class RequestHandlers:
         return False
 
     def _try_peer(self, request_id: int, request: TryPeer, now: Now) -> None:
-        if not self._reaches(request_id, request.endpoint):
+        if not self._check_dialable(request_id, request.endpoint):
             return
         self._slots.dial_once(request.endpoint)
         self._reply(request_id, None if self._slots.is_active else Refused("networking-off", "networking is off"))

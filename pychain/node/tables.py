@@ -105,7 +105,7 @@ class Tables:
         """
         moved = self._moved[name] = {}
         version = saved.version(table.dump())
-        for row in (name, *[_aside(name, each) for each in range(1, version + 1)]):
+        for row in (name, *[_backup_name(name, each) for each in range(1, version + 1)]):
             content = self._ledger.store.table(row)
             if not content:
                 continue
@@ -114,7 +114,7 @@ class Tables:
             try:
                 table.load(content)
             except NewerFormatError as error:
-                moved[_aside(name, error.version)] = content
+                moved[_backup_name(name, error.version)] = content
                 yield f"the table '{name}' is kept and starts empty here: {error}"
             except DecodeError as error:
                 yield f"the table '{name}' is unreadable and starts empty: {error}"
@@ -172,6 +172,6 @@ class Tables:
                     self._ledger.overlay.put_table(row, other)
 
 
-def _aside(name: str, version: int) -> str:
+def _backup_name(name: str, version: int) -> str:
     """Returns the name under which a table in a newer format version is backed up."""
     return f"{name} {version}"

@@ -7,7 +7,7 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pychain.ledger.eviction import HEAPED, STEP, QueueEnds, Victim
+from pychain.ledger.eviction import MAX_ENTRIES_PER_ACCOUNT, STEP, QueueEnds, Victim
 from pychain.ledger.pending import Pending, Queue
 from tests.ledger.pool_model import Chain, PoolModel, key, transfer
 from tests.support.examples import examples
@@ -69,5 +69,5 @@ def test_the_heap_stays_in_proportion() -> None:
             queues.ends.cheapest(600)
         most = max(most, len(queues.ends))
     # the old heap at its largest, what is pushed while the new one is built, and the new one
-    assert HEAPED * 200 < most <= (HEAPED + 1) * 200 + 64 + 2 * (200 // STEP + 1)
+    assert MAX_ENTRIES_PER_ACCOUNT * 200 < most <= (MAX_ENTRIES_PER_ACCOUNT + 1) * 200 + 64 + 2 * (200 // STEP + 1)
     assert queues.ends.cheapest(10**9) == queues.cheapest(10**9, None)

@@ -53,10 +53,10 @@ def test_no_row_costs_the_growth_of_all() -> None:
     placed = 0
 
     class Counted(HashTable):
-        def _place(self, block_hash: bytes, row: int) -> None:
+        def _insert_rows(self, block_hash: bytes, row: int) -> None:
             nonlocal placed
             placed += 1
-            super()._place(block_hash, row)
+            super()._insert_rows(block_hash, row)
 
     table = Counted(bytearray(b"".join(HASHES)))
     for block_hash in HASHES:

@@ -116,13 +116,13 @@ def test_the_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.Mon
 
 def test_two_thousand_headers_are_judged_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     judged = [0]
-    judge = HeaderIntake._judge
+    judge = HeaderIntake._check_and_append
 
     def counting(self: HeaderIntake, header: Header, branch: EntryBranch, wall_s: int) -> None:
         judged[-1] += 1
         judge(self, header, branch, wall_s)
 
-    monkeypatch.setattr(HeaderIntake, "_judge", counting)
+    monkeypatch.setattr(HeaderIntake, "_check_and_append", counting)
     stage = Stage(NETWORK)
     blocks = grow(NETWORK, ROOT, 2_000)
     stage.watch(lambda: judged.append(0))

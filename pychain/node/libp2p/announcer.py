@@ -37,17 +37,17 @@ class Announcer(Manager):
 
     def set_relayed(self, addresses: tuple[Multiaddr, ...], now: Now) -> None:
         """Replace the addresses that lead through relays, and advertise the change."""
-        self._change(self.whereabouts.direct, addresses, now)
+        self._set_addresses(self.whereabouts.direct, addresses, now)
 
     def refresh(self, now: Now) -> None:
         """Read the public addresses again, and advertise them if they have changed."""
-        self._change(self._direct(), self.whereabouts.relayed, now)
+        self._set_addresses(self._direct(), self.whereabouts.relayed, now)
 
     def _direct(self) -> tuple[Multiaddr, ...]:
         """Returns the addresses that need no relay, the public ones first."""
         return tuple(dict.fromkeys([*_multiaddrs(self._external.addresses), *self._own]))
 
-    def _change(self, direct: tuple[Multiaddr, ...], relayed: tuple[Multiaddr, ...], now: Now) -> None:
+    def _set_addresses(self, direct: tuple[Multiaddr, ...], relayed: tuple[Multiaddr, ...], now: Now) -> None:
         """Store new addresses. If they differ from the old ones, notify the listeners and all libp2p peers."""
         if not self.whereabouts.change(direct, relayed, now.wall_s):
             return
@@ -55,13 +55,13 @@ class Announcer(Manager):
             listener(self.whereabouts.all)
         for peer in self._peers.all():
             if peer.is_open and isinstance(peer.channel, Libp2pChannel):
-                self._inform(peer, peer.channel)
+                self._push_addresses(peer, peer.channel)
                 self._peers.send_channel_output(peer)
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
         """Push our addresses to a peer once identify has shown which protocols it supports."""
         if any(isinstance(event, Identified) for event in events):
-            self._inform(peer, channel)
+            self._push_addresses(peer, channel)
 
     def seen_by(self, peer: Peer, channel: Libp2pChannel) -> tuple[Multiaddr, ...]:
         """Returns the address at which a peer observes us, if we know no other that it can reach. Else it is empty.
@@ -71,7 +71,7 @@ class Announcer(Manager):
         seen = None if self.whereabouts.towards(peer.address) else self._external.seen_by(peer, channel)
         return () if seen is None else _multiaddrs((seen,))
 
-    def _inform(self, peer: Peer, channel: Libp2pChannel) -> None:
+    def _push_addresses(self, peer: Peer, channel: Libp2pChannel) -> None:
         """Send our addresses to a peer that supports identify push, unless it has them already."""
         if PUSH not in channel.protocols:
             return

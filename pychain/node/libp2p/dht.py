@@ -115,7 +115,7 @@ class DhtMember(Manager):
         if peer.identity is None:
             return
         for event in events:
-            if isinstance(event, Identified) and self._is_elsewhere(event.about.version):
+            if isinstance(event, Identified) and self._is_other_network(event.about.version):
                 text = f"different networks: this one is {self._network}"
                 self._peers.hang_up(peer.peer_id, GoodbyeCode.WRONG_NETWORK, text)
                 return
@@ -130,9 +130,9 @@ class DhtMember(Manager):
             self._guests.welcome(peer, now)
         for question in self._waiting.pop(peer.identity, ()):
             link.ask(question)
-        self._ask(now)
+        self._send_queries(now)
 
-    def _is_elsewhere(self, version: str) -> bool:
+    def _is_other_network(self, version: str) -> bool:
         """Whether an identify protocol version names another pychain network."""
         return version.startswith(_FAMILY) and version != self._network
 
@@ -150,9 +150,9 @@ class DhtMember(Manager):
             self._pause_ns = min(2 * self._pause_ns, SEARCH_NS)
             self._search = self._dht.find_providers(self._nodes, now.mono_ns)
         self._dht.poll(now.mono_ns)
-        self._ask(now)
+        self._send_queries(now)
 
-    def _ask(self, now: Now) -> None:
+    def _send_queries(self, now: Now) -> None:
         """Send the DHT's pending queries, dialling peers if needed, and process the results of finished searches."""
         if not self._asks:
             return
@@ -171,7 +171,7 @@ class DhtMember(Manager):
                 self._dht.failed(question.number)
         for found in self._dht.results():
             if found.search == self._search:
-                self._learn(found.contacts, now)
+                self._add_found_nodes(found.contacts, now)
         deadline = self.deadline()
         if deadline is not None:
             self.wake(deadline)
@@ -180,7 +180,7 @@ class DhtMember(Manager):
         """Start dialling a contact at the first address that can be dialled. Returns False if there is none."""
         return any(self._guests.dial(Endpoint(address, contact.peer)) for address in _dialable(contact))
 
-    def _learn(self, nodes: tuple[Contact, ...], now: Now) -> None:
+    def _add_found_nodes(self, nodes: tuple[Contact, ...], now: Now) -> None:
         """Add the addresses of nodes that a search has found to the address manager."""
         others = [address for contact in nodes if contact.peer != self._dht.ours for address in _dialable(contact)]
         for address in others:

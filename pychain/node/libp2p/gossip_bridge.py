@@ -96,7 +96,7 @@ class GossipBridge(Manager):
         self._blocks, self._txs = topics(ledger.tree.rulebook.spec.genesis_hash)
         self._links: dict[int, _Linked] = {}
         """The gossip link of each connection. One libp2p peer may have several connections."""
-        self._judging: dict[bytes, bytes] = {}
+        self._awaiting_verdict: dict[bytes, bytes] = {}
         """The message id of each gossiped transaction that the mempool has not yet accepted or refused, by txid."""
         self._waiting: dict[bytes, tuple[str, bytes]] = {}
         """Messages to publish: topic and data, by message id."""
@@ -117,7 +117,7 @@ class GossipBridge(Manager):
         for event in events:
             for told in link.take(event, now.mono_ns) or ():
                 if isinstance(told, Arrived):
-                    self._judge(peer, told, now)
+                    self._validate_message(peer, told, now)
         if link.is_joined:
             link.relieve()
             self.wake(self._router.deadline() or now.mono_ns)
@@ -141,7 +141,7 @@ class GossipBridge(Manager):
 
     # --- from gossip
 
-    def _judge(self, peer: Peer, arrived: Arrived, now: Now) -> None:
+    def _validate_message(self, peer: Peer, arrived: Arrived, now: Now) -> None:
         """Validate a gossiped message, and give the router the verdict unless the mempool must decide first.
 
         Messages are ignored while the node is syncing, or if the peer is over its rate limit.
@@ -150,13 +150,13 @@ class GossipBridge(Manager):
         if peer.buckets.allow(None, now.mono_ns) and not self._ledger.is_behind():
             try:
                 is_block = arrived.topic == self._blocks
-                verdict = self._take_block(peer, arrived, now) if is_block else self._take_transaction(arrived)
+                verdict = self._validate_block(peer, arrived, now) if is_block else self._submit_transaction(arrived)
             except DecodeError:
                 verdict = Verdict.REJECT
         if verdict is not None:
             self._router.judge(arrived.identifier, verdict)
 
-    def _take_block(self, peer: Peer, arrived: Arrived, now: Now) -> Verdict:
+    def _validate_block(self, peer: Peer, arrived: Arrived, now: Now) -> Verdict:
         """Validate and process a block message: a header, optionally followed by the compact block.
 
         Returns the verdict. A recent block is accepted for forwarding as soon as its header is valid.
@@ -186,7 +186,7 @@ class GossipBridge(Manager):
         is_news = not entry.invalid and entry.height + LATEST > self._tree.tip.height
         return Verdict.ACCEPT if is_news else Verdict.IGNORE
 
-    def _take_transaction(self, arrived: Arrived) -> Verdict | None:
+    def _submit_transaction(self, arrived: Arrived) -> Verdict | None:
         """Submit a gossiped transaction to the mempool.
 
         Returns the verdict, or None if the mempool must decide first.
@@ -196,9 +196,9 @@ class GossipBridge(Manager):
         (txid,) = transaction_ids([arrived.data])
         if txid in self._ledger.transfers.mempool:
             return Verdict.ACCEPT
-        if txid in self._judging or not self._ledger.transfers.unknown((txid,)):
+        if txid in self._awaiting_verdict or not self._ledger.transfers.unknown((txid,)):
             return Verdict.IGNORE
-        self._judging[txid] = arrived.identifier
+        self._awaiting_verdict[txid] = arrived.identifier
         # No peer is blamed for it, because gossip also passes through programs that validate nothing.
         self._ledger.transfers.submit((arrived.data,), None)
         return None
@@ -210,11 +210,11 @@ class GossipBridge(Manager):
         if not self._links:
             return
         for refusal in outcomes.refused:
-            identifier = self._judging.pop(refusal.txid, None)
+            identifier = self._awaiting_verdict.pop(refusal.txid, None)
             if identifier is not None:
                 self._router.judge(identifier, Verdict.REJECT if refusal.is_offence else Verdict.IGNORE)
         for candidate in outcomes.accepted:
-            identifier = self._judging.pop(candidate.transfer.txid, None)
+            identifier = self._awaiting_verdict.pop(candidate.transfer.txid, None)
             if identifier is not None:
                 self._router.judge(identifier, Verdict.ACCEPT)
             else:

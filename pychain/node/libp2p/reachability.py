@@ -55,7 +55,7 @@ class _Server(Struct, eq=False):
     """When to send it the next request, or None if it is not to be asked."""
 
 
-class _Trial(Struct, eq=False):
+class _DialBack(Struct, eq=False):
     """A dial-back that this node is making for a peer."""
 
     server: _Server
@@ -91,7 +91,7 @@ class ReachabilityProbe(Manager):
         self._on_verdict = on_verdict
         self._servers: dict[int, _Server] = {}
         self._backs = DialBacks()
-        self._trials: dict[NetAddress, _Trial] = {}
+        self._trials: dict[NetAddress, _DialBack] = {}
         self._rate = TokenBucket(ALL_DIAL_BACKS_RATE, 0)
         self._networks: dict[str, TokenBucket] = {}
         self.witnesses = Witnesses()
@@ -113,11 +113,11 @@ class ReachabilityProbe(Manager):
         for event in events:
             if isinstance(event, Identified) and server.next_ns is None:
                 self._on_identified(server, now)
-            for told in (server.first.take(event) or []) + (server.second.take(event) or []):
-                if isinstance(told, DialAsked):
-                    self._on_asked(server, told, now)
-                elif told.reached is not None:
-                    self._on_tried(server, told.reached, now)
+            for autonat_event in (server.first.take(event) or []) + (server.second.take(event) or []):
+                if isinstance(autonat_event, DialAsked):
+                    self._on_dial_back_request(server, autonat_event, now)
+                elif autonat_event.reached is not None:
+                    self._on_dial_back_result(server, autonat_event.reached, now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         server = self._servers.pop(peer.peer_id, None)
@@ -143,7 +143,7 @@ class ReachabilityProbe(Manager):
                 server.next_ns = min(server.next_ns, now.mono_ns + FIRST_NS)
                 self.wake(server.next_ns)
 
-    def _ask(self, server: _Server, now: Now) -> None:
+    def _request_dial_back(self, server: _Server, now: Now) -> None:
         """Ask a peer to dial back the IP address that it observes for us, at our listening port."""
         is_open = self.witnesses.verdict is Reachability.UNKNOWN
         server.next_ns = now.mono_ns + (ASK_NS if is_open else ASK_AGAIN_NS)
@@ -158,7 +158,7 @@ class ReachabilityProbe(Manager):
             server.first.ask(self._config.identity.peer_id, addresses)
         self._peers.send_channel_output(server.peer)
 
-    def _on_tried(self, server: _Server, reached: bool, now: Now) -> None:
+    def _on_dial_back_result(self, server: _Server, reached: bool, now: Now) -> None:
         """Record the result of a peer's dial-back, and report if it changes the verdict on our reachability."""
         others = {each.peer.address.source_group for each in self._servers.values() if each.next_ns is not None}
         if self.witnesses.add(server.peer.address.source_group, reached, len(others)):
@@ -177,20 +177,20 @@ class ReachabilityProbe(Manager):
         """Send the dial-back requests that are due."""
         for server in list(self._servers.values()):
             if server.next_ns is not None and server.next_ns <= now.mono_ns:
-                self._ask(server, now)
+                self._request_dial_back(server, now)
 
     # --- requests from peers
 
-    def _on_asked(self, server: _Server, asked: DialAsked, now: Now) -> None:
+    def _on_dial_back_request(self, server: _Server, asked: DialAsked, now: Now) -> None:
         """Handle a peer's dial-back request: dial its addresses, or refuse."""
         peer = server.peer
         self._guests.welcome(peer, now)
         # Only the requester's own host is dialled, so that nobody can use this node to connect to third parties.
         addresses = [each for each in dialable(asked.addresses) if each.host == peer.address.host]
-        if not addresses or not self._may_ask(peer, now):
+        if not addresses or not self._allow_request(peer, now):
             server.first.answer(asked.stream, Status.DIAL_REFUSED)
             return
-        trial = _Trial(server, asked.stream, {})
+        trial = _DialBack(server, asked.stream, {})
         for address in addresses[:MAX_DIALLED_BACK]:
             if address not in self._trials and self._guests.dial(Endpoint(address, peer.identity)):
                 trial.left[address] = None
@@ -198,7 +198,7 @@ class ReachabilityProbe(Manager):
         if not trial.left:
             server.first.answer(asked.stream, Status.DIAL_REFUSED)
 
-    def _may_ask(self, peer: Peer, now: Now) -> bool:
+    def _allow_request(self, peer: Peer, now: Now) -> bool:
         """Spend a token of the peer's network group and a global one. Returns False if either limit is reached."""
         group = peer.address.source_group
         if group not in self._networks:
@@ -213,7 +213,7 @@ class ReachabilityProbe(Manager):
             return
         trial = self._trials[peer.address]
         if peer.identity == trial.server.peer.identity:
-            self._decide(trial, Status.OK, Multiaddr.parse(str(peer.address)))
+            self._finish_dial_back(trial, Status.OK, Multiaddr.parse(str(peer.address)))
         self._peers.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "this was a test whether the address answers")
 
     def _on_failure(self, address: NetAddress, now: Now) -> None:
@@ -222,9 +222,9 @@ class ReachabilityProbe(Manager):
         if trial is not None:
             trial.left.pop(address, None)
             if not trial.left:
-                self._decide(trial, Status.DIAL_ERROR)
+                self._finish_dial_back(trial, Status.DIAL_ERROR)
 
-    def _decide(self, trial: _Trial, status: Status, address: Multiaddr | None = None) -> None:
+    def _finish_dial_back(self, trial: _DialBack, status: Status, address: Multiaddr | None = None) -> None:
         """End a dial-back, and send its result to the requester if that is still connected."""
         for each in trial.left:
             del self._trials[each]

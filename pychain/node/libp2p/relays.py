@@ -134,7 +134,7 @@ class Relays(Manager):
     def _is_connected(self, peer: PeerId) -> bool:
         return any(each.identity == peer and each.hello is not None for each in self._peers.all())
 
-    def _look_after(self, name: PeerId, now: Now) -> None:
+    def _ensure_connected(self, name: PeerId, now: Now) -> None:
         """Connect to a wanted peer through its relay, unless it is connected, and schedule the next check."""
         self._timers.set(name, now.mono_ns + RETRY_NS)
         if self._is_connected(name):
@@ -163,8 +163,8 @@ class Relays(Manager):
                 self._on_identified(peer, channel, now)
             relay = self._relays.get(peer.peer_id)
             if relay is not None:
-                for told in relay.client.take(event) or ():
-                    self._on_told(relay, told, now)
+                for relay_event in relay.client.take(event) or ():
+                    self._on_relay_event(relay, relay_event, now)
             elif isinstance(event, StreamReady) and event.protocol == STOP and event.inbound:
                 channel.connection.reset(event.stream)  # we reserved nothing there
         self._wake_in_time()
@@ -194,21 +194,23 @@ class Relays(Manager):
             callers = [circuit for each in near for circuit in each.client.circuits.values() if circuit.inbound]
             return len(callers) < MAX_CIRCUITS_OF_RELAYS
 
-        relay = self._relays[peer.peer_id] = _Relay(peer, channel, RelayClient(channel.connection, self._end, has_room))
+        relay = self._relays[peer.peer_id] = _Relay(
+            peer, channel, RelayClient(channel.connection, self._new_connection, has_room)
+        )
         if self._uses(relay):
             self._reserve(relay, now)
         for target in waiting:
             if not self._is_connected(target):
                 self._connect(relay, target)
 
-    def _end(self, dialled: bool) -> Connection:
+    def _new_connection(self, dialled: bool) -> Connection:
         """Create our end of a relayed connection."""
         ours = About(agent=self._agent, protocols=(DCUTR,), addresses=self._announcer.whereabouts.direct)
         return Connection(self._config.identity, dialled, self._entropy, ours)
 
-    def _on_told(self, relay: _Relay, told: Told, now: Now) -> None:
+    def _on_relay_event(self, relay: _Relay, relay_event: Told, now: Now) -> None:
         """Handle an event of a relay client: a reservation, a refusal, or traffic on or the end of a circuit."""
-        match told:
+        match relay_event:
             case Reserved(reservation):
                 self._on_reserved(relay, reservation, now)
             case Refused(None, reason):
@@ -217,7 +219,7 @@ class Relays(Manager):
             case Refused(target, reason):
                 self._notice(f"{target} was not reached through {relay.peer.multiaddr}: {printable(reason)}")
             case Relayed():
-                self.punching.took(relay.client, relay.peer.address, told, self._dialled_at(relay), now)
+                self.punching.took(relay.client, relay.peer.address, relay_event, self._punch_addresses(relay), now)
             case Parted(circuit):
                 self.punching.parted(circuit)
 
@@ -243,7 +245,7 @@ class Relays(Manager):
         relay.addresses = tuple([Multiaddr((*address.parts, ("p2p-circuit", ""))) for address in chosen])
         self._announce(now)
 
-    def _dialled_at(self, relay: _Relay) -> list[Multiaddr]:
+    def _punch_addresses(self, relay: _Relay) -> list[Multiaddr]:
         """Returns the candidate addresses for hole punching: the one that the relay observes, and our direct ones."""
         seen = relay.channel.connection.about.observed
         return list(dict.fromkeys([*([] if seen is None else [seen]), *self._announcer.whereabouts.direct]))
@@ -272,7 +274,7 @@ class Relays(Manager):
     def poll(self, now: Now) -> None:
         """Do what is due: reconnect wanted peers, renew or drop reservations, and continue hole punching."""
         for name in list(self._timers.due(now.mono_ns)):
-            self._look_after(name, now)
+            self._ensure_connected(name, now)
         for relay in list(self._relays.values()):
             if relay.next_ns is not None and relay.next_ns <= now.mono_ns:
                 if relay.addresses and (relay.expires_s <= now.wall_s or not self._uses(relay)):
@@ -300,7 +302,7 @@ PUNCH_RATE: Final = Rate(tokens=1, period_ns=seconds(5), burst=16)
 """The limit on dials for all peers that reach us through relays, because they choose the addresses that we dial."""
 
 
-class _Meeting(Struct, eq=False):
+class _PunchState(Struct, eq=False):
     """A relayed connection, and the state of its hole punching."""
 
     client: RelayClient
@@ -320,7 +322,7 @@ class Punching:
 
     def __init__(self, peers: Peers) -> None:
         self._peers = peers
-        self._meetings: dict[Circuit, _Meeting] = {}
+        self._states: dict[Circuit, _PunchState] = {}
         self._rate = TokenBucket(PUNCH_RATE, 0)
         self._dialled: dict[NetAddress, tuple[PeerId, int]] = {}
         """The addresses that we are dialling as the handshake's initiator, each with its peer id and an expiry time."""
@@ -346,18 +348,20 @@ class Punching:
         peer, until_ns = self._dialled.get(address, (None, 0))
         return None if peer is None or until_ns < now.mono_ns else Endpoint(address, peer)
 
-    def took(self, client: RelayClient, relay: NetAddress, told: Relayed, ours: Iterable[Multiaddr], now: Now) -> None:
+    def took(
+        self, client: RelayClient, relay: NetAddress, relay_event: Relayed, ours: Iterable[Multiaddr], now: Now
+    ) -> None:
         """Handle the events of a relayed connection, and advance its hole punching.
 
         ours: the addresses at which this node may be reachable.
         """
-        circuit = told.circuit
-        meeting = self._meetings.get(circuit)
+        circuit = relay_event.circuit
+        meeting = self._states.get(circuit)
         if meeting is None:
             until_ns = now.mono_ns + seconds(CIRCUIT_S)
             puncher = HolePuncher(circuit.connection, ours)
-            meeting = self._meetings[circuit] = _Meeting(client, circuit, relay, puncher, until_ns)
-        for event in told.events:
+            meeting = self._states[circuit] = _PunchState(client, circuit, relay, puncher, until_ns)
+        for event in relay_event.events:
             if isinstance(event, Identified):
                 if circuit.inbound and meeting.next_ns is None and not meeting.attempts:
                     self._begin(meeting, event.about.addresses, now)
@@ -370,42 +374,42 @@ class Punching:
 
     def parted(self, circuit: Circuit) -> None:
         """Forget a relayed connection that has closed."""
-        self._meetings.pop(circuit, None)
+        self._states.pop(circuit, None)
 
     def deadline(self) -> int | None:
         return earliest(
             *[
                 earliest(each.until_ns, each.next_ns, None if each.punch is None else each.punch.at_ns)
-                for each in self._meetings.values()
+                for each in self._states.values()
             ]
         )
 
     def poll(self, now: Now) -> None:
         """Make the dials and new attempts that are due, and close relayed connections that have expired."""
         self._dialled = {address: each for address, each in self._dialled.items() if each[1] >= now.mono_ns}
-        for meeting in list(self._meetings.values()):
+        for meeting in list(self._states.values()):
             if meeting.punch is not None and meeting.punch.at_ns <= now.mono_ns:
                 self._dial(meeting, meeting.punch, now)
             if meeting.next_ns is not None and meeting.next_ns <= now.mono_ns:
-                self._propose(meeting, now)
+                self._start_exchange(meeting, now)
             if meeting.until_ns <= now.mono_ns:
                 self.parted(meeting.circuit)
                 meeting.client.part(meeting.circuit)
 
-    def _begin(self, meeting: _Meeting, addresses: Iterable[Multiaddr], now: Now) -> None:
+    def _begin(self, meeting: _PunchState, addresses: Iterable[Multiaddr], now: Now) -> None:
         """Dial a peer directly if it has a public address and the rate limit allows it.
 
         Otherwise start hole punching.
         """
         public = [address for address in dialable(addresses) if not address.is_local]
         if not public or not self._rate.take(1, now.mono_ns):
-            self._propose(meeting, now)
+            self._start_exchange(meeting, now)
             return
         meeting.next_ns = now.mono_ns + ATTEMPT_NS
         self._called_back[public[0]] = None
         self._peers.dial(Endpoint(public[0], meeting.circuit.peer), as_listener=True)
 
-    def _propose(self, meeting: _Meeting, now: Now) -> None:
+    def _start_exchange(self, meeting: _PunchState, now: Now) -> None:
         """Start a DCUtR exchange, if the peer supports it, is not yet connected directly, and attempts remain."""
         meeting.next_ns = None
         speaks = PROTOCOL in meeting.circuit.connection.about.protocols
@@ -415,7 +419,7 @@ class Punching:
             meeting.puncher.begin(now.mono_ns)
             meeting.client.flush()
 
-    def _dial(self, meeting: _Meeting, punch: Punch, now: Now) -> None:
+    def _dial(self, meeting: _PunchState, punch: Punch, now: Now) -> None:
         """Dial the peer's addresses from our listening port, as agreed in the DCUtR exchange."""
         meeting.punch = None
         circuit = meeting.circuit
