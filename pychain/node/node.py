@@ -177,10 +177,8 @@ class Node:
         if outcomes:
             if outcomes.tips:
                 self._update_hello()
-            if outcomes.headers or outcomes.invalid or outcomes.tips:
-                parts.isolation.watch()
-            if outcomes.tips:
-                parts.adoption.watch(now)
+            parts.isolation.on_outcomes(outcomes, now)
+            parts.adoption.on_outcomes(outcomes, now)
             parts.gossip.react(outcomes, now)
             parts.transfer_gossip.react(outcomes, now)
             if parts.bridge is not None:

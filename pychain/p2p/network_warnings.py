@@ -16,6 +16,7 @@ from pychain.base.time import Now, earliest, seconds
 from pychain.chain.hashes import hash_hex
 from pychain.ledger.events import Notice
 from pychain.ledger.ledger import Ledger
+from pychain.ledger.outcomes import Outcomes
 from pychain.ledger.tree import Entry
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.manager import Manager
@@ -104,8 +105,10 @@ class Isolation(Manager):
 
     # --- the chain
 
-    def watch(self) -> None:
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Log a warning if the chain with the most work now needs a newer version. Each such block is reported once."""
+        if not (outcomes.headers or outcomes.invalid or outcomes.tips):
+            return
         beyond = self._tree.beyond
         if beyond is not None and beyond is not self._warned_block:
             self._warned_block = beyond

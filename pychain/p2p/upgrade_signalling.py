@@ -18,6 +18,7 @@ from pychain.base.time import NS, Now
 from pychain.chain.upgrades import MAX_UPGRADES, Adopted, Upgrades, parting
 from pychain.ledger.events import Notice
 from pychain.ledger.ledger import Ledger
+from pychain.ledger.outcomes import Outcomes
 from pychain.p2p.limits import HASH_BYTES
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode, Hello
@@ -127,7 +128,7 @@ class Adoption(Manager):
             self._connected[peer.peer_id] = _DivergentPeer(
                 difference, peer.identity, peer.address.host, peer.hello.listen_port
             )
-        self.watch(now)
+        self._enforce_upgrades(now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """Remember a disconnected peer with other rules for a day, so that the warning about it stays."""
@@ -168,7 +169,12 @@ class Adoption(Manager):
         they_add = any(line not in ours for line in theirs)
         return _Difference(height, bool(we_add), they_add, height in we_add, is_strict, lacks_mark, not theirs)
 
-    def watch(self, now: Now) -> None:
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
+        """Check the peers' upgrades again if the tip has moved."""
+        if outcomes.tips:
+            self._enforce_upgrades(now)
+
+    def _enforce_upgrades(self, now: Now) -> None:
         """Disconnect the peers that lack an upgrade which is about to activate, and log new warnings.
 
         This is called when the tip has changed or a peer has connected.

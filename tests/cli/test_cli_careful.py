@@ -119,7 +119,7 @@ def test_contacts_and_own_accounts_are_paid_by_name(online: Shell, node: Daemon)
     [
         (["add", "tpyc1friend", PAYEE], 1, "looks like an address"),
         (["add", PAYEE, PAYEE], 1, "looks like an address"),
-        (["add", " x", PAYEE], 1, "without blanks at its ends"),
+        (["add", " x", PAYEE], 1, "printable characters"),
         (["add", "x", "nowhere"], 2, "this is not an address"),
         (["add", "x", encode_address("tpyc", dev_key(7).public_key)], 2, "an address of another network, 'test'"),
         (["add", "x", encode_address(SPEC.hrp, bytes(32))], 1, "holds no safe public key"),

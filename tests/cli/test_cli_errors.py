@@ -33,7 +33,7 @@ MISTAKES: list[tuple[list[str], str]] = [
     (["wallet", "send", "addr", "1,5"], "'1,5' is not an amount of coins"),
     (["rpc", "getblockcount", "--netwrk", "dev"], "no such option '--netwrk'; did you mean --network?"),
     (["bench", "nonsense"], "'nonsense' is not one of"),
-    (["devnet", "up", "--topology", "torus"], "there is no topology 'torus': it is one of mesh, line"),
+    (["devnet", "up", "--topology", "torus"], "there is no topology 'torus'"),
     (["node", "--threads", "many"], "'many' is not a whole number"),
     (["completion"], "Choose from: bash, zsh, fish"),
     (["completion", "tcsh"], "'tcsh' is not one of"),

@@ -219,7 +219,7 @@ def test_an_interrupted_command_says_so(monkeypatch: pytest.MonkeyPatch, capsys:
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("pychain.cli.context.Context.ask", interrupt)
+    monkeypatch.setattr("pychain.cli.context.Context.query_node", interrupt)
     assert run(["chain", "info"]) == 1
     assert capsys.readouterr().err.strip() == "pychain: interrupted"
 

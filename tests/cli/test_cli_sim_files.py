@@ -241,20 +241,20 @@ class Impure(Participant):
 @pytest.mark.parametrize(
     ("imports", "delay", "complaint"),
     [
-        ("import random", "random.random()", "random.random takes chance from the machine: use `host.random`"),
-        ("from random import uniform", "uniform(1, 5)", "random.uniform takes chance"),
-        ("import random", "random.Random().random()", "random.Random without a seed takes chance"),
-        ("import random as r", "r.SystemRandom().random()", "random.SystemRandom takes chance"),
-        ("import os", "os.urandom(1)[0]", "os.urandom takes chance"),
-        ("import secrets", "secrets.randbelow(9)", "secrets.randbelow takes chance"),
-        ("import uuid", "uuid.uuid4().int % 9", "uuid.uuid4 takes chance"),
+        ("import random", "random.random()", "random.random uses system randomness: use `host.random`"),
+        ("from random import uniform", "uniform(1, 5)", "random.uniform uses system randomness"),
+        ("import random", "random.Random().random()", "random.Random without a seed uses system randomness"),
+        ("import random as r", "r.SystemRandom().random()", "random.SystemRandom uses system randomness"),
+        ("import os", "os.urandom(1)[0]", "os.urandom uses system randomness"),
+        ("import secrets", "secrets.randbelow(9)", "secrets.randbelow uses system randomness"),
+        ("import uuid", "uuid.uuid4().int % 9", "uuid.uuid4 uses system randomness"),
         ("import time", "time.time_ns() % 9", "time.time_ns reads the machine's clock: use `host.now`"),
         ("from time import time", "time() % 9", "time.time reads"),
         ("from datetime import datetime", "datetime.now().second", "datetime.now reads"),
         (
             "import threading",
             "threading.Timer(1, print)",
-            "threading.Timer runs at a time of its own: use `host.after`",
+            "threading.Timer depends on real time: use `host.after`",
         ),
     ],
 )

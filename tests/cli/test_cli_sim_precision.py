@@ -62,7 +62,7 @@ def test_values_are_compared_seed_by_seed(shell: Shell) -> None:
 def test_without_further_values_the_usual_one_is_compared(shell: Shell) -> None:
     rows = shell(*ATTACK, "--seeds", "1..2", "--against", "participant=honest", "--json").json["rows"]
     assert [row["parameters"]["participant"] for row in rows] == ["honest", "selfish"]
-    assert "is the usual value" in shell.fails(2, *ATTACK, "--seeds", "1..2", "--against", "participant=selfish")
+    assert "is the default value" in shell.fails(2, *ATTACK, "--seeds", "1..2", "--against", "participant=selfish")
     assert "--against needs KEY=VALUE" in shell.fails(2, *ATTACK, "--seeds", "1..2", "--against", "selfish")
     assert "no parameter 'colour'" in shell.fails(2, *ATTACK, "--seeds", "1..2", "--against", "colour=red")
 

@@ -107,7 +107,7 @@ def test_many_files_are_one_transfer_and_a_proof_each(
         assert elsewhere.ok("verify", name, "--offline", "--json").json["txid"] == txid
     assert "proof is of another file" in elsewhere.fails(1, "verify", names[0], f"{names[1]}.proof", "--offline")
     fewer = shell.fails(1, "stamp", *names[:4], "--txid", txid, "--force")
-    assert "is not that of this file" in fewer, "a proof is checked before it is written"
+    assert "does not match this file" in fewer, "a proof is checked before it is written"
 
 
 def test_proofs_that_would_be_too_large_share_their_headers(
@@ -302,5 +302,5 @@ def test_somebody_elses_payment_is_no_stamp(shell: Shell, node: Daemon, tmp_path
     transfer = sign_transfer(dev_key(3), SPEC.genesis_hash, account["pending_sequence"], payment)
     txid = node.rpc("sendrawtransaction", transfer.raw.hex())
     mine(node)
-    assert "memo is no stamp" in shell.fails(1, "stamp", "file", "--txid", txid)
+    assert "not a stamp" in shell.fails(1, "stamp", "file", "--txid", txid)
     assert not (tmp_path / "file.proof").exists()

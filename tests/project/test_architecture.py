@@ -33,7 +33,7 @@ WITH_IO = (
     "cli", "testing", "devnet", "daemon", "libp2p_host", "client", "system",
     "api.http.connection", "api.http.guard", "api.http.limiter", "api.http.render", "api.http.router",
     "api.http.server", "sim.sweep", "stamps.fetch", "wallet.keystore",
-    "mining.figures", "mining.job", "mining.meter", "mining.pool", "mining.report", "mining.threads",
+    "mining.formatting", "mining.job", "mining.pool", "mining.report", "mining.threads",
 )  # fmt: skip
 """The packages and modules that may use the operating system. All other code is the core."""
 

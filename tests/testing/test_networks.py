@@ -207,7 +207,7 @@ def test_mistakes_are_the_same_errors(pychain_network: MakeNetwork) -> None:
             goes_back(-1)
     with pytest.raises(RpcError, match=r"^there are no events 'tips': tip, "):
         net[0].events("tips")
-    with pytest.raises(RpcError, match="the depth cannot be 1: the chain has 0 blocks"):
+    with pytest.raises(RpcError, match="depth 1 is out of range"):
         net.reorg(depth=1)
 
 

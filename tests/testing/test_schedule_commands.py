@@ -47,5 +47,5 @@ def test_a_schedule_is_recorded(shell: Shell, file: str, tmp_path: Path) -> None
     page = tmp_path / "short.html"
     assert "supply           exact" in shell.ok("sim", "record", file, str(page)).out
     assert '["link",' in page.read_text("utf-8")
-    assert "its parameters in its file" in shell.fails(2, "sim", "record", file, str(page), "--nodes", "3")
+    assert "only from its file" in shell.fails(2, "sim", "record", file, str(page), "--nodes", "3")
     assert "no such directory" in shell.fails(2, "sim", "record", file, str(tmp_path / "none" / "page.html"))

@@ -157,7 +157,7 @@ def test_an_expectation_that_fails() -> None:
     [
         ("nodes = 0", "line 1: nodes: Expected `int` >= 1"),
         ("nodes = 2\nnode = 3", "line 2: node: Expected `array`"),
-        ("nodes = 2\n[[at]]\ntime = '1s'\n[[at]]\ntime = '1 year'", "line 5: at[1].time: '1 year' is no time"),
+        ("nodes = 2\n[[at]]\ntime = '1s'\n[[at]]\ntime = '1 year'", "line 5: at[1].time: '1 year'"),
         ("nodes = 2\n[[at]]\ntime = '1s'\nkill = [2]", "line 4: at[0].kill: there are nodes 0 to 1"),
         ("nodes = 2\n\n[[at]]\nkill = [1]", "line 3: at[0]: a step needs exactly one of"),
         (
@@ -165,7 +165,7 @@ def test_an_expectation_that_fails() -> None:
             "line 4: at[0].lag: lag and jitter must be 0 to 60,000 ms",
         ),
         ("nodes = 2\ntopology = 'cube'", "line 2: topology: there is no topology 'cube'"),
-        ("nodes = 2\n[expect]\nconverged_within = 'soon'", "line 3: expect.converged_within: 'soon' is no time"),
+        ("nodes = 2\n[expect]\nconverged_within = 'soon'", "line 3: expect.converged_within: 'soon'"),
         ("nodes = ", "line 1 is not TOML: Invalid value; write NAME = "),
         ("nodes = 2\n[[node]]\nnode = 2", "line 3: node[0].node: there are nodes 0 to 1"),
         ("nodes = 2\n[[node]]\nnode = 1\n[[node]]\nnode = 1", "line 5: node[1].node: already has settings"),

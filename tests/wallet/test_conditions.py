@@ -85,7 +85,7 @@ def test_an_ambiguous_text_is_refused_with_both_readings(text: str, readings: li
         ("3 of a, b", "3 of 2"),
         ("0 of a, b", "0 of 2"),
         ("2 of a and b and c", "'and' ends a list"),
-        ("a and a", "stands twice"),
+        ("a and a", "appears twice"),
         ("a after 5000", "not a date"),
         ("a after 2027-06-01+02:00", "not a date"),
         ("a after 2027-06-01 12:00", "not expected there"),

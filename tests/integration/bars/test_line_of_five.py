@@ -16,9 +16,9 @@ import pytest
 
 from pychain.chain.spec import packaged_spec
 from pychain.devnet.audit import audit, settle
+from pychain.devnet.load import Traffic
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.observer import Observer
-from pychain.devnet.traffic import Traffic
 from tests.integration.bars.waiting import until
 
 NODES = 5

@@ -70,7 +70,7 @@ def test_behind_a_proxy_nobody_is_asked_for_a_port_or_neighbours(
     hidden = Inhabitant(net.behind(), tmp_path, proxy="socks5://127.0.0.1:9", map_port=True, mdns=True)
     started(stack, hidden)
     for name in ("map_port", "mdns"):
-        assert f"{name} is not used" in hidden.daemon.log
+        assert f"{name} is ignored" in hidden.daemon.log
 
 
 @pytest.mark.long
