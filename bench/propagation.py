@@ -87,7 +87,7 @@ class Line:
         for number, client in enumerate(self.clients[1:]):
             address = self.p2p[number]
             if self._quality != IDEAL:
-                link = Link(number, number + 1, address).shaped(self._quality, self._quality)
+                link = Link(number, number + 1, address).with_quality(self._quality, self._quality)
                 address = (await set_links(self._directory, [link]))[-1].dialled
             await client.call("addnode", address, "add")
             await until(partial(_has_peer, client))

@@ -99,9 +99,9 @@ def test_presync(benchmark: BenchmarkFixture, chain: Chain) -> None:
 
     def both() -> None:
         presync = Presync(chain.spec, start, 1, bytes(SALT_BYTES), chain.now.wall_s)
-        presync.take(headers)
-        assert presync.enough()
-        assert presync.take(headers)
+        presync.process_headers(headers)
+        assert presync.start_second_pass()
+        assert presync.process_headers(headers)
 
     benchmark(both)
 

@@ -17,7 +17,7 @@ It is a constant, because asking the installation for it would double the start 
 """
 
 
-def door(package: str, exports: Mapping[str, str]) -> tuple[Callable[[str], Any], Callable[[], list[str]]]:
+def lazy_exports(package: str, exports: Mapping[str, str]) -> tuple[Callable[[str], Any], Callable[[], list[str]]]:
     """Returns the `__getattr__` and `__dir__` of a package that imports its public names and submodules on first use.
 
     package: the name of the package.

@@ -212,7 +212,7 @@ class Backend(Protocol):
         """Read a serialised block like `body`, but blocking. Use it in functions that `run_in_thread` runs."""
         ...
 
-    def aside(self, work: Callable[[], T], /) -> Awaitable[T]:
+    def run_in_thread(self, work: Callable[[], T], /) -> Awaitable[T]:
         """Run `work` on another thread and return its result. It must not read anything that the node changes."""
         ...
 

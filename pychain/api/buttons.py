@@ -15,9 +15,9 @@ from http import HTTPStatus
 import msgspec
 
 from pychain.api.context import Context
-from pychain.api.http.message import JSON, SNIFF_NOT, Outcome, Request, Response, RouteDef, line
+from pychain.api.http.message import JSON, NO_SNIFF, Outcome, Request, Response, RouteDef, text_response
 from pychain.api.jsonrpc import JsonRpc
-from pychain.api.method import table
+from pychain.api.method import method_table
 from pychain.api.methods.control import GROUPS
 
 CALLS = ("generatetoaddress", "dev_automine", "dev_droptransaction", "dev_fund", "dev_shiftclock")
@@ -36,7 +36,7 @@ class Buttons:
     """Serves the few development methods that the explorer may call without a password."""
 
     def __init__(self, context: Context) -> None:
-        methods = table(GROUPS, dev=True)
+        methods = method_table(GROUPS, dev=True)
         self._rpc = JsonRpc({name: methods[name] for name in CALLS}, context, context.calls, context.clock)
         self._entropy = context.backend.entropy
         self._key = ""
@@ -50,13 +50,15 @@ class Buttons:
         """Return the key to a same-origin request from a local browser, and 403 to any other request."""
         is_local = not request.remote and LOCAL_HOST.fullmatch(request.headers.get(b"host", b""))
         if not is_local or request.headers.get(b"sec-fetch-site") != b"same-origin":
-            return line(HTTPStatus.FORBIDDEN, "only the explorer in a browser on the node's machine can get the key")
+            return text_response(
+                HTTPStatus.FORBIDDEN, "only the explorer in a browser on the node's machine can get the key"
+            )
         self._key = self._key or self._entropy.bytes(KEY_BYTES).hex()
-        return Response(HTTPStatus.OK, msgspec.json.encode({"key": self._key}), (JSON, SNIFF_NOT))
+        return Response(HTTPStatus.OK, msgspec.json.encode({"key": self._key}), (JSON, NO_SNIFF))
 
     def _serve_call(self, request: Request) -> Outcome | Awaitable[Outcome]:
         """Execute a JSON-RPC call if it has the key in its header, and return 403 otherwise."""
         given = request.headers.get(HEADER, b"")
         if not self._key or not hmac.compare_digest(given, self._key.encode()):
-            return line(HTTPStatus.FORBIDDEN, "the explorer's key is missing or wrong. Reload the page")
+            return text_response(HTTPStatus.FORBIDDEN, "the explorer's key is missing or wrong. Reload the page")
         return self._rpc.serve(request)

@@ -52,8 +52,8 @@ class Context:
         self.automine = Automine(backend)
         self.faults = ApiFaults(backend)
         self.broadcaster = Broadcaster(backend, Ring(backend.entropy.bytes(RUN_ID_BYTES).hex()))
-        backend.listen(self.events.note)
-        backend.listen(self.forecast.note)
+        backend.listen(self.events.on_event)
+        backend.listen(self.forecast.on_event)
 
     def uptime_ns(self) -> int:
         """Returns the nanoseconds since the node started."""

@@ -16,8 +16,8 @@ from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
-from pychain.api.errors import Code, RpcError, out_of_range, told
-from pychain.api.http.message import JSON, SNIFF_NOT, Request, Response
+from pychain.api.errors import Code, RpcError, out_of_range, to_rpc_error
+from pychain.api.http.message import JSON, NO_SNIFF, Request, Response
 from pychain.api.meters import CallMeter
 from pychain.api.method import Method, describe
 from pychain.api.runtime import Clock
@@ -124,16 +124,16 @@ class Rest:
         try:
             endpoint, given = _resolve(by_suffix, path)
         except RpcError as error:
-            return problem(error)
+            return error_response(error)
         try:
-            given = fields_of(query) | given
+            given = parse_query(query) | given
             method = endpoint.method
             result = method.function(self._context, *method.convert(given, strict=False))
             if inspect.isawaitable(result):
                 return self._await_result(endpoint, request, result, began_ns)
             response = _respond(endpoint, request, result)
         except Exception as error:
-            response = problem(told(path, error))
+            response = error_response(to_rpc_error(path, error))
         return self._record_call(endpoint, response, began_ns)
 
     async def _await_result(
@@ -143,17 +143,17 @@ class Rest:
         try:
             response = _respond(endpoint, request, await result)
         except Exception as error:
-            response = problem(told(endpoint.path, error))
+            response = error_response(to_rpc_error(endpoint.path, error))
         return self._record_call(endpoint, response, began_ns)
 
     def _record_call(self, endpoint: Endpoint, response: Response, began_ns: int) -> Response:
         """Record the request's duration and outcome in the metrics, and return `response` unchanged."""
         failed = response.status >= HTTPStatus.BAD_REQUEST
-        self._meter.done(f"GET {endpoint.path}", self._mono_ns() - began_ns, failed=failed)
+        self._meter.record_call(f"GET {endpoint.path}", self._mono_ns() - began_ns, failed=failed)
         return response
 
 
-def fields_of(query: str) -> dict[str, str]:
+def parse_query(query: str) -> dict[str, str]:
     """Parse a query string. Raises RpcError if it has too many fields or repeats one."""
     try:
         pairs = parse_qsl(query, keep_blank_values=True, max_num_fields=MAX_QUERY_FIELDS)
@@ -180,11 +180,11 @@ def _resolve(by_suffix: dict[str, Endpoint], path: str) -> tuple[Endpoint, dict[
     raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "there is no resource at this path. See /docs")
 
 
-def problem(error: RpcError) -> Response:
+def error_response(error: RpcError) -> Response:
     """Convert an RpcError into a JSON response with the matching HTTP status."""
     status = _STATUS.get(error.code, HTTPStatus.SERVICE_UNAVAILABLE)
     body = msgspec.json.encode(ProblemView(Problem(error.code, error.message)))
-    return Response(status, body, (JSON, SNIFF_NOT, _NO_CACHE))
+    return Response(status, body, (JSON, NO_SNIFF, _NO_CACHE))
 
 
 def message_of(body: bytes) -> str:
@@ -200,7 +200,7 @@ def _respond(endpoint: Endpoint, request: Request, result: Any) -> Response:
     is_encoded = isinstance(result, msgspec.Raw) or endpoint.media != JSON_MEDIA
     body = result if is_encoded else msgspec.json.encode(result)
     tag = b'"%b"' % hashlib.blake2b(body, digest_size=12).hexdigest().encode()
-    if request.has_current(tag):
+    if request.matches_etag(tag):
         return Response(HTTPStatus.NOT_MODIFIED, b"", ((b"etag", tag), _NO_CACHE))
     content_type = (b"content-type", endpoint.media.encode())
-    return Response(HTTPStatus.OK, bytes(body), (content_type, SNIFF_NOT, (b"etag", tag), _NO_CACHE))
+    return Response(HTTPStatus.OK, bytes(body), (content_type, NO_SNIFF, (b"etag", tag), _NO_CACHE))

@@ -70,7 +70,7 @@ def out_of_range(message: str) -> RpcError:
     return RpcError(Code.INVALID_PARAMETER, message)
 
 
-def granted(answer: Answer, codes: Mapping[str, Code] = MappingProxyType({})) -> None:
+def raise_if_refused(answer: Answer, codes: Mapping[str, Code] = MappingProxyType({})) -> None:
     """Raise RpcError if the node's answer is `Refused`.
 
     codes: maps the node's refusal codes to API codes. Any other refusal, such as during shutdown, is MISC_ERROR.
@@ -79,7 +79,7 @@ def granted(answer: Answer, codes: Mapping[str, Code] = MappingProxyType({})) ->
         raise RpcError(codes.get(answer.code, Code.MISC_ERROR), answer.text)
 
 
-def told(what: str, error: Exception) -> RpcError:
+def to_rpc_error(what: str, error: Exception) -> RpcError:
     """Convert an exception from the method `what` into the error for its caller. Logs I/O errors and bugs."""
     if isinstance(error, RpcError):
         return error

@@ -14,13 +14,13 @@ from typing import Any
 
 import msgspec
 
-from pychain.api.errors import Code, RpcError, told
-from pychain.api.http.message import JSON, SNIFF_NOT, Caller, Response
+from pychain.api.errors import Code, RpcError, to_rpc_error
+from pychain.api.http.message import JSON, NO_SNIFF, Caller, Response
 from pychain.api.http.message import Request as HttpRequest
 from pychain.api.meters import CallMeter
 from pychain.api.method import Method
 from pychain.api.runtime import Clock
-from pychain.api.unknown_methods import substitute
+from pychain.api.unknown_methods import advice_for_unknown
 from pychain.base.text import MAX_NAME
 from pychain.base.time import NS
 
@@ -48,7 +48,7 @@ OPERATOR_0_2 = b"1"
 _SLICE_NS = NS // 200
 """After 5 ms of work on a batch, the server yields to other tasks."""
 
-HEADERS = (JSON, SNIFF_NOT)
+HEADERS = (JSON, NO_SNIFF)
 
 
 class _Request(msgspec.Struct):
@@ -209,11 +209,11 @@ class JsonRpc:
                 return self._await_call(request, method, result, caller, began_ns)
             done = _encode_success(request, result)
         except Exception as error:
-            refusal = told(name, error)
+            refusal = to_rpc_error(name, error)
             if refusal.code is Code.INVALID_PARAMS and self._core_help is not None:
                 refusal = RpcError(Code.MISC_ERROR, self._core_help(name))
             done = _encode_failure(request, refusal)
-        self._meter.done(name, self._mono_ns() - began_ns, failed=done.failed)
+        self._meter.record_call(name, self._mono_ns() - began_ns, failed=done.failed)
         return done
 
     async def _await_call(
@@ -221,15 +221,15 @@ class JsonRpc:
     ) -> _CallResult:
         """Wait for an async method, encode its result or error, and record the call in the metrics."""
         failed = True  # A call that is cancelled by a disconnect counts as failed.
-        self._meter.waits(result, method.name, began_ns)
+        self._meter.start_waiting(result, method.name, began_ns)
         try:
             done = _encode_success(request, await (_await_cancellable(result, caller) if method.waits else result))
             failed = False
         except Exception as error:
-            done = _encode_failure(request, told(method.name, error))
+            done = _encode_failure(request, to_rpc_error(method.name, error))
         finally:
-            self._meter.answered(result)
-            self._meter.done(method.name, self._mono_ns() - began_ns, failed=failed)
+            self._meter.stop_waiting(result)
+            self._meter.record_call(method.name, self._mono_ns() - began_ns, failed=failed)
         return done
 
     def _find_method(self, name: object) -> Method:
@@ -238,7 +238,7 @@ class JsonRpc:
             raise RpcError(Code.INVALID_REQUEST, "method is missing or not a string")
         method = self._methods.get(name)
         if method is None:
-            advice = substitute(name, self._methods)
+            advice = advice_for_unknown(name, self._methods)
             raise RpcError(Code.METHOD_NOT_FOUND, f"method '{name[:MAX_NAME]}' is unknown: {advice}")
         return method
 
@@ -254,11 +254,11 @@ def _add_include_pending(request: _Request) -> None:
 
 async def _await_cancellable(result: Awaitable[Any], caller: Caller) -> Any:
     """Await a method that may wait for ever, and let the server cancel it if the client disconnects."""
-    caller.waits(True)
+    caller.set_waiting(True)
     try:
         return await result
     finally:
-        caller.waits(False)
+        caller.set_waiting(False)
 
 
 def _encode_success(request: _Request, result: Any) -> _CallResult:

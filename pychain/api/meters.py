@@ -62,11 +62,11 @@ class CallMeter:
         self.errors: dict[str, int] = {}
         self._waiting: dict[object, tuple[str, int]] = {}
 
-    def waits(self, call: object, name: str, began_ns: int) -> None:
+    def start_waiting(self, call: object, name: str, began_ns: int) -> None:
         """Record that an async call is in progress. `call` is any object that identifies it."""
         self._waiting[call] = name, began_ns
 
-    def answered(self, call: object) -> None:
+    def stop_waiting(self, call: object) -> None:
         """Record that an async call is no longer in progress."""
         del self._waiting[call]
 
@@ -74,7 +74,7 @@ class CallMeter:
         """Returns the method name and start time of each async call in progress."""
         return list(self._waiting.values())
 
-    def done(self, name: str, took_ns: int, *, failed: bool) -> None:
+    def record_call(self, name: str, took_ns: int, *, failed: bool) -> None:
         """Record a finished call. `name` becomes a metric label, so it must come from a bounded set."""
         durations = self.durations.get(name)
         if durations is None:
@@ -95,7 +95,7 @@ class EventMeter:
         self.accepted = 0
         self.dropped: dict[str, int] = {}
 
-    def note(self, event: Event) -> None:
+    def on_event(self, event: Event) -> None:
         """Add an event from the hub to the counters."""
         match event:
             case NewTip():

@@ -16,9 +16,9 @@ from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
+from pychain.api.consistency import with_consistent_state
 from pychain.api.errors import Code, RpcError
-from pychain.api.settling import when_settled
-from pychain.base.input import plainly
+from pychain.base.input import simplify_error
 from pychain.base.text import did_you_mean
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -160,7 +160,7 @@ class Method:
                 return RpcError(Code.INVALID_PARAMETER, f"there is no parameter '{name[:64]}': {self.signature}{close}")
         wrong_type = error.startswith(("Expected `", "Invalid type")) and ", got `" in error
         code = Code.TYPE_ERROR if wrong_type else Code.INVALID_PARAMETER
-        return RpcError(code, f"{plainly(error)}: {self.signature}")
+        return RpcError(code, f"{simplify_error(error)}: {self.signature}")
 
     @property
     def signature(self) -> str:
@@ -193,7 +193,7 @@ class Group:
         example: tuple[Any, ...] = (),
         aliases: Mapping[str, str] | None = None,
         waits: bool = False,
-        settled: bool = False,
+        consistent: bool = False,
     ) -> Callable[[Function], Function]:
         """Returns a decorator that registers a function as a method of this group. See `describe` for the arguments."""
 
@@ -206,7 +206,7 @@ class Group:
                 example=example,
                 aliases=aliases,
                 waits=waits,
-                settled=settled,
+                consistent=consistent,
                 dev_only=self._dev_only,
             )
             self._methods.append(method)
@@ -224,7 +224,7 @@ def describe(
     example: tuple[Any, ...] = (),
     aliases: Mapping[str, str] | None = None,
     waits: bool = False,
-    settled: bool = False,
+    consistent: bool = False,
     dev_only: bool = False,
 ) -> Method:
     """Build a `Method` from a typed function. See `Method` for the other arguments.
@@ -240,10 +240,10 @@ def describe(
         aliases=aliases or {},
         dev_only=dev_only,
         waits=waits,
-        function=when_settled(function) if settled else function,
+        function=with_consistent_state(function) if consistent else function,
     )
 
 
-def table(groups: Iterable[Group], *, dev: bool) -> dict[str, Method]:
+def method_table(groups: Iterable[Group], *, dev: bool) -> dict[str, Method]:
     """Returns the methods of these groups by name. Development methods are included only if `dev` is True."""
     return {method.name: method for group in groups for method in group.methods if dev or not method.dev_only}

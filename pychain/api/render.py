@@ -16,15 +16,15 @@ ITEMS_AT_ONCE = 1_000
 """The number of items in one call of the encoder. It holds the GIL, so a long call would stall the node's thread."""
 
 
-async def rendered(backend: Backend, make: Callable[[], T]) -> T:
+async def encode_in_thread(backend: Backend, make: Callable[[], T]) -> T:
     """Call `make` on a worker thread, and return its result as pre-encoded JSON (a `msgspec.Raw` typed as `T`).
 
     `make` must not read anything that the node changes.
     """
-    return cast(T, await backend.aside(lambda: msgspec.Raw(msgspec.json.encode(make()))))
+    return cast(T, await backend.run_in_thread(lambda: msgspec.Raw(msgspec.json.encode(make()))))
 
 
-async def rendered_items(backend: Backend, items: Sequence[S], make: Callable[[Sequence[S]], T]) -> T:
+async def encode_items_in_thread(backend: Backend, items: Sequence[S], make: Callable[[Sequence[S]], T]) -> T:
     """Build a very large JSON list or object on a worker thread, and return it pre-encoded (a `msgspec.Raw`).
 
     `make` is called with one slice of `items` at a time and returns a list or dict. The results are concatenated.
@@ -36,4 +36,4 @@ async def rendered_items(backend: Backend, items: Sequence[S], make: Callable[[S
         opening, closing = parts[0][:1], parts[0][-1:]
         return msgspec.Raw(b"".join((opening, b",".join([part[1:-1] for part in parts]), closing)))
 
-    return cast(T, await backend.aside(encoded))
+    return cast(T, await backend.run_in_thread(encoded))

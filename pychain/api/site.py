@@ -14,22 +14,22 @@ from pychain.api.buttons import Buttons
 from pychain.api.context import Context
 from pychain.api.endpoint import ROOT, Endpoint, Resources, Rest
 from pychain.api.events.stream import Events
-from pychain.api.http.message import JSON, SNIFF_NOT, Counters, Files, Handler, Request, Response, RouteDef
+from pychain.api.http.message import JSON, NO_SNIFF, Counters, Files, Handler, Request, Response, RouteDef
 from pychain.api.jsonrpc import JsonRpc
-from pychain.api.method import table
+from pychain.api.method import method_table
 from pychain.api.methods.control import GROUPS, help, openrpc
 from pychain.api.methods.core import as_core
 from pychain.api.rest.branches import branches
 from pychain.api.rest.chain import chain
 from pychain.api.rest.find import find
 from pychain.api.rest.ledger import ledger
-from pychain.api.rest.network import surroundings
+from pychain.api.rest.network import node_resources
 
 RPC_PATH, CORE_PATH = "/rpc", "/"
 """Bitcoin Core's clients post to the root."""
 MIN_BODY_BYTES = 4 * 1024 * 1024
 """Large enough for a batch of 1,000 transfers with the longest memos."""
-RESOURCES = (surroundings, chain, branches, ledger, find)
+RESOURCES = (node_resources, chain, branches, ledger, find)
 """All REST resources, in the order of the documentation."""
 FILES = (Files("pychain.api.explorer", "static", "/"), Files("pychain.api", "docs", "/docs/"))
 """The static files of the explorer and of the API documentation."""
@@ -41,7 +41,7 @@ def routes(context: Context, counters: Counters) -> Iterator[RouteDef]:
     yield from _rest(context)
     if context.spec.dev:
         yield from Buttons(context).routes()
-    yield RouteDef("GET", f"{ROOT}/events", context.faults.over(Events(context.broadcaster).serve))
+    yield RouteDef("GET", f"{ROOT}/events", context.faults.wrap_handler(Events(context.broadcaster).serve))
     yield RouteDef("GET", "/metrics", _metrics(context, counters))
     spec = context.spec
     yield RouteDef("GET", "/openapi.json", _document(context, lambda: _openapi(context)))
@@ -57,7 +57,7 @@ def _openapi(context: Context) -> dict[str, Any]:
 
 def _rpc(context: Context) -> Iterator[RouteDef]:
     """Yield the two JSON-RPC routes: `/rpc`, and `/` for Bitcoin Core's clients."""
-    methods = table(GROUPS, dev=context.spec.dev)
+    methods = method_table(GROUPS, dev=context.spec.dev)
     servers = {
         RPC_PATH: JsonRpc(methods, context, context.calls, context.clock),
         CORE_PATH: JsonRpc(as_core(methods), context, context.calls, context.clock, partial(help, context)),
@@ -66,7 +66,7 @@ def _rpc(context: Context) -> Iterator[RouteDef]:
     block_hex_bytes = 2 * context.spec.largest_block_bytes
     limit = max(MIN_BODY_BYTES, block_hex_bytes + block_hex_bytes // 8)
     for path, rpc in servers.items():
-        yield RouteDef("POST", path, context.faults.over(rpc.serve), locked=True, body_limit=limit)
+        yield RouteDef("POST", path, context.faults.wrap_handler(rpc.serve), locked=True, body_limit=limit)
 
 
 def _rest(context: Context) -> Iterator[RouteDef]:
@@ -74,7 +74,7 @@ def _rest(context: Context) -> Iterator[RouteDef]:
     rest = Rest(context, context.calls, context.clock)
     for prefix, endpoints in _group_by_prefix(RESOURCES).items():
         below = any(endpoint.in_path is not None for endpoint in endpoints)
-        yield RouteDef("GET", prefix, context.faults.over(rest.handler(endpoints)), below=below)
+        yield RouteDef("GET", prefix, context.faults.wrap_handler(rest.handler(endpoints)), below=below)
 
 
 def _group_by_prefix(resources: Iterable[Resources]) -> dict[str, list[Endpoint]]:
@@ -92,7 +92,7 @@ def _metrics(context: Context, counters: Counters) -> Handler:
 
     async def serve(request: Request) -> Response:
         if not exposition:
-            module = await context.backend.aside(lambda: import_module("pychain.api.metrics.exposition"))
+            module = await context.backend.run_in_thread(lambda: import_module("pychain.api.metrics.exposition"))
             exposition.append(module.Exposition(context, counters).serve)
         return await exposition[0](request)
 
@@ -105,8 +105,8 @@ def _document(context: Context, make: Callable[[], dict[str, Any]]) -> Handler:
 
     async def serve(request: Request) -> Response:
         if not made:
-            body = await context.backend.aside(lambda: msgspec.json.encode(make()))
-            made.append(Response(HTTPStatus.OK, body, (JSON, SNIFF_NOT)))
+            body = await context.backend.run_in_thread(lambda: msgspec.json.encode(make()))
+            made.append(Response(HTTPStatus.OK, body, (JSON, NO_SNIFF)))
         return made[0]
 
     return serve

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from pychain.base.text import MAX_NAME, closest
+from pychain.base.text import MAX_NAME, closest_names
 
 _ACCOUNTS = "coins are in accounts, not in outputs: getaccount has a balance, getaccounthistory the transactions"
 _WALLET = "the node has no wallet: see `pychain wallet`; getaccount has the balance of any address"
@@ -54,11 +54,11 @@ _METHODS_BY_ADVICE: dict[str, str] = {
 }
 
 
-def substitute(name: str, methods: Iterable[str]) -> str:
+def advice_for_unknown(name: str, methods: Iterable[str]) -> str:
     """Returns advice for the error message about the unknown method `name`. `methods` are the names that exist."""
     asked = name[:MAX_NAME].lower()
     for text, names in _METHODS_BY_ADVICE.items():
         if asked in names.split():
             return text
-    near = closest(asked, methods)
+    near = closest_names(asked, methods)
     return f"did you mean '{near[0]}'?" if near else "help lists all methods"

@@ -37,7 +37,7 @@ class Reader:
         """Bytes not read yet."""
         return len(self._data) - self._position
 
-    def take(self, count: int) -> bytes:
+    def read_bytes(self, count: int) -> bytes:
         """Consume and return the next `count` bytes."""
         end = self._position + count
         if count < 0 or end > len(self._data):
@@ -47,16 +47,16 @@ class Reader:
         return taken
 
     def u8(self) -> int:
-        return self.take(1)[0]
+        return self.read_bytes(1)[0]
 
     def u16(self) -> int:
-        return int.from_bytes(self.take(2), "little")
+        return int.from_bytes(self.read_bytes(2), "little")
 
     def u32(self) -> int:
-        return int.from_bytes(self.take(4), "little")
+        return int.from_bytes(self.read_bytes(4), "little")
 
     def u64(self) -> int:
-        return int.from_bytes(self.take(8), "little")
+        return int.from_bytes(self.read_bytes(8), "little")
 
     def compact_size(self) -> int:
         """Read a CompactSize.
@@ -67,7 +67,7 @@ class Reader:
         if first < 0xFD:
             return first
         width, least = {0xFD: (2, 0xFD), 0xFE: (4, 0x10000), 0xFF: (8, 0x100000000)}[first]
-        value = int.from_bytes(self.take(width), "little")
+        value = int.from_bytes(self.read_bytes(width), "little")
         if value < least:
             raise DecodeError(f"count {value} is not in its shortest form")
         return value

@@ -92,7 +92,7 @@ class Random:
         return order
 
 
-def spread(random: Random, span_ns: int) -> int:
+def jitter_duration(random: Random, span_ns: int) -> int:
     """Return a uniformly random duration between 0.5 and 1.5 times `span_ns`."""
     return span_ns // 2 + random.below(span_ns + 1)
 

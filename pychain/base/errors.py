@@ -27,7 +27,7 @@ class ConfigError(PychainError):
     """A setting, a chain spec or a command line value is missing, unknown or out of range."""
 
 
-def fault_line(error: OSError) -> str:
+def format_os_error(error: OSError) -> str:
     """Format an OSError as one printable line, with its file name if it has one."""
     why = error.strerror or str(error) or type(error).__name__
     return printable(f"{error.filename}: {why}" if error.filename else why)

@@ -12,7 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from pychain.base.errors import DecodeError
-from pychain.base.input import plainly, text_of
+from pychain.base.input import decode_utf8, simplify_error
 from pychain.base.text import MAX_NAME
 
 T = TypeVar("T")
@@ -81,14 +81,14 @@ def refuse_repeated_keys(data: bytes, what: str) -> None:
 def _explain_error(data: bytes, error: str) -> str:
     """Turn a JSON parser's error into advice for the user: wrong encoding, truncated file, or the faulty line."""
     try:
-        text_of(data)
+        decode_utf8(data)
     except DecodeError as other:
         return str(other)
     if error == _TRUNCATED:
         return "its end is missing: copy the whole file" if data.strip() else "the file is empty"
     found = _BYTE_OFFSET.search(error)
     if found is None:
-        return plainly(error)
+        return simplify_error(error)
     line = data.count(b"\n", 0, int(found[1])) + 1
     return f"line {line} is not JSON: {error[: found.start()]}; correct or remove that line"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_address, ip_network
 
 
-def subscriber(host: str) -> str:
+def subscriber_network(host: str) -> str:
     """Return the key for per-host limits: an IPv4 address itself, or the /64 network of an IPv6 address.
 
     An IPv6 subscriber usually controls a whole /64, and could otherwise evade limits by changing addresses.

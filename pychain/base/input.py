@@ -31,7 +31,7 @@ _SNIFF_BYTES = 1024
 """How many leading bytes are examined to distinguish text from binary data."""
 
 
-def text_of(data: bytes) -> str:
+def decode_utf8(data: bytes) -> str:
     """Decode a file's bytes as UTF-8, without a byte order mark. Raises DecodeError with advice for anything else."""
     if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or data[:4].count(0) == 2:
         raise DecodeError("this is UTF-16 text: save it as UTF-8")
@@ -44,7 +44,7 @@ def text_of(data: bytes) -> str:
         raise DecodeError(f"line {line} is not UTF-8 text, but probably Latin-1: save it as UTF-8") from None
 
 
-def toml_of(text: str) -> dict[str, Any]:
+def parse_toml(text: str) -> dict[str, Any]:
     """Parse TOML text. Raises DecodeError with the line number and advice if it is invalid."""
     _refuse_deep_keys(text)
     try:
@@ -74,20 +74,20 @@ def _diagnose_line(line: str) -> str | None:
     """Return advice on the likely mistake in a TOML line whose strings and comment are removed, or None."""
     for each in line:
         if not each.isascii():
-            is_letter = each.isalpha() and visible(each) == each
-            return f"it has {described(each)}: {'put the text in quotes' if is_letter else 'retype the line'}"
+            is_letter = each.isalpha() and strip_invisible(each) == each
+            return f"it has {describe_character(each)}: {'put the text in quotes' if is_letter else 'retype the line'}"
     if line.count("{") > line.count("}") or re.search(r",\s*}", line):
         return "in TOML 1.0, a table in braces is on one line and has no comma at its end"
     return None
 
 
-def described(character: str) -> str:
+def describe_character(character: str) -> str:
     """Names a character for an error message, because it may be invisible or look like another one."""
     name = unicodedata.name(character, "").lower()
     return f"the character U+{ord(character):04X}" + (f" ({name})" if name else "")
 
 
-def plainly(error: str) -> str:
+def simplify_error(error: str) -> str:
     """Rewrite a msgspec error message so that it says "hex digits" instead of quoting a regular expression."""
 
     def in_words(found: re.Match[str]) -> str:
@@ -97,7 +97,7 @@ def plainly(error: str) -> str:
     return _HEX_PATTERN.sub(in_words, error)
 
 
-def expected(error: Exception, annotation: Any) -> str:
+def explain_value_error(error: Exception, annotation: Any) -> str:
     """Return the message of a msgspec validation error, with advice on valid choices or on writing a number."""
     text = str(error)
     while get_origin(annotation) is Annotated:
@@ -109,22 +109,22 @@ def expected(error: Exception, annotation: Any) -> str:
     return text
 
 
-def visible(text: str) -> str:
+def strip_invisible(text: str) -> str:
     """Remove invisible format characters from a text, and normalise it to NFKC."""
     if text.isascii():
         return text
     return unicodedata.normalize("NFKC", "".join(each for each in text if unicodedata.category(each) != "Cf"))
 
 
-def pasted(text: str) -> str:
+def clean_pasted(text: str) -> str:
     """Clean up a pasted id, address or number.
 
     Removes whitespace, invisible characters, and surrounding quotes or punctuation. Full-width letters and digits
     become ASCII.
     """
-    return "".join(each for each in visible(text) if unicodedata.category(each)[0] not in "CZ").strip(_AROUND)
+    return "".join(each for each in strip_invisible(text) if unicodedata.category(each)[0] not in "CZ").strip(_AROUND)
 
 
-def same_name(text: str) -> str:
+def normalise_name(text: str) -> str:
     """Normalise a name for comparison, ignoring case, extra whitespace, invisible characters and Unicode encoding."""
-    return " ".join(visible(visible(text).casefold()).split())
+    return " ".join(strip_invisible(strip_invisible(text).casefold()).split())

@@ -11,7 +11,7 @@ MIN_RESEND_NS = 200_000_000
 PACKET_BYTES = 1_460
 
 
-def slowed_ns(size: int, lag_ns: int, jitter_ns: int, loss: float, below: Callable[[int], int]) -> int:
+def link_delay_ns(size: int, lag_ns: int, jitter_ns: int, loss: float, below: Callable[[int], int]) -> int:
     """Return a random delay for `size` bytes on a link: latency, plus jitter, plus TCP retransmissions.
 
     loss: the probability that a packet is lost.

@@ -16,7 +16,7 @@ MAX_NAME = 64
 """Longer words are truncated before fuzzy matching, because that takes quadratic time."""
 
 
-def is_line(text: str) -> bool:
+def is_safe_line(text: str) -> bool:
     """Return True if a text is a single line without terminal control codes.
 
     Unlike `str.isprintable`, this allows Unicode spaces and joiners, which many languages need.
@@ -31,9 +31,9 @@ def printable(text: str) -> str:
     return text if text.isprintable() else _escape(text, str.isprintable)
 
 
-def readable(text: str) -> str:
+def escape_controls(text: str) -> str:
     """Escape line breaks and control codes in `text`, but keep Unicode spaces and joiners."""
-    return text if is_line(text) else _escape(text, is_line)
+    return text if is_safe_line(text) else _escape(text, is_safe_line)
 
 
 def _escape(text: str, is_kept: Callable[[str], bool]) -> str:
@@ -44,7 +44,7 @@ def shell_word(text: str) -> str:
     """Quotes `text` as one word for the shell. Characters that could control a terminal are written as bytes."""
     from shlex import quote  # imported late, because only error advice needs it
 
-    if is_line(text):
+    if is_safe_line(text):
         return quote(text)
     data = text.encode("utf-8", "surrogateescape")
     return "$'" + "".join(chr(byte) if _PLAIN.fullmatch(chr(byte)) else f"\\x{byte:02x}" for byte in data) + "'"
@@ -60,11 +60,11 @@ def file_stem(name: str) -> str:
 
     Spaces and punctuation are kept, because scripts expect an account's file to have the account's name.
     """
-    stem = re.sub(r"[/\\]", "-", readable(name)).lstrip(".-")
+    stem = re.sub(r"[/\\]", "-", escape_controls(name)).lstrip(".-")
     return stem.encode()[:_MAX_STEM_BYTES].decode(errors="ignore") or "account"
 
 
-def closest(word: str, known: Iterable[str]) -> list[str]:
+def closest_names(word: str, known: Iterable[str]) -> list[str]:
     """Return a list with the known name most similar to `word`, or an empty list if none is close."""
     from difflib import get_close_matches  # imported late, because only typos need it
 
@@ -73,7 +73,7 @@ def closest(word: str, known: Iterable[str]) -> list[str]:
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
     """Return a suggestion to append to an error, such as " (did you mean 'getblock'?)", or "" if no name is close."""
-    return "".join(f" (did you mean '{name}'?)" for name in closest(word, known))
+    return "".join(f" (did you mean '{name}'?)" for name in closest_names(word, known))
 
 
 def format_hash_rate(hashes_per_s: float) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.base.errors import DecodeError
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from pychain.chain.target import bits_from_target, target_from_bits, work_from_bits
     from pychain.chain.transaction import Coinbase, Transfer, signed_message, signing_message, transfer_body
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.base.errors": "DecodeError",

@@ -12,7 +12,7 @@ from operator import xor
 from types import MappingProxyType
 
 from pychain.base.errors import DecodeError
-from pychain.base.input import described
+from pychain.base.input import describe_character
 from pychain.chain.transaction import KEY_BYTES
 
 _CHARSET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
@@ -46,7 +46,7 @@ def decode_address(hrp: str, address: str) -> bytes:
     start = f"{hrp}1"
     if not address.isascii():
         position, character = next(each for each in enumerate(address, 1) if not each[1].isascii())
-        raise DecodeError(f"an address is ASCII, but at position {position} it has {described(character)}")
+        raise DecodeError(f"an address is ASCII, but at position {position} it has {describe_character(character)}")
     if address.split() not in ([address], []):
         raise DecodeError("the address contains a blank or a line break")
     if not address.lower().startswith(start):

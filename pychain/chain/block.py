@@ -248,7 +248,7 @@ def transactions_at(raw: bytes, positions: Sequence[int]) -> list[Transaction]:
     return [decode_transaction(raw[offsets[position] : offsets[position + 1]]) for position in positions]
 
 
-def empty_blocks(raws: Sequence[bytes], headers: Sequence[Header]) -> dict[int, Block]:
+def decode_empty_blocks(raws: Sequence[bytes], headers: Sequence[Header]) -> dict[int, Block]:
     """Decode only the coinbase-only blocks in `raws`, and return them by their index.
 
     Long chains have many such blocks, so their coinbases are hashed in one batch.
@@ -268,7 +268,7 @@ def _empty_block(raw: bytes, header: Header, txid: bytes) -> Block:
     return Block(raw, header, array("I", (_FIRST, len(raw))), txid)
 
 
-def named_height(raw: bytes) -> int:
+def read_coinbase_height(raw: bytes) -> int:
     """Return the height in a raw block's coinbase, without validating the block. `HEAD_BYTES` of it are enough."""
     reader = Reader(raw, HEADER_BYTES)
     reader.compact_size()

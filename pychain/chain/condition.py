@@ -44,9 +44,9 @@ __all__ = [
     "decode_condition",
     "new_shared_transfer",
     "payable_condition",
+    "read_spending_path",
     "shared_transfer_body",
     "shared_transfer_bytes",
-    "signed_way",
 ]
 
 _SALTS = range(256)
@@ -135,7 +135,7 @@ def shared_transfer_bytes(condition: Condition, way: int) -> int:
     return HEAD.size + len(condition.raw) + 1 + witness
 
 
-def signed_way(body: bytes) -> Way:
+def read_spending_path(body: bytes) -> Way:
     """Return the spending path that a `shared_transfer_body` uses. Raises DecodeError if the body is malformed."""
     try:
         ways, _, end = read_ways(body, HEAD.size + HEAD.unpack_from(body)[-1])

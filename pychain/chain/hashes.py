@@ -15,7 +15,7 @@ def split_hashes(joined: bytes) -> list[bytes]:
     return [joined[at : at + HASH_BYTES] for at in range(0, len(joined), HASH_BYTES)]
 
 
-def index_in(joined: bytes, wanted: bytes) -> int:
+def find_hash_index(joined: bytes, wanted: bytes) -> int:
     """Return the index of a 32-byte hash or key among concatenated ones, or -1 if it is absent."""
     at = joined.find(wanted)
     while at > 0 and at % HASH_BYTES:  # a match that straddles two hashes does not count
@@ -23,7 +23,7 @@ def index_in(joined: bytes, wanted: bytes) -> int:
     return at // HASH_BYTES
 
 
-def matching(
+def search_hashes(
     hashes: bytes | bytearray, part: bytes, at: int, limit: int, start: int = 0, stop: int | None = None
 ) -> list[int]:
     """Search concatenated hashes, and return the indexes of up to `limit` that contain `part` at byte offset `at`.

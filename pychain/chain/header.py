@@ -52,7 +52,7 @@ def decode_header(raw: bytes) -> Header:
     return Header(raw, native.header_hash(raw), *_FIELDS.unpack(raw))
 
 
-def own_parts(raws: bytes) -> bytes:
+def strip_parent_hashes(raws: bytes) -> bytes:
     """Remove the parent hash from each of the concatenated headers, which leaves `OWN_BYTES` per header."""
     return native.record_fields(raws, HEADER_BYTES, (0, PREV_HASH.start), (PREV_HASH.stop, HEADER_BYTES))
 
@@ -62,12 +62,12 @@ def parent_hashes(raws: bytes) -> bytes:
     return native.record_fields(raws, HEADER_BYTES, (PREV_HASH.start, PREV_HASH.stop))
 
 
-def whole_header(own: bytes | bytearray, prev_hash: bytes) -> bytes:
+def restore_header(own: bytes | bytearray, prev_hash: bytes) -> bytes:
     """Rebuild an 80-byte header from its parent's hash and its other 48 bytes, `own`."""
     return b"".join((own[: PREV_HASH.start], prev_hash, own[PREV_HASH.start :]))
 
 
-def known_header(raw: bytes, block_hash: bytes) -> Header:
+def decode_header_with_hash(raw: bytes, block_hash: bytes) -> Header:
     """Decode an 80-byte header whose hash is already known, without hashing it again."""
     return Header(raw, block_hash, *_FIELDS.unpack(raw))
 

@@ -21,7 +21,7 @@ from msgspec import UNSET, UnsetType
 from pychain import native
 from pychain.base.codec import U32_MAX
 from pychain.base.errors import ConfigError, DecodeError
-from pychain.base.input import plainly, toml_of
+from pychain.base.input import parse_toml, simplify_error
 from pychain.base.registry import MAX_NAME, NAME_PATTERN
 from pychain.base.text import did_you_mean
 from pychain.chain.address import MAX_ADDRESS_CHARACTERS, decode_address, encode_address
@@ -350,7 +350,7 @@ def parse_spec(text: str) -> ChainSpec:
     if len(text) > MAX_SPEC_BYTES:
         raise ConfigError(f"a chain spec has at most {MAX_SPEC_BYTES} characters")
     try:
-        document = toml_of(text)
+        document = parse_toml(text)
     except DecodeError as error:
         raise ConfigError(f"the chain spec: {error}") from None
     try:
@@ -393,7 +393,7 @@ def _explain_invalid(document: dict[str, Any], error: str) -> str:
 
     All missing fields are listed, so that the user does not have to discover them one run at a time.
     """
-    error = plainly(error)
+    error = simplify_error(error)
     for pattern, words in _IN_WORDS.items():
         error = error.replace(f"`str` matching regex {pattern!r}", words)
     entries: dict[str, list[int]] = {}

@@ -223,7 +223,7 @@ def decode_transfer(raw: bytes) -> Transfer:
     return transaction
 
 
-def usual_transfer(raw: bytes, txid: bytes) -> Transfer | None:
+def decode_plain_transfer(raw: bytes, txid: bytes) -> Transfer | None:
     """Decode the common case quickly: a well-formed single-key transfer with a valid memo length.
 
     Otherwise return None.

@@ -72,7 +72,7 @@ class HeightRules(NamedTuple):
     mark: bytes = b""
 
 
-class Adopted(NamedTuple):
+class UpgradeDigest(NamedTuple):
     """An activation height, and the digest of all upgrades up to that height."""
 
     height: int
@@ -80,7 +80,7 @@ class Adopted(NamedTuple):
 
 
 _SHARED_FROM_THE_START = Upgrade(1, shared_accounts=True)
-SHARED_FROM_THE_START = Adopted(1, native.sha256d(b"shared accounts"))
+SHARED_FROM_THE_START = UpgradeDigest(1, native.sha256d(b"shared accounts"))
 
 
 @dataclass(frozen=True)
@@ -98,7 +98,7 @@ class Upgrades:
         return tuple([upgrade.described() for upgrade in sorted(listed, key=lambda upgrade: upgrade.height)])
 
     @cached_property
-    def adopted(self) -> tuple[Adopted, ...]:
+    def adopted(self) -> tuple[UpgradeDigest, ...]:
         """The activation heights, each with the digest of all upgrades up to it.
 
         Shared accounts that are active from block 1 are left out and have no mark, because nodes with and without them
@@ -109,11 +109,11 @@ class Upgrades:
         marked = [upgrade for upgrade in self.described() if upgrade != _SHARED_FROM_THE_START.described()]
         for height, group in groupby(marked, lambda upgrade: upgrade["height"]):
             described += group
-            lines.append(Adopted(height, native.sha256d(msgspec.json.encode(described, order="deterministic"))))
+            lines.append(UpgradeDigest(height, native.sha256d(msgspec.json.encode(described, order="deterministic"))))
         return tuple(lines)
 
     @cached_property
-    def judging(self) -> tuple[Adopted, ...]:
+    def judging(self) -> tuple[UpgradeDigest, ...]:
         """`adopted`, plus an entry if shared accounts are active from block 1.
 
         This covers everything that affects validity, so stored blocks need revalidation if it changes.
@@ -155,7 +155,7 @@ class Upgrades:
 NO_UPGRADES = Upgrades()
 
 
-def parting(ours: Iterable[Adopted], theirs: Iterable[Adopted]) -> int | None:
+def first_differing_height(ours: Iterable[UpgradeDigest], theirs: Iterable[UpgradeDigest]) -> int | None:
     """Return the lowest height at which two upgrade schedules differ, or None if they are equal."""
     differing = set(ours) ^ set(theirs)
     return min([line.height for line in differing], default=None)

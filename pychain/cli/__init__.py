@@ -17,9 +17,9 @@ def begin() -> NoReturn:
     if sys.platform == "win32":
         sys.exit("pychain does not run on Windows. Install it in WSL 2 (Windows Subsystem for Linux).")
     if os.getpid() == 1:  # the first process of a container, which would otherwise ignore `docker stop`
-        from pychain.system.signals import heeded, restore_default
+        from pychain.system.signals import restore_default, unignored_signals
 
-        for number in heeded([signal.SIGTERM, signal.SIGHUP]):
+        for number in unignored_signals([signal.SIGTERM, signal.SIGHUP]):
             restore_default(number)
     gc.set_threshold(NEW_OBJECTS)
     has_default_handler = signal.getsignal(signal.SIGINT) is signal.default_int_handler

@@ -13,11 +13,11 @@ from string import hexdigits
 import click
 
 from pychain.base.errors import ConfigError, DecodeError
-from pychain.base.input import pasted, visible
+from pychain.base.input import clean_pasted, strip_invisible
 from pychain.base.time import parse_duration
 from pychain.base.units import parse_coins
 from pychain.chain.hashes import HASH_BYTES
-from pychain.system.reading import found
+from pychain.system.reading import expand_home
 
 MAX_HEIGHT_DIGITS = 10
 MAX_QUOTED = 70
@@ -33,7 +33,7 @@ class FilePath(click.Path):
         self, value: str | os.PathLike[str], param: click.Parameter | None, ctx: click.Context | None
     ) -> str | bytes | os.PathLike[str]:
         is_at_home = isinstance(value, str) and value.startswith("~")
-        return super().convert(str(found(Path(value))) if is_at_home else value, param, ctx)
+        return super().convert(str(expand_home(Path(value))) if is_at_home else value, param, ctx)
 
 
 def to_base_units(ctx: click.Context, parameter: click.Parameter, value: str | None) -> int | None:
@@ -77,7 +77,7 @@ def to_hash(ctx: click.Context, parameter: click.Parameter, value: str | None) -
         return None
     if "…" in value:
         raise click.BadParameter(f"'{value}' was shortened for the screen; --json shows it in full", ctx, parameter)
-    digits = pasted(value).lower().removeprefix("0x")
+    digits = clean_pasted(value).lower().removeprefix("0x")
     if len(digits) != 2 * HASH_BYTES or any(each not in hexdigits for each in digits):
         raise click.BadParameter(f"'{value[:MAX_QUOTED]}' is not {2 * HASH_BYTES} hex digits", ctx, parameter)
     return digits
@@ -85,7 +85,7 @@ def to_hash(ctx: click.Context, parameter: click.Parameter, value: str | None) -
 
 def to_host(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
     """Click callback that removes invisible characters and surrounding whitespace from a HOST or HOST:PORT."""
-    return None if value is None else visible(value).strip()
+    return None if value is None else strip_invisible(value).strip()
 
 
 def to_block(ctx: click.Context, parameter: click.Parameter, value: str) -> int | str:
@@ -107,7 +107,7 @@ def check_directory(option: str, path: Path) -> None:
         raise click.UsageError(f"{option} {path}: there is no such directory")
 
 
-def check_picture(option: str, path: Path, endings: Container[str]) -> None:
+def check_plot_path(option: str, path: Path, endings: Container[str]) -> None:
     """Raise UsageError if a plot cannot be saved at `path`, because of its extension or a missing directory."""
     if path.suffix.removeprefix(".") not in endings:
         raise click.UsageError(f"{option} {path}: the file name must end in .png, .svg or .pdf")

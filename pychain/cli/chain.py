@@ -11,10 +11,19 @@ from pychain.base.errors import PychainError
 from pychain.base.text import format_span
 from pychain.cli.arguments import TIP, FilePath, to_block, to_hash
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins, memo_text, moment, print_facts, print_json, print_table, progress, report_file
+from pychain.cli.output import (
+    coins,
+    format_local_time,
+    memo_text,
+    print_facts,
+    print_json,
+    print_table,
+    progress,
+    report_file,
+)
 from pychain.client import Client
 from pychain.client.results import ChainInfo
-from pychain.system.changes import told
+from pychain.system.changes import uninterruptible
 
 VERIFY_LEVELS = "0: read blocks, 1: check rules and signatures, 2: check undo records, 3: disconnect, 4: reconnect"
 
@@ -42,9 +51,9 @@ def info(context: Context) -> None:
         pychain chain info --json --network test
     """
     if context.json:
-        print_json(context.ask(lambda node: node.call("getblockchaininfo")))
+        print_json(context.query_node(lambda node: node.call("getblockchaininfo")))
         return
-    chain = context.ask(lambda node: node.chain_info())
+    chain = context.query_node(lambda node: node.chain_info())
     print_facts(
         [
             ("network", chain.chain),
@@ -52,7 +61,7 @@ def info(context: Context) -> None:
             ("height", f"{chain.blocks:,}"),
             ("headers", f"{chain.headers:,}"),
             ("tip", chain.bestblockhash),
-            ("time", moment(chain.time)),
+            ("time", format_local_time(chain.time)),
             ("difficulty", f"{chain.difficulty:.6g}"),
             ("chain work", f"{int(chain.chainwork, 16):.4g} hashes"),
             ("synced", f"{chain.verificationprogress:.2%}" + _remaining(chain)),
@@ -92,13 +101,13 @@ def block(context: Context, which: int | str, transactions: bool, raw: bool) -> 
             block_hash = await node.call("getblockhash", which)
         return await node.call("getblock", block_hash, 0 if raw else 2 if transactions else 1)
 
-    found = context.ask(ask)
+    found = context.query_node(ask)
     if raw or context.json:
         click.echo(found) if raw else print_json(found)
         return
     listed = found.pop("tx")
-    found["time"] = moment(found["time"])
-    found["mediantime"] = moment(found["mediantime"])
+    found["time"] = format_local_time(found["time"])
+    found["mediantime"] = format_local_time(found["mediantime"])
     print_facts(found.items())
     click.echo()
     if transactions:
@@ -121,7 +130,7 @@ def tx(context: Context, txid: str, raw: bool) -> None:
         pychain chain tx 5f1c...
         pychain chain tx 5f1c... --raw
     """
-    found = context.ask(lambda node: node.call("getrawtransaction", txid, not raw))
+    found = context.query_node(lambda node: node.call("getrawtransaction", txid, not raw))
     if raw:
         click.echo(found)
     elif context.json:
@@ -131,7 +140,7 @@ def tx(context: Context, txid: str, raw: bool) -> None:
             if name in found:
                 found[name] = f"{coins(found[name])} coins"
         if "blocktime" in found:
-            found["blocktime"] = moment(found["blocktime"])
+            found["blocktime"] = format_local_time(found["blocktime"])
         if found.get("memo"):
             found["memo"] = memo_text(found["memo"])
         del found["hex"]
@@ -148,9 +157,11 @@ def tips(context: Context) -> None:
         pychain chain tips
     """
     if context.json:
-        print_json(context.ask(lambda node: node.call("getchaintips")))
+        print_json(context.query_node(lambda node: node.call("getchaintips")))
         return
-    rows = [(tip.height, tip.hash, tip.branchlen, tip.status) for tip in context.ask(lambda node: node.chain_tips())]
+    rows = [
+        (tip.height, tip.hash, tip.branchlen, tip.status) for tip in context.query_node(lambda node: node.chain_tips())
+    ]
     print_table(["height", "hash", "branch", "status"], rows, right=["height", "branch"], ids=["hash"])
 
 
@@ -165,7 +176,7 @@ def verify(context: Context, level: int, blocks: int) -> None:
     \b
         pychain chain verify --level 4 --blocks 0
     """
-    if not context.ask(lambda node: node.call("verifychain", level, blocks, timeout_s=None, result=bool)):
+    if not context.query_node(lambda node: node.call("verifychain", level, blocks, timeout_s=None, result=bool)):
         raise PychainError("the stored chain failed verification; `pychain logs` shows the block and the reason")
     if context.json:
         print_json({"valid": True})
@@ -177,7 +188,7 @@ def verify(context: Context, level: int, blocks: int) -> None:
 @click.argument("file", type=FilePath(dir_okay=False, allow_dash=True, path_type=Path))
 @common_options
 @pass_context
-@told()
+@uninterruptible()
 def export_(context: Context, file: Path) -> None:
     """Export the active chain to FILE.
 

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import click
 
-from pychain.base.text import readable
+from pychain.base.text import escape_controls
 from pychain.chain.address import encode_address
 from pychain.cli.context import Context
 from pychain.cli.output import coins, memo_text, warn
@@ -24,7 +24,7 @@ yes_option: Callable[[Command], Command] = click.option(
 )
 
 
-def has_someone_to_ask() -> bool:
+def is_interactive() -> bool:
     """Returns True if standard input and standard error are terminals, so that a user can answer a prompt."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
@@ -44,11 +44,11 @@ def confirm(
     """
     for doubt in doubts:
         warn(doubt)
-    if yes or not has_someone_to_ask():
+    if yes or not is_interactive():
         return
     from pychain.cli.table import facts_lines
 
-    for line in facts_lines([(name, readable(value)) for name, value in facts], get_terminal_size().columns):
+    for line in facts_lines([(name, escape_controls(value)) for name, value in facts], get_terminal_size().columns):
         click.echo(line, err=True)
     if not click.confirm(question, default=not doubts, err=True):
         raise WalletError(declined)
@@ -78,7 +78,7 @@ def payment_facts(
     return facts
 
 
-def doubts_about(payment: Payment, sender: bytes) -> list[str]:
+def payment_warnings(payment: Payment, sender: bytes) -> list[str]:
     """Returns warnings about a payment that is valid but probably a mistake."""
     doubts = []
     if payment.recipient == sender:

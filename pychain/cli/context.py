@@ -44,7 +44,7 @@ class Context:
         """Whether --json was given."""
         return bool(self.options.get("json"))
 
-    def hint(self, text: str) -> str:
+    def add_options_to_hints(self, text: str) -> str:
         """Returns `text` with the current common options added to each `pychain` command that it quotes in backticks.
 
         For example, `pychain node` becomes `pychain node --network dev`, so that the user can paste the advice.
@@ -113,29 +113,29 @@ class Context:
 
         return Keystore(self.datadir / "wallets")
 
-    def ask(self, question: Callable[[Client], Awaitable[T]]) -> T:
+    def query_node(self, question: Callable[[Client], Awaitable[T]]) -> T:
         """Run `question` with a client of the data directory's node, and return its result.
 
         There is no event loop, so `question` may await only the client's calls. Raises UnreachableError if no node is
         running.
         """
         from pychain.client import RefusedError
-        from pychain.client.client import BlockingClient
+        from pychain.client.client import LooplessClient
         from pychain.client.errors import UnknownFormError
-        from pychain.client.transport import finish
+        from pychain.client.transport import run_without_loop
 
         async def run_query() -> T:
-            async with BlockingClient(self.endpoint()) as node:
+            async with LooplessClient(self.endpoint()) as node:
                 await self._require_node(node)
                 return await question(node)
 
         try:
-            return finish(run_query())
+            return run_without_loop(run_query())
         except UnknownFormError as error:
-            raise UnknownFormError(self.outdated_node() or str(error)) from None
+            raise UnknownFormError(self.outdated_node_warning() or str(error)) from None
         except RefusedError as error:
             # An unknown method or parameter may mean that the node was not restarted after an upgrade.
-            outdated = self.outdated_node() if error.code in _UNKNOWN_CALLS else None
+            outdated = self.outdated_node_warning() if error.code in _UNKNOWN_CALLS else None
             raise (
                 error if outdated is None else RefusedError(error.code, f"{outdated}. The node's error: {error}")
             ) from None
@@ -157,7 +157,7 @@ class Context:
         except ClientError as error:
             raise UnreachableError(f"no node runs in {self.datadir}; `pychain node` starts one ({error})") from None
 
-    def outdated_node(self) -> str | None:
+    def outdated_node_warning(self) -> str | None:
         """Returns advice to restart the node if it runs an older version than this command, otherwise None."""
         from pychain.client.endpoint import older_version
 

@@ -8,7 +8,7 @@ import sys
 import click
 
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import say
+from pychain.cli.output import print_result
 from pychain.system.streams import is_terminal
 
 
@@ -26,7 +26,7 @@ def command(context: Context, wanted: bool | None) -> None:
         pychain explorer --no-open --network dev
     """
     url = context.endpoint().url
-    say(context, {"explorer": url}, url)
+    print_result(context, {"explorer": url}, url)
     if (is_desktop() and is_terminal(sys.stdout)) if wanted is None else wanted:
         import webbrowser
 

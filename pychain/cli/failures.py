@@ -11,9 +11,9 @@ from contextlib import suppress
 import click
 import msgspec
 
-from pychain.base.errors import ConfigError, PychainError, fault_line
+from pychain.base.errors import ConfigError, PychainError, format_os_error
 from pychain.cli.context import Context
-from pychain.cli.output import complain
+from pychain.cli.output import print_error
 
 FAILED, WRONG_USAGE, UNREACHABLE = 1, 2, 3
 MAX_QUOTED = 40
@@ -28,13 +28,13 @@ Expected = click.ClickException | click.Abort | KeyboardInterrupt | UnicodeError
 """The errors that are reported as one line. Any other exception is a bug, and shows its traceback."""
 
 
-def report(error: Expected, context: Context) -> int:
+def report_error(error: Expected, context: Context) -> int:
     """Print an error on standard error, and return the exit code for it. A failure to print is ignored."""
     if isinstance(error, click.exceptions.NoArgsIsHelpError):  # prints the help text, even with --json
         error.show()
         return error.exit_code
     exit_code, message = _describe(error)
-    message = context.hint(message)
+    message = context.add_options_to_hints(message)
     with suppress(OSError):
         if context.json:
             click.echo(
@@ -42,7 +42,7 @@ def report(error: Expected, context: Context) -> int:
                 err=True,
             )
         else:
-            complain(message)
+            print_error(message)
     return exit_code
 
 
@@ -56,7 +56,7 @@ def _describe(error: Expected) -> tuple[int, str]:
         case UnicodeError():  # it may be a secret, so it is not repeated
             return WRONG_USAGE, "the input is not UTF-8 text"
         case OSError():
-            return FAILED, fault_line(error)
+            return FAILED, format_os_error(error)
     from pychain.client.errors import UnreachableError  # imported late, so that a node starts without the client
 
     if isinstance(error, UnreachableError):

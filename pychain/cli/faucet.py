@@ -7,7 +7,7 @@ import click
 from pychain.chain.address import encode_address
 from pychain.cli.arguments import to_base_units
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins, say
+from pychain.cli.output import coins, print_result
 from pychain.cli.recipients import complete_recipients, parse_recipient
 
 
@@ -29,6 +29,8 @@ def command(context: Context, recipient: str, amount: int) -> None:
     """
     context.require_dev("the faucet is", "ask someone to pay to your `pychain wallet address`")
     address = encode_address(context.spec.hrp, parse_recipient(context, recipient))
-    sent = context.ask(lambda node: node.call("dev_fund", address, amount, timeout_s=None))
+    sent = context.query_node(lambda node: node.call("dev_fund", address, amount, timeout_s=None))
     summary = f"sent {coins(amount)} coins" + ("" if sent["mined"] else ", which the next block will confirm")
-    say(context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{summary}: {sent['txid']}")
+    print_result(
+        context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{summary}: {sent['txid']}"
+    )

@@ -16,9 +16,9 @@ import click
 from pychain import __version__
 from pychain.base.errors import PychainError
 from pychain.cli.context import Context, common_options
-from pychain.cli.failures import FAILED, MAX_QUOTED, report
-from pychain.system.changes import signals_kept
-from pychain.system.streams import let_go, occupy_closed
+from pychain.cli.failures import FAILED, MAX_QUOTED, report_error
+from pychain.system.changes import restore_signals_after
+from pychain.system.streams import flush_before_exit, reserve_standard_descriptors
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -89,9 +89,9 @@ class _Commands(click.Group):
 
         if args[0] in METHODS:
             return "rpc", self.get_command(ctx, "rpc"), args
-        from pychain.cli.words import other_command
+        from pychain.cli.words import suggest_command
 
-        raise click.UsageError(f"there is no command '{args[0][:MAX_QUOTED]}'{other_command(ctx, args[0])}", ctx)
+        raise click.UsageError(f"there is no command '{args[0][:MAX_QUOTED]}'{suggest_command(ctx, args[0])}", ctx)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete command names, or API method names if no command matches."""
@@ -127,15 +127,15 @@ def cli() -> None:
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run a command line and exit."""
-    occupy_closed()
+    reserve_standard_descriptors()
     code = _run(arguments)
-    let_go()
+    flush_before_exit()
     sys.exit(code)
 
 
 def run(arguments: Sequence[str] | None = None) -> int:
     """Run a command line without exiting the process, and return its exit code."""
-    with signals_kept():
+    with restore_signals_after():
         return _run(arguments)
 
 
@@ -155,4 +155,4 @@ def _run(arguments: Sequence[str] | None) -> int:
     except BrokenPipeError:  # the reader of our output has exited, as `head` does
         return FAILED
     except (click.ClickException, click.Abort, KeyboardInterrupt, UnicodeError, PychainError, OSError) as error:
-        return report(error, context)
+        return report_error(error, context)

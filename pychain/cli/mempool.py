@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins, note, print_facts, print_json, print_table, table_moment
+from pychain.cli.output import coins, format_table_time, note, print_facts, print_json, print_table
 from pychain.client import Client
 from pychain.client.results import MempoolEntry, MempoolInfo, MempoolPage
 
@@ -30,10 +30,10 @@ def command(context: Context, limit: int) -> None:
         return await node.mempool_info(), await node.mempool()
 
     if context.json:
-        info, entries = context.ask(ask_for_all)
+        info, entries = context.query_node(ask_for_all)
         print_json({"info": info, "transactions": entries})
         return
-    page = context.ask(lambda node: fetch_top_transfers(node, limit))
+    page = context.query_node(lambda node: fetch_top_transfers(node, limit))
     print_facts(
         [
             ("transfers", f"{page.size:,}"),
@@ -44,7 +44,7 @@ def command(context: Context, limit: int) -> None:
     if page.transactions:
         click.echo()
         rows = [
-            (each.txid, each.feerate, coins(each.fee), each.size, each.sequence, table_moment(each.time))
+            (each.txid, each.feerate, coins(each.fee), each.size, each.sequence, format_table_time(each.time))
             for each in page.transactions
         ]
         numbers = ["units/kB", "fee", "bytes", "sequence"]

@@ -7,8 +7,8 @@ import click
 from pychain.base.errors import PychainError
 from pychain.chain.address import encode_address
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.node import own_address
-from pychain.cli.output import progress, say
+from pychain.cli.node import default_mining_address
+from pychain.cli.output import print_result, progress
 from pychain.cli.recipients import complete_recipients, parse_recipient
 from pychain.client import Client
 
@@ -38,7 +38,7 @@ def command(context: Context, count: int, to: str | None) -> None:
     """
     context.require_dev("blocks on demand are", "use `pychain node --mine` or `pychain rpc setmining ADDRESS`")
     if to is None:
-        recipient = own_address(context.spec, context.keystore)
+        recipient = default_mining_address(context.spec, context.keystore)
     else:
         recipient = encode_address(context.spec.hrp, parse_recipient(context, to, "--to"))
 
@@ -56,6 +56,8 @@ def command(context: Context, count: int, to: str | None) -> None:
                 bar(len(hashes), count)
         return hashes, await node.call("getblockcount", result=int)
 
-    hashes, height = context.ask(mine)
+    hashes, height = context.query_node(mine)
     blocks = "1 block" if count == 1 else f"{count:,} blocks"
-    say(context, {"blocks": hashes, "height": height, "address": recipient}, f"mined {blocks}: height {height:,}")
+    print_result(
+        context, {"blocks": hashes, "height": height, "address": recipient}, f"mined {blocks}: height {height:,}"
+    )

@@ -16,7 +16,7 @@ from pychain.mining.pool import PoolMiner, Server, UnreachableServerError
 from pychain.mining.report import LineReporter, LiveReporter, Reporter, summary, summary_line, write_json, write_log
 from pychain.system.cpus import usable_cpus
 from pychain.system.proxy import Proxy, ProxyClient
-from pychain.system.signals import on_first
+from pychain.system.signals import on_first_signal
 from pychain.system.terminal import is_drawable
 
 
@@ -87,16 +87,16 @@ async def _mine(server: Server, threads: int, patient: bool, reporter: Reporter,
 
     patient: keep retrying if the first connection fails.
     """
-    miner = PoolMiner(server, threads, reporter.tell, proxy)
+    miner = PoolMiner(server, threads, reporter.report, proxy)
     loop = asyncio.get_running_loop()
     mining = loop.create_task(miner.run(patient=patient))
-    watching = loop.create_task(reporter.watch(miner))
-    on_first(mining.cancel)
+    watching = loop.create_task(reporter.display(miner))
+    on_first_signal(mining.cancel)
     try:
         with suppress(asyncio.CancelledError):
             await mining
         rate = miner.average_rate()
-        reporter.tell("end", f"ended; on average {summary_line(miner, rate)}", summary(miner, rate))
+        reporter.report("end", f"ended; on average {summary_line(miner, rate)}", summary(miner, rate))
     finally:
         watching.cancel()
         await asyncio.gather(watching, return_exceptions=True)

@@ -14,7 +14,7 @@ import click
 from pychain.cli.context import Context
 from pychain.cli.explorer import is_desktop
 from pychain.system.files import write_whole
-from pychain.system.signals import on_first
+from pychain.system.signals import on_first_signal
 from pychain.system.streams import is_terminal
 from pychain.testing.netview.recording import Recording
 
@@ -32,7 +32,7 @@ def write_page(path: Path, recording: Recording) -> None:
     write_whole(path, document(recording.since(0)), private=False)
 
 
-def recorded_by(recording: Recording | None) -> Callable[[World], None]:
+def recorder_for(recording: Recording | None) -> Callable[[World], None]:
     """Returns a callback that attaches `recording` to a simulated world. The callback does nothing for None."""
 
     def watch(world: World) -> None:
@@ -47,7 +47,7 @@ def recorded_by(recording: Recording | None) -> Callable[[World], None]:
 
 
 @contextmanager
-def shown_after(context: Context, recording: Recording | None) -> Iterator[None]:
+def serve_view_afterwards(context: Context, recording: Recording | None) -> Iterator[None]:
     """Serve the recording in a browser after the `with` block, even if the block fails or is interrupted."""
     try:
         yield
@@ -60,17 +60,17 @@ def _serve(context: Context, recording: Recording) -> None:
     """Serve a finished recording until Ctrl-C."""
 
     async def run() -> None:
-        async with viewed(recording) as url:
+        async with serve_view(recording) as url:
             click.echo(f"network view: {url} (Ctrl-C ends it)", err=context.json)
             ended = asyncio.Event()
-            on_first(ended.set)
+            on_first_signal(ended.set)
             await ended.wait()
 
     asyncio.run(run())
 
 
 @asynccontextmanager
-async def viewed(recording: Recording) -> AsyncIterator[str]:
+async def serve_view(recording: Recording) -> AsyncIterator[str]:
     """Serve a recording, and open it in a browser if a desktop is available. Yields the URL."""
     from pychain.testing.netview.site import ViewSite  # imported late, since few commands need it
 
@@ -87,14 +87,14 @@ async def viewed(recording: Recording) -> AsyncIterator[str]:
 
 
 @asynccontextmanager
-async def devnet_viewed(directory: Path, spec: ChainSpec) -> AsyncIterator[tuple[str, str]]:
+async def serve_devnet_view(directory: Path, spec: ChainSpec) -> AsyncIterator[tuple[str, str]]:
     """Record a running devnet and serve its live view. Yields a label and the URL, to show to the user."""
     from pychain.testing.netview.devnet import DevnetRecorder  # imported late, since few commands need it
 
     recording = Recording(f"devnet {spec.name}", live=True)
     following = asyncio.create_task(DevnetRecorder(directory, spec, recording).run())
     try:
-        async with viewed(recording) as url:
+        async with serve_view(recording) as url:
             yield "see the network", url
     finally:
         following.cancel()

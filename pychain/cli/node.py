@@ -127,7 +127,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
     for name in ("connect", "bootstrap", "relay", "listen", "external", "watch"):
         flags[name] = list(flags[name]) or None
     if flags["mine"] == _OWN_WALLET:
-        flags["mine"] = own_address(context.spec, context.keystore)
+        flags["mine"] = default_mining_address(context.spec, context.keystore)
     settings = context.load_settings(flags)
     if stop_on_eof:
         processes.stop_on_eof()
@@ -136,7 +136,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
         raise PychainError(fault)
 
 
-def own_address(spec: ChainSpec, keystore: Keystore) -> str:
+def default_mining_address(spec: ChainSpec, keystore: Keystore) -> str:
     """Returns the default mining address: the first account of the wallet `default`, or else dev key 0 on a dev
     network.
 

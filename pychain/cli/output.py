@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from pychain.base.text import is_line, printable, readable
+from pychain.base.text import escape_controls, is_safe_line, printable
 from pychain.base.units import format_coins
 from pychain.system.files import is_standard_output
-from pychain.system.streams import say as say_to
+from pychain.system.streams import write_without_blocking as say_to
 
 if TYPE_CHECKING:
     from pychain.cli.context import Context
@@ -35,10 +35,10 @@ def warn(line: str) -> None:
 
 def note(line: str) -> None:
     """Print a message on standard error, so that it does not mix with the command's result."""
-    click.echo(readable(line), err=True)
+    click.echo(escape_controls(line), err=True)
 
 
-def complain(line: str) -> None:
+def print_error(line: str) -> None:
     """Print an error as one line on standard error, with terminal control characters made harmless."""
     say_to(sys.stderr, f"pychain: {printable(line)}\n")
 
@@ -81,12 +81,12 @@ def report_file(path: Path, facts: Mapping[str, object], line: str, *, json: boo
         click.echo(printable(line), err=err)
 
 
-def say(context: Context, result: Mapping[str, object], line: str) -> None:
+def print_result(context: Context, result: Mapping[str, object], line: str) -> None:
     """Print a command's result: `result` with --json, otherwise `line` with the common options added to its hints."""
     if context.json:
         print_json(result)
     else:
-        click.echo(context.hint(line))
+        click.echo(context.add_options_to_hints(line))
 
 
 @contextmanager
@@ -115,7 +115,7 @@ def print_facts(facts: Iterable[tuple[str, object]]) -> None:
     """Print names and values in two aligned columns."""
     from pychain.cli.table import facts_lines
 
-    _print_lines(facts_lines([(name, readable(str(value))) for name, value in facts], screen_width()))
+    _print_lines(facts_lines([(name, escape_controls(str(value))) for name, value in facts], screen_width()))
 
 
 def print_table(
@@ -136,7 +136,7 @@ def print_table(
     """
     from pychain.cli.table import Column, table_lines
 
-    cells = [[readable(str(value)) for value in row] for row in rows]
+    cells = [[escape_controls(str(value)) for value in row] for row in rows]
     table = [
         Column(title, [row[at] for row in cells], title in right, title in ids, title in notes, title in spare)
         for at, title in enumerate(columns)
@@ -162,14 +162,14 @@ def coins(amount: int) -> str:
     return format_coins(amount)
 
 
-def moment(unix_s: int) -> str:
+def format_local_time(unix_s: int) -> str:
     """Format a Unix time in the local time zone."""
     return datetime.fromtimestamp(unix_s).astimezone().strftime("%Y-%m-%d %H:%M:%S %Z")
 
 
-def table_moment(unix_s: int) -> str:
+def format_table_time(unix_s: int) -> str:
     """Format a Unix time for a table: to the minute on a terminal, and in full in a pipe."""
-    return moment(unix_s) if screen_width() is None else moment(unix_s)[: len("2026-11-20 12:00")]
+    return format_local_time(unix_s) if screen_width() is None else format_local_time(unix_s)[: len("2026-11-20 12:00")]
 
 
 def memo_text(memo_hex: str) -> str:
@@ -178,4 +178,4 @@ def memo_text(memo_hex: str) -> str:
         decoded = bytes.fromhex(memo_hex).decode("utf-8")
     except UnicodeDecodeError:
         return memo_hex
-    return decoded if all(map(is_line, decoded.splitlines())) else memo_hex
+    return decoded if all(map(is_safe_line, decoded.splitlines())) else memo_hex

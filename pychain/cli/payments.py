@@ -17,13 +17,13 @@ from pychain.chain.transaction import Transfer
 from pychain.cli.arguments import to_base_units
 from pychain.cli.context import Context
 from pychain.cli.output import print_json
-from pychain.cli.secret import opened
+from pychain.cli.secret import decrypt_wallet
 from pychain.cli.unused import warn_unused
 from pychain.client import Client, RefusedError, UnauthorizedError
 from pychain.client.results import Account, PendingPayment
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import Signer
-from pychain.wallet.keystore import AccountName, KeystoreError
+from pychain.wallet.keystore import AccountInfo, KeystoreError
 from pychain.wallet.keystore.unlocked import AgentKey, unlocked_until
 from pychain.wallet.payment import Payment, fee_for, sign_transfer
 
@@ -115,7 +115,7 @@ async def require_same_chain(node: Client, spec: ChainSpec) -> None:
         )
 
 
-async def covering_account(node: Client, spec: ChainSpec, sender: AccountName, payment: Payment) -> Account:
+async def fetch_funded_account(node: Client, spec: ChainSpec, sender: AccountInfo, payment: Payment) -> Account:
     """Fetch the sender's account from the node. Raises WalletError if it cannot cover the amount and the fee."""
     await require_same_chain(node, spec)
     account = await node.account(encode_address(spec.hrp, sender.public_key))
@@ -135,15 +135,15 @@ def is_same_payment(spec: ChainSpec, pending: PendingPayment, payment: Payment) 
     return (pending.recipient, pending.amount, pending.fee, pending.memo) == fields
 
 
-def ask_if_running(context: Context, question: Callable[[Client], Awaitable[T]]) -> T | None:
+def query_if_running(context: Context, question: Callable[[Client], Awaitable[T]]) -> T | None:
     """Query the node if one is running. Returns None if there is no node or the query fails."""
     try:
-        return context.ask(question)
+        return context.query_node(question)
     except (PychainError, OSError):
         return None
 
 
-def require_funds(sender: AccountName, account: Account, cost: int) -> None:
+def require_funds(sender: AccountInfo, account: Account, cost: int) -> None:
     """Raise WalletError if the account cannot spend `cost`. An empty account cannot even send a free transfer."""
     if account.balance == 0:
         immature = f", {format_coins(account.immature)} are immature" if account.immature else ""
@@ -156,7 +156,7 @@ def require_funds(sender: AccountName, account: Account, cost: int) -> None:
         )
 
 
-def require_key(account: AccountName) -> None:
+def require_key(account: AccountInfo) -> None:
     """Raise WalletError if the account is watch-only."""
     if account.watched:
         raise WalletError(
@@ -164,7 +164,7 @@ def require_key(account: AccountName) -> None:
         )
 
 
-def signer_for(context: Context, name: str, account: AccountName, password_file: str | None) -> Signer:
+def signer_for(context: Context, name: str, account: AccountInfo, password_file: str | None) -> Signer:
     """Returns a signer for an account of the wallet `name`.
 
     Uses the wallet's agent if the wallet is unlocked. Otherwise it gets the password and decrypts the key.
@@ -173,7 +173,7 @@ def signer_for(context: Context, name: str, account: AccountName, password_file:
     keystore = context.keystore
     if unlocked_until(keystore.directory, name, account.public_key) is not None:
         return AgentKey(keystore.directory, name, account.public_key)
-    keys = opened(keystore.load(name), password_file)[0].keys()
+    keys = decrypt_wallet(keystore.load(name), password_file)[0].keys()
     if account.label not in keys:
         raise KeystoreError(f"wallet '{name}' was changed by another process, and has no account '{account.label}'")
     return keys[account.label]
@@ -187,7 +187,7 @@ class Quote(NamedTuple):
 
 
 async def quote(
-    node: Client, spec: ChainSpec, sender: AccountName, draft: Payment, fee: FeeChoice, *, everything: bool = False
+    node: Client, spec: ChainSpec, sender: AccountInfo, draft: Payment, fee: FeeChoice, *, everything: bool = False
 ) -> Quote:
     """Set the fee of `draft`, and return the payment with the sender's available balance.
 
@@ -201,27 +201,27 @@ async def quote(
         available = (await node.account(encode_address(spec.hrp, sender.public_key))).available
         payment = replace(payment, amount=max(0, available - payment.fee))
     fee.check(payment)
-    account = await covering_account(node, spec, sender, payment)
+    account = await fetch_funded_account(node, spec, sender, payment)
     return Quote(payment, account.available)
 
 
-def pay(context: Context, sender: AccountName, signer: Signer, payment: Payment) -> Sent:
+def pay(context: Context, sender: AccountInfo, signer: Signer, payment: Payment) -> Sent:
     """Sign a payment with the account's next sequence (nonce), and submit it to the node."""
     genesis = context.spec.genesis_hash
     return pay_next(context, sender, payment, lambda sequence: sign_transfer(signer, genesis, sequence, payment))
 
 
-def pay_next(context: Context, sender: AccountName, payment: Payment, sign: Callable[[int], Transfer]) -> Sent:
+def pay_next(context: Context, sender: AccountInfo, payment: Payment, sign: Callable[[int], Transfer]) -> Sent:
     """Send a payment from any kind of account. `sign` returns its transfer for a sequence.
 
     The sequence is read and used under the account's lock, so that no other process can choose it in between.
     """
 
     async def send(node: Client) -> Sent:
-        sequence = (await covering_account(node, context.spec, sender, payment)).pending_sequence
+        sequence = (await fetch_funded_account(node, context.spec, sender, payment)).pending_sequence
         return Sent(await submit(node, sign(sequence)), sequence, payment)
 
-    return holding(context, sender, send)
+    return query_with_sequence_lock(context, sender, send)
 
 
 async def submit(node: Client, transfer: Transfer) -> str:
@@ -243,10 +243,10 @@ async def submit(node: Client, transfer: Transfer) -> str:
         raise
 
 
-def holding(context: Context, sender: AccountName, work: Callable[[Client], Awaitable[Sent]]) -> Sent:
+def query_with_sequence_lock(context: Context, sender: AccountInfo, work: Callable[[Client], Awaitable[Sent]]) -> Sent:
     """Run `work` with the node while holding the sender's sequence lock, which keeps other processes from paying."""
     with context.keystore.sequence_locked(sender.public_key):
-        return context.ask(work)
+        return context.query_node(work)
 
 
 def show_sent(context: Context, sender: bytes, sent: Sent, **more: str) -> None:

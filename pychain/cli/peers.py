@@ -7,7 +7,7 @@ import msgspec
 
 from pychain.cli.arguments import to_host
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import moment, print_json, print_table, say, table_moment
+from pychain.cli.output import format_local_time, format_table_time, print_json, print_result, print_table
 
 
 @click.group("peers")
@@ -32,11 +32,11 @@ def list_(context: Context) -> None:
         pychain peers list
     """
     if context.json:
-        print_json(context.ask(lambda node: node.call("getpeerinfo")))
+        print_json(context.query_node(lambda node: node.call("getpeerinfo")))
         return
-    peers = context.ask(lambda node: node.peers())
+    peers = context.query_node(lambda node: node.peers())
     if not peers:
-        click.echo(context.hint("No connections; `pychain peers add HOST:PORT` makes one."))
+        click.echo(context.add_options_to_hints("No connections; `pychain peers add HOST:PORT` makes one."))
         return
     rows = [
         (
@@ -47,7 +47,7 @@ def list_(context: Context) -> None:
             "" if peer.pingtime is None else f"{peer.pingtime * 1000:.1f}",
             f"{peer.bytesrecv:,}",
             f"{peer.bytessent:,}",
-            table_moment(peer.conntime),
+            format_table_time(peer.conntime),
             peer.subver or peer.state,
         )
         for peer in peers
@@ -72,8 +72,10 @@ def add(context: Context, address: str, once: bool) -> None:
 
     The address may lead through a relay: /ip4/192.0.2.7/tcp/4001/p2p/RELAY/p2p-circuit/p2p/NODE.
     """
-    context.ask(lambda node: node.call("addnode", address, "onetry" if once else "add"))
-    say(context, {"added": address}, f"{address} is being dialled; `pychain peers list` shows it once it answers")
+    context.query_node(lambda node: node.call("addnode", address, "onetry" if once else "add"))
+    print_result(
+        context, {"added": address}, f"{address} is being dialled; `pychain peers list` shows it once it answers"
+    )
 
 
 @command.command()
@@ -98,11 +100,11 @@ def ban(context: Context, host: str | None, hours: int, lift: bool) -> None:
             raise click.UsageError("--lift needs the address or network to unban")
         _show_bans(context)
     elif lift:
-        context.ask(lambda node: node.call("setban", host, "remove"))
-        say(context, {"lifted": host}, f"{host} may connect again")
+        context.query_node(lambda node: node.call("setban", host, "remove"))
+        print_result(context, {"lifted": host}, f"{host} may connect again")
     else:
-        context.ask(lambda node: node.call("setban", host, "add", hours * 3600))
-        say(context, {"banned": host, "hours": hours}, f"{host} is banned for {hours} h")
+        context.query_node(lambda node: node.call("setban", host, "add", hours * 3600))
+        print_result(context, {"banned": host, "hours": hours}, f"{host} is banned for {hours} h")
 
 
 class _Ban(msgspec.Struct):
@@ -112,10 +114,10 @@ class _Ban(msgspec.Struct):
 
 def _show_bans(context: Context) -> None:
     if context.json:
-        print_json(context.ask(lambda node: node.call("listbanned")))
+        print_json(context.query_node(lambda node: node.call("listbanned")))
         return
-    bans = context.ask(lambda node: node.call("listbanned", result=list[_Ban]))
+    bans = context.query_node(lambda node: node.call("listbanned", result=list[_Ban]))
     if not bans:
         click.echo("No bans.")
         return
-    print_table(["banned", "until"], [(each.address, moment(each.banned_until)) for each in bans])
+    print_table(["banned", "until"], [(each.address, format_local_time(each.banned_until)) for each in bans])

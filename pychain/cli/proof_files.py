@@ -16,7 +16,7 @@ from pychain.cli.payments import require_same_chain
 from pychain.client import Client, RefusedError
 from pychain.stamps.check import Stamped, check_content
 from pychain.stamps.errors import StampError
-from pychain.stamps.fetch import PROOF_SUFFIX, Anchor, Subject, digest_of, headers_file
+from pychain.stamps.fetch import PROOF_SUFFIX, Anchor, Subject, hash_file, headers_file
 from pychain.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof, encode_proof
 from pychain.system.files import write_whole
 from pychain.system.irreplaceable import irreplaceable_content
@@ -63,7 +63,7 @@ def earlier_proofs(context: Context, subjects: Sequence[Subject], new: Anchor | 
                 blocks[height] = await node.call("getblockhash", height, result=str)
         return {key: each for key, each in found.items() if blocks.get(each.height) == hash_hex(each.header.hash)}
 
-    return context.ask(still_in_chain) if found else {}
+    return context.query_node(still_in_chain) if found else {}
 
 
 def replace_proof(subject: Subject, proof: Proof) -> None:
@@ -72,7 +72,7 @@ def replace_proof(subject: Subject, proof: Proof) -> None:
     if irreplaceable_content(path) is not None:
         old = _read_proof(path)
         if old is None or old.transaction != proof.transaction or old.digest != proof.digest:
-            backup = path.with_name(f"{subject.file.name}.{digest_of(path).hex()[:8]}{PROOF_SUFFIX}")
+            backup = path.with_name(f"{subject.file.name}.{hash_file(path).hex()[:8]}{PROOF_SUFFIX}")
             write_whole(backup.absolute(), path.read_bytes(), private=False, update=True)
             note(f"The earlier {path} is kept as {backup}.")
     write_whole(path.absolute(), encode_proof(proof), private=False, update=True)

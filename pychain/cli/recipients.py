@@ -7,10 +7,10 @@ from typing import NamedTuple
 import click
 
 from pychain.base.errors import DecodeError
-from pychain.base.input import pasted, same_name
+from pychain.base.input import clean_pasted, normalise_name
 from pychain.chain.address import PACKAGED_PREFIXES, decode_address, encode_address
 from pychain.cli.context import Context
-from pychain.cli.output import complain
+from pychain.cli.output import print_error
 from pychain.wallet.keystore import KeystoreError
 from pychain.wallet.keystore.contacts import Contacts
 
@@ -30,7 +30,7 @@ class Named(NamedTuple):
     wallet: str | None = None
 
     @property
-    def whole(self) -> str:
+    def qualified_name(self) -> str:
         """The name as WALLET/LABEL for a wallet's account, or the plain name for a contact."""
         return self.name if self.wallet is None else f"{self.wallet}/{self.name}"
 
@@ -56,12 +56,14 @@ def names_by_address(context: Context) -> dict[str, str]:
     try:
         named = named_accounts(context)
     except KeystoreError as error:  # the caller's output is still useful without names
-        complain(str(error))
+        print_error(str(error))
         return {}
     addresses: dict[str, set[str]] = {}
     for each in named:
         addresses.setdefault(each.name, set()).add(each.address)
-    return {each.address: each.name if len(addresses[each.name]) == 1 else each.whole for each in reversed(named)}
+    return {
+        each.address: each.name if len(addresses[each.name]) == 1 else each.qualified_name for each in reversed(named)
+    }
 
 
 def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> bytes:
@@ -71,14 +73,14 @@ def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> 
     """
     text = text.strip()
     if not looks_like_address(context, text):
-        wanted = same_name(text)
+        wanted = normalise_name(text)
         named = {
             each.address: each
             for each in named_accounts(context)
-            if wanted in (same_name(each.name), same_name(each.whole))
+            if wanted in (normalise_name(each.name), normalise_name(each.qualified_name))
         }
         if len(named) > 1:
-            choices = (each.whole if each.wallet else each.address for each in named.values())
+            choices = (each.qualified_name if each.wallet else each.address for each in named.values())
             raise click.BadParameter(f"'{text}' names several accounts: {', '.join(choices)}", param_hint=parameter)
         if not named:
             raise click.BadParameter(
@@ -91,7 +93,7 @@ def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> 
 def parse_address(context: Context, text: str, parameter: str = "ADDRESS") -> bytes:
     """Returns the public key for an address on the command line. Raises BadParameter if the address is invalid."""
     try:
-        return decode_address(context.spec.hrp, pasted(text))
+        return decode_address(context.spec.hrp, clean_pasted(text))
     except DecodeError as error:
         raise click.BadParameter(str(error), param_hint=parameter) from None
 
@@ -99,7 +101,7 @@ def parse_address(context: Context, text: str, parameter: str = "ADDRESS") -> by
 def looks_like_address(context: Context, text: str) -> bool:
     """Returns True if `text` would be parsed as an address, so that it cannot serve as a name."""
     prefixes = (context.spec.hrp, *PACKAGED_PREFIXES)
-    return len(text) > LONGEST_NAME or same_name(text).startswith(tuple(f"{prefix}1" for prefix in prefixes))
+    return len(text) > LONGEST_NAME or normalise_name(text).startswith(tuple(f"{prefix}1" for prefix in prefixes))
 
 
 def complete_recipients(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:

@@ -10,7 +10,7 @@ from typing import Any
 import click
 import msgspec
 
-from pychain.base.input import text_of
+from pychain.base.input import decode_utf8
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json
 from pychain.cli.words import complete_methods, methods
@@ -48,7 +48,7 @@ def command(context: Context, method: str, arguments: tuple[str, ...], named: bo
         name, here = unknown.partition("=")[0], click.get_current_context()
         known = [each for parameter in here.command.params for each in parameter.opts if each.startswith("--")]
         raise click.NoSuchOption(name, possibilities=get_close_matches(name, known, 1), ctx=here)
-    words = [*arguments, *(text_of(sys.stdin.buffer.read()).splitlines() if stdin else [])]
+    words = [*arguments, *(decode_utf8(sys.stdin.buffer.read()).splitlines() if stdin else [])]
 
     given: dict[ParameterKey, str] = dict(map(_split_named_argument, words) if named else enumerate(words))
 
@@ -64,7 +64,7 @@ def command(context: Context, method: str, arguments: tuple[str, ...], named: bo
                 raise
         return await _call(node, method, typed)
 
-    result = context.ask(call)
+    result = context.query_node(call)
     if isinstance(result, str) and not context.json:
         click.echo(result)
     elif result is not None or context.json:

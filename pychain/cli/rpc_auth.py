@@ -8,11 +8,11 @@ import click
 import msgspec
 
 from pychain.api.http.guard import credential
-from pychain.base.text import is_line
+from pychain.base.text import is_safe_line
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json
-from pychain.cli.secret import checked, is_empty, read_line
+from pychain.cli.secret import empty_secret_error, read_line, validate_secret
 
 PASSWORD_BYTES = 24
 """192 random bits, which cannot be guessed at any request rate."""
@@ -41,11 +41,11 @@ def command(context: Context, name: str, password_file: str | None) -> None:
     """
     if ":" in name or not name:
         raise click.UsageError("a user name must not be empty or contain a colon")
-    if not is_line(name):
+    if not is_safe_line(name):
         raise click.UsageError(f"the user name '{name}' has a control character")
-    chosen = None if password_file is None else checked(read_line(password_file, "password"), "password")
+    chosen = None if password_file is None else validate_secret(read_line(password_file, "password"), "password")
     if chosen is not None and not chosen.strip():
-        raise is_empty(str(password_file), "password")
+        raise empty_secret_error(str(password_file), "password")
     password = chosen or secrets.token_urlsafe(PASSWORD_BYTES)
     user = f"{name}:{credential(password)}"
     if context.json:

@@ -17,7 +17,7 @@ from typing import Any, BinaryIO, TypeVar
 import click
 
 from pychain.base.errors import ConfigError, DecodeError
-from pychain.base.input import text_of
+from pychain.base.input import decode_utf8
 from pychain.cli.arguments import FilePath
 from pychain.system.files import open_input
 from pychain.wallet.keystore import OpenWallet, SealedWallet, WrongPasswordError
@@ -71,7 +71,7 @@ def get_new_password(file: str | None) -> str:
     return _normalise_new_password(read_line(file, "password"))
 
 
-def opened(wallet: SealedWallet, file: str | None) -> tuple[OpenWallet, str]:
+def decrypt_wallet(wallet: SealedWallet, file: str | None) -> tuple[OpenWallet, str]:
     """Decrypt a wallet, and return it with its password.
 
     The password comes from `file`, from PYCHAIN_PASSWORD, or from a prompt with TRIES attempts. Raises
@@ -89,7 +89,7 @@ def opened(wallet: SealedWallet, file: str | None) -> tuple[OpenWallet, str]:
     return _try_candidates(wallet, _prompt_hidden("Password"))
 
 
-def password_of(wallet: SealedWallet, file: str | None) -> str:
+def password_for_update(wallet: SealedWallet, file: str | None) -> str:
     """Returns a wallet's password for a keystore update, or "" if the wallet has no secrets.
 
     The update verifies the password itself. It is verified here only if it is typed, so that the user can retry, or if
@@ -99,7 +99,7 @@ def password_of(wallet: SealedWallet, file: str | None) -> str:
         return ""
     text = _read_supplied_password(file)
     if text is None:
-        return opened(wallet, file)[1]
+        return decrypt_wallet(wallet, file)[1]
     candidates = _password_candidates(text)
     return candidates[0] if len(candidates) == 1 else _try_candidates(wallet, text)[1]
 
@@ -109,17 +109,17 @@ def get_passphrase(file: str | None) -> str:
     if file is None:
         return ""
     text = read_line(file, "passphrase")
-    passphrase = checked(text, "passphrase")
+    passphrase = validate_secret(text, "passphrase")
     if text.startswith(_BOM):
         click.echo(
             "warning: the byte order mark before the passphrase is ignored. Earlier versions included it, so if your "
             "wallet is missing, put a second byte order mark before the passphrase",
             err=True,
         )
-    return warned_of_blanks(passphrase)
+    return warn_about_whitespace(passphrase)
 
 
-def warned_of_blanks(passphrase: str) -> str:
+def warn_about_whitespace(passphrase: str) -> str:
     """Returns the passphrase unchanged.
 
     Warns if it has leading or trailing whitespace, which an editor may have added.
@@ -141,7 +141,7 @@ def read_line(file: str, what: str) -> str:
             text = line.decode("utf-8", "surrogateescape").rstrip("\r\n")
             if text.removeprefix(_BOM):
                 return text
-    raise is_empty(file, what)
+    raise empty_secret_error(file, what)
 
 
 def secret_input(file: str, what: str) -> AbstractContextManager[BinaryIO]:
@@ -158,17 +158,17 @@ def secret_input(file: str, what: str) -> AbstractContextManager[BinaryIO]:
         raise OSError(error.errno, f"cannot read the {what} file: {why}") from None
 
 
-def is_empty(file: str, what: str) -> ConfigError:
+def empty_secret_error(file: str, what: str) -> ConfigError:
     """Returns the error to raise for a secret's file that is empty."""
     return ConfigError(f"{'standard input' if file in STANDARD_INPUT else f'the {what} file {file}'} is empty")
 
 
-def checked(text: str, what: str) -> str:
+def validate_secret(text: str, what: str) -> str:
     """Returns a secret without its byte order mark. Raises ConfigError if it is too long or not UTF-8."""
     if len(text) > MAX_SECRET_CHARACTERS:
         raise ConfigError(f"a {what} has at most {MAX_SECRET_CHARACTERS} characters")
     try:
-        return text_of(text.encode("utf-8", "surrogateescape"))
+        return decode_utf8(text.encode("utf-8", "surrogateescape"))
     except DecodeError as error:
         raise ConfigError(f"the {what}: {error}") from None
 
@@ -185,7 +185,7 @@ def _read_supplied_password(file: str | None) -> str | None:
 
 def _normalise_new_password(text: str) -> str:
     """Validate a new password and strip it, because files often gain whitespace by accident."""
-    return checked(text, "password").strip()
+    return validate_secret(text, "password").strip()
 
 
 def _password_candidates(text: str) -> list[str]:
@@ -201,7 +201,7 @@ def _try_candidates(wallet: SealedWallet, text: str) -> tuple[OpenWallet, str]:
             return wallet.unlock(password), password
         except WrongPasswordError:
             pass
-    checked(text, "password")  # raises a more specific error if the text is malformed
+    validate_secret(text, "password")  # raises a more specific error if the text is malformed
     raise WrongPasswordError
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import click
 
-from pychain.base.text import readable, shell_path
+from pychain.base.text import escape_controls, shell_path
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import decode_header
 from pychain.cli.arguments import FilePath, to_hash
@@ -28,7 +28,7 @@ from pychain.cli.payments import (
 )
 from pychain.cli.proof_files import earlier_proofs, replace_proof, require_own_headers, without_proofs
 from pychain.cli.secret import password_option
-from pychain.cli.stamp_files import chosen_files
+from pychain.cli.stamp_files import collect_files
 from pychain.cli.unused import refuse_unused, warn_unused
 from pychain.cli.wallet.common import account_option, wallet_option
 from pychain.client import Client
@@ -38,16 +38,16 @@ from pychain.stamps.fetch import (
     MAX_REPEATED_BYTES,
     Anchor,
     Subject,
-    anchor_of,
+    fetch_anchor,
+    hash_files,
     headers_file,
     size_with_headers,
-    subjects_of,
     wait_until_mined,
 )
 from pychain.stamps.headers import MAX_HEADERS
 from pychain.stamps.memo import Stamp, decode_memo, encode_memo
 from pychain.stamps.tree import MAX_FILES
-from pychain.system.changes import told
+from pychain.system.changes import uninterruptible
 from pychain.system.files import write_whole
 from pychain.wallet.payment import Payment
 
@@ -82,7 +82,7 @@ _MAX_NAMES_SHOWN = 20
 @password_option
 @common_options
 @pass_context
-@told()
+@uninterruptible()
 def command(
     context: Context,
     names: tuple[str, ...],
@@ -122,10 +122,10 @@ def command(
     docs/stamps.md explains what a stamp proves and what it does not.
     """
     _check_options(no_wait=no_wait, txid=txid, layouts=no_headers + shared_headers + whole_proofs)
-    files = without_proofs(context.spec, chosen_files(names, files_from))
+    files = without_proofs(context.spec, collect_files(names, files_from))
     if len(files) > MAX_FILES:
         raise click.UsageError(f"a stamp has at most {MAX_FILES:,} files")
-    stamp, subjects = subjects_of(files)
+    stamp, subjects = hash_files(files)
     fee_choice = FeeChoice.from_options(fee, target, max_fee)
     if no_wait and txid is None:
         _print_stamp(context, _send_stamp(context, name, label, stamp, fee_choice, password_file, yes=yes), stamp)
@@ -146,7 +146,9 @@ def command(
         note(
             f"Sent. Waiting for the block; if this ends early: {_resume_command([*map(str, files)], txid, force=force)}"
         )
-    anchor = context.ask(lambda node: _wait_for_anchor(context, node, txid, confirmations, headers=not no_headers))
+    anchor = context.query_node(
+        lambda node: _wait_for_anchor(context, node, txid, confirmations, headers=not no_headers)
+    )
     _verify_proofs(context, anchor, subjects)
     if anchor.headers is None and not no_headers:
         note(f"The chain has over {MAX_HEADERS:,} blocks: these proofs need a node to check.")
@@ -177,7 +179,7 @@ def _refuse_existing(subjects: Sequence[Subject]) -> None:
 
 def _would_be_too_large(context: Context, proofs: int, coming_blocks: int) -> bool:
     """Returns True, and prints a note, if self-contained proofs would take too much space together."""
-    height = context.ask(lambda node: node.call("getblockcount", result=int)) + coming_blocks
+    height = context.query_node(lambda node: node.call("getblockcount", result=int)) + coming_blocks
     size = size_with_headers(proofs, height)
     if size <= MAX_REPEATED_BYTES or height > MAX_HEADERS:
         return False
@@ -209,7 +211,7 @@ def _send_stamp(
     sender = context.keystore.load(name).account(label)
     require_key(sender)
     draft = Payment(sender.public_key, 0, 0, encode_memo(stamp))
-    payment, available = context.ask(lambda node: quote(node, context.spec, sender, draft, fee))
+    payment, available = context.query_node(lambda node: quote(node, context.spec, sender, draft, fee))
     facts = [
         ("digest", stamp.digest.hex()),
         ("fee", f"{coins(payment.fee)} coins, from '{sender.label}'"),
@@ -222,7 +224,7 @@ def _send_stamp(
 async def _wait_for_anchor(context: Context, node: Client, txid: str, confirmations: int, *, headers: bool) -> Anchor:
     """Wait until the stamp's transfer has enough confirmations, and fetch the data for its proofs."""
     await require_same_chain(node, context.spec)
-    return await anchor_of(node, await wait_until_mined(node, txid, confirmations), headers=headers)
+    return await fetch_anchor(node, await wait_until_mined(node, txid, confirmations), headers=headers)
 
 
 def _verify_proofs(context: Context, anchor: Anchor, subjects: Sequence[Subject]) -> None:
@@ -279,4 +281,4 @@ def _print_stamp(
         return
     print_facts(facts.items())
     for subject in subjects:
-        click.echo(readable(str(subject.proof_file)))
+        click.echo(escape_controls(str(subject.proof_file)))

@@ -16,7 +16,7 @@ MAX_LIST_BYTES = 128_000_000
 """Room for the most files that a stamp can have, with paths of 120 bytes."""
 
 
-def chosen_files(names: Sequence[str], list_file: str | None) -> list[Path]:
+def collect_files(names: Sequence[str], list_file: str | None) -> list[Path]:
     """Returns the files to stamp, without duplicates. The order is deterministic, because the stamp depends on it."""
     if not names and list_file is None:
         raise click.UsageError("missing argument 'FILE...'")

@@ -28,8 +28,8 @@ def command(context: Context) -> None:
     async def ask(node: Client) -> tuple[ChainInfo, Connections, MiningInfo, MempoolInfo]:
         return await node.chain_info(), await node.connections(), await node.mining_info(), await node.mempool_info()
 
-    chain, network, mining, mempool = context.ask(ask)
-    warnings = "; ".join(filter(None, [context.outdated_node(), chain.warnings]))
+    chain, network, mining, mempool = context.query_node(ask)
+    warnings = "; ".join(filter(None, [context.outdated_node_warning(), chain.warnings]))
     explorer = context.endpoint().url
     if context.json:
         facts = _status_json(chain, network, mining, mempool)

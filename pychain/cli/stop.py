@@ -8,7 +8,7 @@ import click
 
 from pychain.base.errors import PychainError
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import say
+from pychain.cli.output import print_result
 from pychain.daemon.datadir import is_in_use
 
 TIMEOUT_S = 90.0
@@ -26,10 +26,10 @@ def command(context: Context) -> None:
         pychain stop
         pychain stop --network dev
     """
-    context.ask(lambda node: node.call("stop"))
+    context.query_node(lambda node: node.call("stop"))
     give_up = time.monotonic() + TIMEOUT_S
     while is_in_use(context.datadir):
         if time.monotonic() > give_up:
             raise PychainError(f"the node has not exited within {TIMEOUT_S:.0f} s; check `pychain logs`")
         time.sleep(_POLL_S)
-    say(context, {"stopped": str(context.datadir)}, "stopped")
+    print_result(context, {"stopped": str(context.datadir)}, "stopped")

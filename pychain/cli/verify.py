@@ -15,15 +15,15 @@ from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, packaged_spec
 from pychain.chain.target import work_from_bits
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import moment, print_facts, print_json, progress
+from pychain.cli.output import format_local_time, print_facts, print_json, progress
 from pychain.cli.payments import require_same_chain
 from pychain.client import Client, RefusedError
 from pychain.stamps.check import Stamped, check_content, check_offline
 from pychain.stamps.errors import StampError
-from pychain.stamps.fetch import PROOF_SUFFIX, digest_of, headers_file
+from pychain.stamps.fetch import PROOF_SUFFIX, hash_file, headers_file
 from pychain.stamps.headers import MAX_HEADERS
 from pychain.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof
-from pychain.system.reading import naming
+from pychain.system.reading import prefix_errors
 
 ASIC_HASHES_PER_S = 1e14
 """The hash rate of one current, rentable ASIC. It is used to express the work on top of a stamp as time."""
@@ -58,9 +58,9 @@ def command(context: Context, file: str, proof_file: str | None, offline: bool) 
     from the network's genesis, including proof of work and retargeting, so no node is needed. If verification fails,
     the reason is printed and the exit code is 1.
     """
-    digest = digest_of(Path(file))
+    digest = hash_file(Path(file))
     proof_file = proof_file or file + PROOF_SUFFIX
-    with Path(proof_file).open("rb") as opened, naming(proof_file):
+    with Path(proof_file).open("rb") as opened, prefix_errors(proof_file):
         proof = decode_proof(opened.read(MAX_PROOF_BYTES + 1))
     _require_network(context, proof)
     if offline and proof.headers is None:
@@ -117,7 +117,7 @@ def _verify_against_node(context: Context, proof: Proof, digest: bytes) -> _Verd
         tip = await node.chain_info()
         return _Verdict(stamped, header.mediantime, header.confirmations, int(tip.chainwork, 16) - below)
 
-    return context.ask(ask)
+    return context.query_node(ask)
 
 
 def _print_verdict(context: Context, file: str, digest: bytes, verdict: _Verdict, *, offline: bool) -> None:
@@ -150,8 +150,8 @@ def _print_verdict(context: Context, file: str, digest: bytes, verdict: _Verdict
             ("on network", f"{context.spec.name}, genesis {hash_hex(context.spec.genesis_hash)}"),
             ("in transfer", hash_hex(transfer.txid)),
             ("in block", f"{verdict.stamped.height:,}, {hash_hex(header.hash)}"),
-            ("block time", moment(header.time)),
-            ("median time", f"{moment(verdict.median_time)} (of the last 11 blocks)"),
+            ("block time", format_local_time(header.time)),
+            ("median time", f"{format_local_time(verdict.median_time)} (of the last 11 blocks)"),
             ("confirmations", f"{verdict.confirmations:,}"),
             ("work on top", f"{verdict.work_on_top:.3g} hashes: {_describe_work(verdict.work_on_top)}"),
             ("checked", _describe_offline_check(context.spec, verdict) if offline else "against the node's chain"),

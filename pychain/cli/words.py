@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 import click
 
 from pychain.api.names import METHODS
-from pychain.base.text import closest
+from pychain.base.text import closest_names
 
 if TYPE_CHECKING:
     from pychain.api.method import Method
 
-ELSEWHERE = {
+EQUIVALENT_COMMANDS = {
     "backupwallet": "wallet backup",
     "createwallet": "wallet create",
     "dumpprivkey": "wallet export",
@@ -40,10 +40,10 @@ ELSEWHERE = {
 
 def methods() -> dict[str, Method]:
     """Returns all API methods by name, including those of development networks."""
-    from pychain.api.method import table
+    from pychain.api.method import method_table
     from pychain.api.methods.control import GROUPS
 
-    return table(GROUPS, dev=True)
+    return method_table(GROUPS, dev=True)
 
 
 def complete_methods(ctx: click.Context, parameter: click.Parameter | None, incomplete: str) -> list[str]:
@@ -51,15 +51,15 @@ def complete_methods(ctx: click.Context, parameter: click.Parameter | None, inco
     return [name for name in METHODS if name.startswith(incomplete)]
 
 
-def other_command(ctx: click.Context, word: str) -> str:
+def suggest_command(ctx: click.Context, word: str) -> str:
     """Returns a suggestion for an unknown command, such as " (did you mean `pychain stop`?)", or ""."""
     root = ctx.find_root().command
     assert isinstance(root, click.Group)
-    known = {name: [name] for name in METHODS} | {name: [command] for name, command in ELSEWHERE.items()}
+    known = {name: [name] for name in METHODS} | {name: [command] for name, command in EQUIVALENT_COMMANDS.items()}
     for name in root.list_commands(ctx):
         group = root.get_command(ctx, name)
         for below in group.list_commands(ctx) if isinstance(group, click.Group) else ():
             known.setdefault(below, []).append(f"{name} {below}")
     known |= {name: [name] for name in root.list_commands(ctx)}
-    meant = [command for name in closest(word, known) for command in known[name]]
+    meant = [command for name in closest_names(word, known) for command in known[name]]
     return f" (did you mean {' or '.join(f'`pychain {command}`' for command in meant)}?)" if meant else ""

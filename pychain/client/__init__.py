@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.client.client import Call, Client, Event
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
         PendingPayment,
     )
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.client.client": "Call Client Event",

@@ -31,7 +31,7 @@ from pychain.client.results import (
     PendingPayment,
     RawHeaders,
 )
-from pychain.client.transport import BlockingLines, Lines
+from pychain.client.transport import BlockingConnector, Connector
 
 T = TypeVar("T")
 
@@ -84,7 +84,7 @@ class Client:
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
         self._idle: list[Connection] = []
-        self._connector = Lines()
+        self._connector = Connector()
 
     async def __aenter__(self) -> Client:
         return self
@@ -276,7 +276,7 @@ class Client:
     ) -> bytes:
         """Run one HTTP request with a timeout and return the response body. Raises ClientError if it times out."""
         try:
-            async with self._connector.within(timeout_s):
+            async with self._connector.timeout(timeout_s):
                 return await self._request_body(ask)
         except TimeoutError:
             raise ClientError(f"the node at {self.endpoint.host_port} did not answer within {timeout_s:g} s") from None
@@ -307,7 +307,7 @@ class Client:
         return await Connection.open(self.endpoint, self._connector)
 
 
-class BlockingClient(Client):
+class LooplessClient(Client):
     """A `Client` on blocking sockets, whose coroutines never suspend and so need no event loop.
 
     Run them one at a time with `transport.run_without_loop`. Commands use it to avoid importing asyncio.
@@ -315,7 +315,7 @@ class BlockingClient(Client):
 
     def __init__(self, endpoint: Endpoint) -> None:
         super().__init__(endpoint)
-        self._connector = BlockingLines()
+        self._connector = BlockingConnector()
 
 
 def _decode_result(answer: _Answer, result: Any) -> Any:

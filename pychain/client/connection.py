@@ -11,7 +11,7 @@ import h11
 from pychain import __version__
 from pychain.client.endpoint import Endpoint
 from pychain.client.errors import ClientError, UnreachableError
-from pychain.client.transport import Line, Lines
+from pychain.client.transport import Connector, Transport
 
 CONNECT_TIMEOUT_S = 10.0
 MAX_ANSWER_BYTES = 1 << 30
@@ -28,16 +28,16 @@ class Response(NamedTuple):
 class Connection:
     """An HTTP connection to a node, which carries one request at a time."""
 
-    def __init__(self, endpoint: Endpoint, transport: Line) -> None:
+    def __init__(self, endpoint: Endpoint, transport: Transport) -> None:
         self._endpoint = endpoint
         self._transport = transport
         self._http = h11.Connection(h11.CLIENT)
 
     @classmethod
-    async def open(cls, endpoint: Endpoint, connector: Lines) -> Connection:
+    async def open(cls, endpoint: Endpoint, connector: Connector) -> Connection:
         """Connect to a node. Raises UnreachableError if the connection fails or times out."""
         try:
-            async with connector.within(CONNECT_TIMEOUT_S):
+            async with connector.timeout(CONNECT_TIMEOUT_S):
                 return cls(endpoint, await connector.open(endpoint))
         except TimeoutError:
             raise UnreachableError(f"the node at {endpoint.host_port} does not answer") from None

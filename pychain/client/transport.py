@@ -21,7 +21,7 @@ T = TypeVar("T")
 _READ_BYTES = 64 * 1024
 
 
-class Line(Protocol):
+class Transport(Protocol):
     """A byte stream to a node. Its methods raise OSError on failure."""
 
     @property
@@ -34,16 +34,16 @@ class Line(Protocol):
     async def close(self) -> None: ...
 
 
-class Lines:
+class Connector:
     """Opens transports on the running asyncio event loop."""
 
-    def within(self, timeout_s: float | None) -> AbstractAsyncContextManager[object]:
+    def timeout(self, timeout_s: float | None) -> AbstractAsyncContextManager[object]:
         """Returns a context manager that raises TimeoutError if its body takes longer than `timeout_s`."""
         import asyncio
 
         return asyncio.timeout(timeout_s)
 
-    async def open(self, endpoint: Endpoint) -> Line:
+    async def open(self, endpoint: Endpoint) -> Transport:
         """Open a TCP connection to the endpoint, with TLS if it requires it."""
         import asyncio
 
@@ -73,14 +73,14 @@ class _StreamTransport:
             await self._writer.wait_closed()
 
 
-class BlockingLines(Lines):
+class BlockingConnector(Connector):
     """Opens blocking sockets, without TLS. Their coroutines never suspend, so `run_without_loop` can run them."""
 
     def __init__(self) -> None:
         self._deadlines: list[float] = []
 
     @asynccontextmanager
-    async def within(self, timeout_s: float | None) -> AsyncIterator[None]:
+    async def timeout(self, timeout_s: float | None) -> AsyncIterator[None]:
         """Set a deadline for all socket operations inside the context. If contexts are nested, the earliest applies."""
         before = self._deadlines
         self._deadlines = before if timeout_s is None else [*before, time.monotonic() + timeout_s]
@@ -99,7 +99,7 @@ class BlockingLines(Lines):
             raise TimeoutError
         return left_s
 
-    async def open(self, endpoint: Endpoint) -> Line:
+    async def open(self, endpoint: Endpoint) -> Transport:
         """Open a blocking TCP connection. Raises ConnectionError if the endpoint requires TLS."""
         if endpoint.tls:
             raise ConnectionError("a node's own API has no TLS")
@@ -109,7 +109,7 @@ class BlockingLines(Lines):
 class _SocketTransport:
     """A `Transport` on a blocking socket."""
 
-    def __init__(self, connected: socket.socket, connector: BlockingLines) -> None:
+    def __init__(self, connected: socket.socket, connector: BlockingConnector) -> None:
         with suppress(OSError):  # macOS refuses options after a reset, which the first read then reports
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._socket, self._connector = connected, connector
@@ -140,7 +140,7 @@ class _SocketTransport:
         self._socket.close()
 
 
-def finish(calls: Coroutine[Any, Any, T]) -> T:
+def run_without_loop(calls: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that uses only a `BlockingConnector`, without an event loop, and return its result."""
     with closing(calls):
         try:

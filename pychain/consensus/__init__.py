@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.consensus.branch import Branch
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from pychain.consensus.semantic import verify_blocks
     from pychain.consensus.structure import parse_transaction, parse_transfer
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.consensus.branch": "Branch",

@@ -47,7 +47,7 @@ class BulkAccountReader(AccountReader, Protocol):
         ...
 
 
-def rows_of(reader: BulkAccountReader, keys: bytes) -> bytes:
+def read_rows(reader: BulkAccountReader, keys: bytes) -> bytes:
     """Read the accounts of concatenated 32-byte keys, and return them as concatenated rows in the same order."""
     read: Callable[[bytes], bytes] | None = getattr(reader, "account_rows", None)
     if read is not None:
@@ -68,7 +68,7 @@ def decode_rows(rows: bytes) -> list[tuple[bytes, Account]]:
     return [(key, Account(balance, sequence)) for key, balance, sequence in ROW.iter_unpack(rows)]
 
 
-def accounts_in(rows: bytes) -> list[Account]:
+def decode_accounts(rows: bytes) -> list[Account]:
     """Unpack concatenated rows into accounts, without their keys."""
     return [Account(*values) for values in _VALUES.iter_unpack(rows)]
 
@@ -88,7 +88,7 @@ class AccountTable(Mapping[bytes, Account]):
 
     def update(self, accounts: Mapping[bytes, Account] | Iterable[tuple[bytes, Account]]) -> None:
         """Insert or overwrite the given accounts."""
-        self.table.put(as_rows(accounts) if isinstance(accounts, Mapping) else encode_rows(accounts))
+        self.table.put(accounts_to_rows(accounts) if isinstance(accounts, Mapping) else encode_rows(accounts))
 
     def items(self) -> ItemsView[bytes, Account]:
         """Return a snapshot of all (key, account) pairs, which later writes do not affect."""
@@ -113,6 +113,6 @@ class AccountTable(Mapping[bytes, Account]):
         return f"AccountTable({dict(self.items())})"
 
 
-def as_rows(accounts: Mapping[bytes, Account]) -> bytes:
+def accounts_to_rows(accounts: Mapping[bytes, Account]) -> bytes:
     """Return a mapping of accounts as concatenated rows. An `AccountTable` needs no re-encoding."""
     return accounts.table.rows() if type(accounts) is AccountTable else encode_rows(accounts.items())

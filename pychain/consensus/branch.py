@@ -29,7 +29,7 @@ class Branch(Protocol):
         ...
 
 
-def times_of_last(branch: Branch) -> list[int]:
+def read_last_times(branch: Branch) -> list[int]:
     """Return the timestamps of the last 11 headers, oldest first. This is a generic `Branch.last_times`."""
     first = max(0, branch.height - MEDIAN_TIME_SPAN + 1)
     return [branch.header(height).time for height in range(first, branch.height + 1)]

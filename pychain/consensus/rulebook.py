@@ -10,7 +10,7 @@ from pychain.base.registry import ANY_PARAMETERS, Plugin
 from pychain.chain.header import Header
 from pychain.chain.spec import ChainSpec
 from pychain.chain.upgrades import NewRetarget
-from pychain.consensus.branch import Branch, times_of_last
+from pychain.consensus.branch import Branch, read_last_times
 from pychain.consensus.fork_choice import FORK_CHOICE_RULES
 from pychain.consensus.retarget import RETARGET_RULES, RetargetRule
 from pychain.consensus.subsidy import MAX_SUPPLY, total_supply
@@ -56,7 +56,7 @@ class _BranchSuffix:
 
     @property
     def last_times(self) -> Sequence[int]:
-        return times_of_last(self)
+        return read_last_times(self)
 
 
 class Rulebook:

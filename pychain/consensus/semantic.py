@@ -17,7 +17,7 @@ from typing import Protocol
 from pychain import native
 from pychain.base.codec import U64_MAX
 from pychain.base.errors import DecodeError
-from pychain.chain.block import Block, empty_blocks
+from pychain.chain.block import Block, decode_empty_blocks
 from pychain.chain.header import HEADER_BYTES, Header, decode_headers
 from pychain.chain.spec import ChainSpec
 from pychain.chain.target import target_from_bits
@@ -41,8 +41,8 @@ from pychain.consensus.structure import (
     check_mark,
     check_sizes,
     claimed_height,
-    later_rule,
-    memo_too_long,
+    find_unknown_rule,
+    memo_length_error,
     parse_block,
     parse_transaction,
     parse_transfer,
@@ -120,7 +120,7 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
     Signatures are not checked. Raises RuleError for the first violation.
     """
     # This comes first, because a newer version may have changed any of the rules below.
-    later = later_rule(rules_at(spec, height), block)
+    later = find_unknown_rule(rules_at(spec, height), block)
     if later is not None:
         raise RuleError(Rule.NEEDS_NEWER, later)
     coinbase = coinbase_of(block)
@@ -146,7 +146,7 @@ def _check_memos(block: Block) -> None:
     """Raise RuleError for the first single-key transfer whose memo is too long."""
     for kind, start, end in zip(block.types, block.offsets, block.offsets[1:], strict=False):
         if kind == TRANSFER_TYPE and end - start > TRANSFER_BYTES + MAX_MEMO_BYTES:
-            raise memo_too_long(end - start - TRANSFER_BYTES)
+            raise memo_length_error(end - start - TRANSFER_BYTES)
 
 
 def _check_shared(block: Block) -> None:
@@ -205,7 +205,7 @@ def check_signatures(
     return verdicts
 
 
-def check_strictly(spec: ChainSpec, transfers: Sequence[Transfer], threads: int = 1) -> list[bool]:
+def check_strict_signatures(spec: ChainSpec, transfers: Sequence[Transfer], threads: int = 1) -> list[bool]:
     """Return, for each transfer, whether all its signatures pass the strict policy (`native.verify_strict`)."""
     keys, signatures = [transfer.sender for transfer in transfers], [transfer.signature for transfer in transfers]
     messages = [signed_message(spec.genesis_hash, transfer) for transfer in transfers]
@@ -254,14 +254,16 @@ def verify_blocks(
     Returns a `Block` or a `RuleError` for each input, in order. Runtimes call this outside the node's state machine,
     for example on a worker thread.
     """
-    return signed_blocks(spec, sound_blocks(spec, parsed_blocks(spec, raws, heights), heights), known)
+    return verify_block_signatures(spec, check_blocks(spec, parse_blocks(spec, raws, heights), heights), known)
 
 
-def parsed_blocks(spec: ChainSpec, raws: Sequence[bytes], heights: Sequence[int] = ()) -> list[Block | RuleError]:
+def parse_blocks(spec: ChainSpec, raws: Sequence[bytes], heights: Sequence[int] = ()) -> list[Block | RuleError]:
     """Decode raw blocks (level 1), and return a `Block` or a `RuleError` for each. Step 1 of `verify_blocks`."""
     # Coinbase-only blocks are common, so their headers and coinbases are hashed in batches.
     raw_headers = [raw[:HEADER_BYTES] for raw in raws]
-    empty = empty_blocks(raws, decode_headers(raw_headers)) if set(map(len, raw_headers)) == {HEADER_BYTES} else {}
+    empty = (
+        decode_empty_blocks(raws, decode_headers(raw_headers)) if set(map(len, raw_headers)) == {HEADER_BYTES} else {}
+    )
     return [
         empty[at]
         if at in empty and len(raw) <= rules_at(spec, height).max_block_bytes
@@ -270,7 +272,7 @@ def parsed_blocks(spec: ChainSpec, raws: Sequence[bytes], heights: Sequence[int]
     ]
 
 
-def sound_blocks(
+def check_blocks(
     spec: ChainSpec, results: Sequence[Block | RuleError], heights: Sequence[int] = ()
 ) -> list[Block | RuleError]:
     """Replace each block that fails `check_block` by its error, and keep earlier errors. Step 2 of `verify_blocks`."""
@@ -280,7 +282,7 @@ def sound_blocks(
     ]
 
 
-def signed_blocks(
+def verify_block_signatures(
     spec: ChainSpec, results: Sequence[Block | RuleError], known: KnownTxids | None = None
 ) -> list[Block | RuleError]:
     """Replace each block with an invalid signature by its error, and keep earlier errors. Step 3 of `verify_blocks`."""

@@ -14,11 +14,11 @@ from pychain import native
 from pychain.base.codec import Reader, compact_size
 from pychain.base.errors import DecodeError
 from pychain.chain.block import Block
-from pychain.chain.hashes import index_in
+from pychain.chain.hashes import find_hash_index
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import KEY_BYTES, Coinbase
 from pychain.consensus.accounts import ABSENT as ABSENT
-from pychain.consensus.accounts import ROW, AccountTable, decode_rows, rows_of
+from pychain.consensus.accounts import ROW, AccountTable, decode_rows, read_rows
 from pychain.consensus.accounts import Account as Account
 from pychain.consensus.accounts import AccountReader as AccountReader
 from pychain.consensus.accounts import BulkAccountReader as BulkAccountReader
@@ -79,7 +79,7 @@ class BlockConnection:
         self._columns, self._transfers = block.columns, block.count - 1
         self._keys = self._columns.keys
         # The recipient of the maturing reward changes too, so it must be read and be part of the undo record.
-        if self._credit is not None and index_in(self._keys, self._credit.recipient) < 0:
+        if self._credit is not None and find_hash_index(self._keys, self._credit.recipient) < 0:
             self._keys += self._credit.recipient
         self._before = b""
         self.rows = b""
@@ -109,7 +109,7 @@ class BlockConnection:
         Returns True if the block has been applied. Raises RuleError for a wrong sequence, balance or coinbase amount.
         """
         start, end = KEY_BYTES * self.work_done, KEY_BYTES * (self.work_done + budget)
-        self._before += rows_of(self._accounts, self._keys[start:end])
+        self._before += read_rows(self._accounts, self._keys[start:end])
         if end < len(self._keys):
             return False
         rows, applied, fees = native.apply_transfers(self._before, self._columns.transfers)
@@ -118,7 +118,7 @@ class BlockConnection:
         _check_coinbase_amount(self._spec, self.coinbase, fees)
         # The reward is credited after the transfers, so this block cannot spend it.
         if self._credit is not None:
-            at = ROW.size * index_in(self._keys, self._credit.recipient)
+            at = ROW.size * find_hash_index(self._keys, self._credit.recipient)
             key, balance, sequence = ROW.unpack_from(rows, at)
             rows = b"".join((rows[:at], ROW.pack(key, balance + self._credit.amount, sequence), rows[at + ROW.size :]))
         self.rows = rows
@@ -190,13 +190,13 @@ def _credit(spec: ChainSpec, coinbase: Coinbase, matured: Reward | None) -> Rewa
 
 def decode_undo(data: bytes) -> Undo:
     """Decode an undo record. Raises DecodeError if it is corrupt."""
-    return tuple(decode_rows(rows_of_undo(data)))
+    return tuple(decode_rows(read_undo_rows(data)))
 
 
-def rows_of_undo(data: bytes) -> bytes:
+def read_undo_rows(data: bytes) -> bytes:
     """Return the packed account rows of an undo record. Raises DecodeError if it is corrupt."""
     reader = Reader(data)
     count = reader.compact_size()
     if count * ROW.size != reader.remaining:
         raise DecodeError(f"an undo record of {count} accounts has {reader.remaining} bytes")
-    return reader.take(reader.remaining)
+    return reader.read_bytes(reader.remaining)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pychain.base.errors import DecodeError
-from pychain.chain.block import Block, decode_block, named_height
+from pychain.chain.block import Block, decode_block, read_coinbase_height
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import (
     MAX_EXTRA_BYTES,
@@ -18,8 +18,8 @@ from pychain.chain.transaction import (
     SharedTransfer,
     Transaction,
     Transfer,
+    decode_plain_transfer,
     decode_transaction,
-    usual_transfer,
 )
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.upgrades import HeightRules, rules_at
@@ -44,7 +44,7 @@ def claimed_height(raw: bytes) -> int:
     It can replace the true height at levels 1 and 2, because level 3 refuses a block that names another height.
     """
     try:
-        return max(1, named_height(raw))
+        return max(1, read_coinbase_height(raw))
     except DecodeError:
         return 1
 
@@ -69,7 +69,7 @@ def parse_block(spec: ChainSpec, raw: bytes, height: int | None = None) -> Block
         raise RuleError(Rule.BLOCK_ENCODING, str(error)) from None
 
 
-def later_rule(rules: HeightRules, block: Block) -> str | None:
+def find_unknown_rule(rules: HeightRules, block: Block) -> str | None:
     """Return the reason why a block needs a newer version (an unknown transaction type or upgrade mark), or None.
 
     No other rule about its contents applies to such a block, because a newer version may have changed any of them.
@@ -101,7 +101,7 @@ def check_rules_of_height(spec: ChainSpec, block: Block, height: int) -> None:
     """
     rules = rules_at(spec, height)
     check_length(rules, block.raw)
-    later = later_rule(rules, block)
+    later = find_unknown_rule(rules, block)
     if later is not None:
         raise RuleError(Rule.NEEDS_NEWER, later)
     if rules.mark and block.coinbase is not None:
@@ -130,7 +130,7 @@ def parse_transfer(raw: bytes, txid: bytes | None = None) -> Transfer:
 
     txid: the transfer's id if already known, which saves hashing it. The signature is not verified.
     """
-    if txid is not None and (usual := usual_transfer(raw, txid)) is not None:
+    if txid is not None and (usual := decode_plain_transfer(raw, txid)) is not None:
         return usual
     transaction = parse_transaction(raw, txid)
     if isinstance(transaction, Coinbase):
@@ -138,7 +138,7 @@ def parse_transfer(raw: bytes, txid: bytes | None = None) -> Transfer:
     return transaction
 
 
-def known_at(spec: ChainSpec, height: int, read: Transfer | RuleError) -> Transfer | RuleError:
+def reject_if_inactive(spec: ChainSpec, height: int, read: Transfer | RuleError) -> Transfer | RuleError:
     """Reject a shared-account transfer if shared accounts are not active at `height`.
 
     read: a decoded transfer or its error. It is returned unchanged, or replaced by a `needs-newer-version` error.
@@ -160,8 +160,8 @@ def check_sizes(transaction: Transaction) -> None:
         if not MIN_EXTRA_BYTES <= len(transaction.extra) <= MAX_MARK_BYTES:
             raise RuleError(Rule.COINBASE_EXTRA_LENGTH, f"{len(transaction.extra)} bytes of extra")
     elif not isinstance(transaction, SharedTransfer) and len(transaction.raw) > TRANSFER_BYTES + MAX_MEMO_BYTES:
-        raise memo_too_long(len(transaction.memo))
+        raise memo_length_error(len(transaction.memo))
 
 
-def memo_too_long(memo_bytes: int) -> RuleError:
+def memo_length_error(memo_bytes: int) -> RuleError:
     return RuleError(Rule.TX_MEMO_LENGTH, f"{memo_bytes} bytes of memo")

@@ -17,7 +17,7 @@ def subsidy(spec: ChainSpec, height: int) -> int:
     return spec.initial_subsidy >> halvings if halvings < MAX_HALVINGS else 0
 
 
-def issued(spec: ChainSpec, height: int) -> int:
+def supply_at(spec: ChainSpec, height: int) -> int:
     """Return the supply after block `height`: the allocations plus all subsidies, including immature ones."""
     total = sum(amount for _, amount in spec.allocations)
     if spec.halving_interval == 0:
@@ -31,4 +31,4 @@ def issued(spec: ChainSpec, height: int) -> int:
 
 def total_supply(spec: ChainSpec) -> int:
     """The supply that will ever exist."""
-    return issued(spec, MAX_HALVINGS * spec.halving_interval)
+    return supply_at(spec, MAX_HALVINGS * spec.halving_interval)

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from pychain.api.meters import Meters
 from pychain.daemon.engine import Engine
-from pychain.daemon.libp2p import dialable
+from pychain.daemon.libp2p import dialable_addresses
 from pychain.daemon.miner import Miner
 from pychain.daemon.transport import Transport
 from pychain.node.inputs import Tick
@@ -47,7 +47,7 @@ class LoopSignal:
         return True
 
 
-class ThisMachine(Struct, frozen=True):
+class LocalMachine(Struct, frozen=True):
     """What the API knows about the daemon's process and host.
 
     bound: the addresses of the P2P listening sockets, which may be wildcards.
@@ -79,7 +79,7 @@ class ThisMachine(Struct, frozen=True):
         """
         if self.has_external:
             return tuple([address for address in self.bound if address.is_usable])
-        return dialable(self.bound)
+        return dialable_addresses(self.bound)
 
     @property
     def refused_connections(self) -> int:
@@ -98,7 +98,7 @@ class ThisMachine(Struct, frozen=True):
 class DaemonBackend:
     """Gives the API access to a running engine, its events and its host."""
 
-    def __init__(self, engine: Engine, events: EventHub, machine: ThisMachine) -> None:
+    def __init__(self, engine: Engine, events: EventHub, machine: LocalMachine) -> None:
         self.queries = engine.node.queries
         self.store = engine.store
         self.clock = engine.clock
@@ -131,7 +131,7 @@ class DaemonBackend:
         self.clock.offset_s = offset_s
         self._feed(Tick())
 
-    def aside(self, work: Callable[[], T]) -> Awaitable[T]:
+    def run_in_thread(self, work: Callable[[], T]) -> Awaitable[T]:
         return asyncio.to_thread(work)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -149,6 +149,6 @@ class DaemonBackend:
             _log.error("internal error in a background task", exc_info=error)
 
 
-def prune_height(engine: Engine) -> Callable[[], int | None]:
+def prune_height_getter(engine: Engine) -> Callable[[], int | None]:
     """Return a function that reports the prune height: None if pruning is off and nothing was ever pruned."""
     return lambda: engine.store.pruned_below or (0 if engine.prunes else None)

@@ -14,7 +14,7 @@ from pychain.node.config import NodeConfig
 from pychain.node.node import Node
 from pychain.node.queries import Queries
 from pychain.system.entropy import SystemEntropy
-from pychain.system.files import written
+from pychain.system.files import open_output
 
 REPORT_EVERY = 500
 """Blocks between two reports of progress."""
@@ -42,7 +42,7 @@ def export_chain(settings: Settings, path: Path, report: Callable[[int, int], No
     try:
         chain = Node(NodeConfig(settings.load_rulebook()), store, SystemEntropy()).queries
         height = chain.tip.height
-        with written(path) as out:
+        with open_output(path) as out:
             size = write_chain(out, settings.spec.genesis_hash, _read_blocks(store, chain, height, report))
     finally:
         store.close()

@@ -20,7 +20,7 @@ from pychain.base.errors import PychainError
 from pychain.daemon.chain_file import RECORD_BYTES, ChainFileError, read_chain
 from pychain.daemon.datadir import DataDirectory
 from pychain.daemon.engine import Engine, disk_limits
-from pychain.daemon.interpreter import WORKING
+from pychain.daemon.interpreter import BATCH_TUNING
 from pychain.daemon.loop import loop_factory
 from pychain.daemon.settings import Settings
 from pychain.node.config import NodeConfig
@@ -75,7 +75,7 @@ def import_chain(settings: Settings, path: Path, report: Callable[[Progress], No
     with open_input(path, READ_BYTES) as source:
         directory = DataDirectory(settings.datadir)
         try:
-            WORKING.begin()
+            BATCH_TUNING.apply()
             with asyncio.Runner(loop_factory=loop_factory()) as runner:
                 return runner.run(_load(settings, source, os.fstat(source.fileno()).st_size, report))
         finally:
@@ -99,7 +99,7 @@ class _Loader:
             stack,
             Meters(),
             self._execute_effect,
-            WORKING,
+            BATCH_TUNING,
         )
         stack.push_async_callback(self.engine.workers.close)
 

@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from pychain.ledger.store import WritableStore
-from pychain.system.threads import show_name
+from pychain.system.threads import set_os_thread_name
 
 QUIET_S = 5.0
 """Seconds without a commit after which the node counts as idle."""
@@ -36,7 +36,7 @@ class Committer:
         self._fail = fail
         self._quiet_s = quiet_s
         self._loop = asyncio.get_running_loop()
-        self.pool = ThreadPoolExecutor(1, "commit", show_name)
+        self.pool = ThreadPoolExecutor(1, "commit", set_os_thread_name)
         self._maintenance_queued = False
         """True while a maintenance step is queued or running."""
         self._is_quiet = False

@@ -44,11 +44,11 @@ class Owner(Protocol):
         """Register a new connection. Returns its peer id, or None if it is refused."""
         ...
 
-    def hold_reading(self, connection: Connection) -> bool:
+    def should_pause_reading(self, connection: Connection) -> bool:
         """Return True if the connection must pause reading. The owner later calls its `resume_reading`."""
         ...
 
-    def ending(self, connection: Connection) -> None:
+    def on_closing(self, connection: Connection) -> None:
         """Called when the connection starts a graceful close."""
         ...
 
@@ -139,7 +139,7 @@ class Connection(asyncio.BufferedProtocol):
             return
         # The bytes are copied because the input may be queued, and the next read overwrites the shared buffer.
         self._owner.feed(BytesReceived(self.peer, bytes(self._owner.buffer[:nbytes])))
-        if self._owner.hold_reading(self):
+        if self._owner.should_pause_reading(self):
             self._transport.pause_reading()
 
     def eof_received(self) -> bool:
@@ -164,7 +164,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = None
         self._outbox.clear()
         self._owner.release(self)
-        reason = self._close_reason or (failure_text(exc) if exc is not None else "closed by the peer")
+        reason = self._close_reason or (describe_network_error(exc) if exc is not None else "closed by the peer")
         self._owner.feed(PeerClosed(self.peer, reason))
 
     # --- sending
@@ -213,11 +213,11 @@ class Connection(asyncio.BufferedProtocol):
         """Mark the connection as closing, and schedule an abort after `GRACE_S`. The first reason is kept."""
         if self._close_reason is None:
             self._close_reason = reason
-            self._owner.ending(self)
+            self._owner.on_closing(self)
             self._abort_timer = self._loop.call_later(GRACE_S, self.abort, reason)
 
 
-def failure_text(error: BaseException) -> str:
+def describe_network_error(error: BaseException) -> str:
     """Return a short description of a network error, such as "connection refused"."""
     if isinstance(error, TimeoutError) and not error.errno:
         return "timed out"

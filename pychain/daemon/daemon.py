@@ -20,18 +20,18 @@ from pychain import __version__, native
 from pychain.api.context import Context
 from pychain.api.hub import EventHub
 from pychain.api.meters import Meters
-from pychain.base.errors import ConfigError, PychainError, fault_line
+from pychain.base.errors import ConfigError, PychainError, format_os_error
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
-from pychain.daemon.backend import DaemonBackend, LoopSignal, ThisMachine, prune_height
+from pychain.daemon.backend import DaemonBackend, LocalMachine, LoopSignal, prune_height_getter
 from pychain.daemon.datadir import DataDirectory, Ready
 from pychain.daemon.discovery.service import find_local_peers, follow_addresses, map_port
 from pychain.daemon.engine import Engine, disk_limits
 from pychain.daemon.event_log import EventLog
-from pychain.daemon.greeting import banner, places
+from pychain.daemon.greeting import banner, startup_lines
 from pychain.daemon.identity import load_identity
-from pychain.daemon.interpreter import ANSWERING
-from pychain.daemon.libp2p import dialable, from_this_machine, libp2p_channel, libp2p_config
+from pychain.daemon.interpreter import DAEMON_TUNING
+from pychain.daemon.libp2p import dialable_addresses, libp2p_channel, libp2p_config, wildcard_to_loopback
 from pychain.daemon.listeners import bind_listeners
 from pychain.daemon.log import LOG_FILE, reopen_log, set_up_log, take_down_log
 from pychain.daemon.loop import loop_factory
@@ -65,7 +65,7 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.secure_channel import channels
 from pychain.system.entropy import SystemEntropy
 from pychain.system.proxy import ProxyClient
-from pychain.system.signals import heeded, on_first
+from pychain.system.signals import on_first_signal, unignored_signals
 from pychain.system.terminal import is_drawable
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ def run(settings: Settings) -> str | None:
         except PychainError as error:
             return str(error)
         except OSError as error:
-            return fault_line(error)
+            return format_os_error(error)
         fault = _run_event_loop(settings, directory, stack.enter_context(Supervisor(log)))
         if fault is not None:
             _log.error("%s", fault)
@@ -130,13 +130,13 @@ def _run_event_loop(settings: Settings, directory: DataDirectory, supervisor: Su
     live = settings.options.live and is_drawable()
     log = None if live else set_up_log(settings.options.log_level, settings.options.log_format)
     try:
-        ANSWERING.begin()
+        DAEMON_TUNING.apply()
         with asyncio.Runner(loop_factory=loop_factory()) as runner:
             return runner.run(_serve(settings, directory, supervisor, None if log is None else log.stream))
     except PychainError as error:
         return str(error)
     except OSError as error:
-        return fault_line(error)
+        return format_os_error(error)
     except (MemoryError, RuntimeError) as error:
         if isinstance(error, RuntimeError) and str(error) != _NO_THREAD:
             raise
@@ -162,12 +162,12 @@ async def _serve(
             await daemon.start()
             if console is not None and settings.options.log_format == "text" and _log.isEnabledFor(logging.INFO):
                 print(*banner(settings), sep="\n", end="", file=console)
-            supervisor.ready()
+            supervisor.report_ready()
             async with daemon.live_view() if console is None else nullcontext():
                 await daemon.wait_for_stop()
         finally:
-            supervisor.stopping()
-        return await daemon.end()
+            supervisor.report_stopping()
+        return await daemon.stop()
 
 
 class Daemon:
@@ -182,11 +182,11 @@ class Daemon:
         self._stop_wanted = asyncio.Event()
         self._lookups: dict[asyncio.Task[None], None] = {}
         self._loop.set_exception_handler(_log_loop_exception)
-        if heeded([signal.SIGHUP]):
+        if unignored_signals([signal.SIGHUP]):
             self._loop.add_signal_handler(signal.SIGHUP, reopen_log)
         # Opening a long chain blocks the event loop for a while. Until then, let these signals raise
         # KeyboardInterrupt, so that the operator can abort the start.
-        for number in heeded(_STOP_SIGNALS):
+        for number in unignored_signals(_STOP_SIGNALS):
             signal.signal(number, signal.default_int_handler)
         warnings = _warnings(directory)
         for line in warnings:  # logged first, because one may explain why the store fails to open
@@ -215,8 +215,8 @@ class Daemon:
             stack,
             meters,
             self._execute_effect,
-            ANSWERING,
-            self._transport.hold_all,
+            DAEMON_TUNING,
+            self._transport.set_congested,
         )
         for damage in engine.store.damaged:
             _log.warning("%s", damage)
@@ -225,7 +225,7 @@ class Daemon:
         self._miner = Miner(settings.options.threads, engine.clock, self._on_block_mined, self._on_miner_failure)
         self._watchdog = LoopWatchdog(self._loop, meters.lag.observe)
         self._stratum = self._create_stratum_server(descriptors // STRATUM_SHARE)
-        machine = ThisMachine(
+        machine = LocalMachine(
             name=settings.datadir.name,
             node_id=identity.peer_id,
             agent=config.agent,
@@ -238,12 +238,12 @@ class Daemon:
             transport=self._transport,
             stop=self._stop_wanted.set,
             warnings=warnings,
-            prune_height=prune_height(engine),
+            prune_height=prune_height_getter(engine),
             block_file_bytes=BlockFiles(directory.path / "blocks").total_bytes,
             prune=engine.prune,
         )
         self.context = Context(DaemonBackend(engine, self._events, machine))
-        on_first(self._stop_wanted.set, _STOP_SIGNALS)
+        on_first_signal(self._stop_wanted.set, _STOP_SIGNALS)
 
     def _bind(self, hosts: tuple[str, ...], port: int) -> list[socket.socket]:
         """Bind a listening socket on each host, and register it to be closed with the daemon."""
@@ -280,7 +280,7 @@ class Daemon:
         self._stack.push_async_callback(self._transport.close, "this node is stopping")
         # Registered after the transport and the workers, so it runs before they close. The node needs them to send its
         # goodbyes and make its last commit.
-        self._stack.push_async_callback(self.end)
+        self._stack.push_async_callback(self.stop)
         self._driver.feed(Start())
         for damage in self._engine.store.damaged:
             self._driver.feed(BodyDamaged(damage.block_hash))
@@ -297,8 +297,8 @@ class Daemon:
             self._stack.push_async_callback(self._stratum.close)
         ready = self._ready_info()
         # This comes last, because other programs take `ready.json` as the sign that every port is served.
-        self._directory.announce(ready)
-        for line in places(ready, self._directory.path):
+        self._directory.write_ready_file(ready)
+        for line in startup_lines(ready, self._directory.path):
             _log.info("%s", line)
 
     async def _start_discovery(self) -> None:
@@ -347,7 +347,7 @@ class Daemon:
         await asyncio.wait((wanted, self._driver.ended), return_when=asyncio.FIRST_COMPLETED)
         wanted.cancel()
 
-    async def end(self) -> str | None:
+    async def stop(self) -> str | None:
         """Stop the node cleanly, unless it has already stopped. Returns None, or an error message if it failed."""
         ended = self._driver.ended
         if not ended.done():
@@ -404,7 +404,7 @@ class Daemon:
     def _ready_info(self) -> Ready:
         """Return the contents of `ready.json`."""
         machine = self.context.machine
-        listening = dialable(self._bound)
+        listening = dialable_addresses(self._bound)
         external = self._engine.node.config.external
         return Ready(
             pid=os.getpid(),
@@ -412,7 +412,7 @@ class Daemon:
             network=self._settings.spec.name,
             genesis=hash_hex(self._settings.spec.genesis_hash),
             node_id=machine.node_id,
-            p2p=from_this_machine(self._bound[0]).host_port if self._bound else "",
+            p2p=wildcard_to_loopback(self._bound[0]).host_port if self._bound else "",
             api=f"http://{_local_host_port(self._api_listener)}",
             stratum=None if self._stratum_listener is None else _local_host_port(self._stratum_listener),
             multiaddrs=tuple([str(Endpoint(each, PeerId(machine.node_id))) for each in (*external, *listening)]),
@@ -450,7 +450,7 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
 
 def _local_host_port(listener: socket.socket) -> str:
     """Return the `host:port` at which a program on this machine reaches a listening socket."""
-    return from_this_machine(NetAddress.observed(*listener.getsockname()[:2])).host_port
+    return wildcard_to_loopback(NetAddress.observed(*listener.getsockname()[:2])).host_port
 
 
 def _log_loop_exception(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

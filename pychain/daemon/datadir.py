@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 
 from pychain.base.errors import ConfigError, PychainError
-from pychain.system.files import make_directory, open_own, replaced
+from pychain.system.files import atomic_replace, make_directory, open_internal
 
 _LOCK = ".lock"
 _READY = "ready.json"
@@ -80,7 +80,7 @@ class DataDirectory:
         """Write `.cookie`, which holds the API password of local programs."""
         self._write(_COOKIE, f"{_COOKIE_USER}:{secret}".encode(), private=True)
 
-    def announce(self, ready: Ready) -> None:
+    def write_ready_file(self, ready: Ready) -> None:
         """Write `ready.json` atomically."""
         self._write(_READY, msgspec.json.encode(ready) + b"\n", private=False)
 
@@ -110,7 +110,7 @@ class DataDirectory:
 
     def _write(self, name: str, content: bytes, *, private: bool) -> None:
         """Replace a file in the directory atomically. A `private` file is readable only by its owner."""
-        with replaced(self.path / name, private=private) as file:
+        with atomic_replace(self.path / name, private=private) as file:
             file.write(content)
 
 
@@ -144,7 +144,7 @@ def _acquire_lock(path: Path) -> int:
 
     Raises DirectoryInUseError if another process holds it. Child processes do not inherit the descriptor.
     """
-    descriptor = open_own(path / _LOCK, os.O_RDWR)
+    descriptor = open_internal(path / _LOCK, os.O_RDWR)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         os.ftruncate(descriptor, 0)

@@ -36,7 +36,7 @@ SLICE_NS = 3_000_000
 """How long the driver handles inputs before it yields to the event loop. Well below the watchdog's 20 ms."""
 CONGESTED_INPUTS = 64
 """The queue length at which the transport stops reading from peers."""
-ASKED_TOGETHER = 64
+MAX_BATCHED_REQUESTS = 64
 """The most requests batched into one input, so that a batch takes a few milliseconds at most."""
 TIMER_GRAIN_S = 0.001
 """Added to every timer. Event loops count in whole milliseconds, and would otherwise fire before the deadline."""
@@ -120,13 +120,13 @@ class Driver:
         """Feed the waiting requests to the node, in batches of up to `MAX_BATCHED_REQUESTS`."""
         # A batch costs the node only one turn, and an idle iteration of the event loop costs only microseconds. So keep
         # waiting as long as each iteration brings more requests.
-        if self._previous_request_count < len(self._unsent_requests) < ASKED_TOGETHER:
+        if self._previous_request_count < len(self._unsent_requests) < MAX_BATCHED_REQUESTS:
             self._previous_request_count = len(self._unsent_requests)
             self._loop.call_soon(self._feed_requests)
             return
         unsent, self._unsent_requests, self._previous_request_count = self._unsent_requests, [], 0
-        for start in range(0, len(unsent), ASKED_TOGETHER):
-            batch = unsent[start : start + ASKED_TOGETHER]
+        for start in range(0, len(unsent), MAX_BATCHED_REQUESTS):
+            batch = unsent[start : start + MAX_BATCHED_REQUESTS]
             self.feed(batch[0] if len(batch) == 1 else AskedTogether(tuple(batch)))
 
     def fail(self, error: BaseException) -> None:

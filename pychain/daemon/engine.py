@@ -27,13 +27,13 @@ from pychain import native
 from pychain.api.meters import Meters
 from pychain.daemon.clock import Clock
 from pychain.daemon.driver import Driver
-from pychain.daemon.interpreter import Sharing
+from pychain.daemon.interpreter import ThreadTuning
 from pychain.daemon.pruner import KEPT_BLOCKS, Pruner
 from pychain.daemon.settings import Options
 from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.block_files import ROLL_BYTES
 from pychain.daemon.workers import Workers
-from pychain.ledger.signature_cache import KnownSignatures
+from pychain.ledger.signature_cache import SignatureCache
 from pychain.ledger.store import WritableStore
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, Effect, Publish, ReadBlocks, VerifyBlocks, VerifyTransfers
@@ -76,7 +76,7 @@ class Engine:
         stack: AsyncExitStack,
         meters: Meters,
         execute_effect: Callable[[Effect], None],
-        tuning: Sharing,
+        tuning: ThreadTuning,
         on_congestion: Callable[[bool], None] = lambda congested: None,
     ) -> None:
         """Open the store and load the node from it.
@@ -98,7 +98,7 @@ class Engine:
         self.prunes = limits.prune_bytes > 0
         self._pruner = Pruner(self.store, limits.prune_bytes)
         stack.push_async_callback(self._pruner.close)
-        verified = KnownSignatures()
+        verified = SignatureCache()
         self.node = Node(replace(config, verified=verified), self.store, SystemEntropy())
         # Loading the node has read the whole header index. Those pages are not needed again.
         self.store.release_memory()
@@ -118,7 +118,7 @@ class Engine:
         """Execute an effect: pass verification and disk jobs to the workers, and everything else to the owner."""
         if type(effect) is Publish:  # tested first, because there is one for every transfer
             if type(effect.event) is NewTip:
-                self._pruner.tip_moved(effect.event.height)
+                self._pruner.on_new_tip(effect.event.height)
             self._execute_other_effect(effect)
             return
         match effect:

@@ -13,7 +13,7 @@ from pychain.node.events import BlockRefused, Event, PeerDown, PeerUp
 
 _log = logging.getLogger(__name__)
 
-STRANGERS_LINES = Rate(tokens=1, period_ns=2 * NS, burst=100)
+PEER_LINE_RATE = Rate(tokens=1, period_ns=2 * NS, burst=100)
 """30 lines a minute, with bursts of 100. Even a busy node's peers change less often."""
 _PEER_TRIGGERED = (PeerUp, PeerDown, BlockRefused)
 
@@ -24,7 +24,7 @@ class EventLog:
     def __init__(self, clock: Callable[[], int] = time.monotonic_ns) -> None:
         """Create a log whose rate limit uses `clock`, which returns monotonic nanoseconds."""
         self._clock = clock
-        self._lines = TokenBucket(STRANGERS_LINES, clock())
+        self._lines = TokenBucket(PEER_LINE_RATE, clock())
         self._suppressed = 0
 
     def log(self, event: Event) -> None:

@@ -16,7 +16,7 @@ from pychain.daemon.settings import Settings
 from pychain.wallet.keys import DEV_KEYS, dev_key
 
 
-def places(ready: Ready, datadir: Path) -> Iterator[str]:
+def startup_lines(ready: Ready, datadir: Path) -> Iterator[str]:
     """Yield the startup log lines, which list the node's addresses, data directory and log file."""
     yield f"node {ready.node_id} on '{ready.network}' is ready ({native.kernel})"
     yield f"explorer and API: {ready.api}/"

@@ -11,7 +11,7 @@ from pychain.base.errors import ConfigError
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import ED25519_BYTES
 from pychain.libp2p.noise import KEY_BYTES
-from pychain.system.files import replaced
+from pychain.system.files import atomic_replace
 
 KEY_FILE = "node.key"
 
@@ -23,7 +23,7 @@ def load_identity(datadir: Path, entropy: Entropy) -> Identity:
         seed = path.read_bytes()
     except FileNotFoundError:
         seed = entropy.bytes(ED25519_BYTES)
-        with replaced(path) as file:
+        with atomic_replace(path) as file:
             file.write(seed)
     if len(seed) != ED25519_BYTES:
         raise ConfigError(f"{path} is not a node key: it has {len(seed)} bytes, not {ED25519_BYTES}")

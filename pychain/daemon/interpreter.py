@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from pychain.system.threads import show_name
+from pychain.system.threads import set_os_thread_name
 
 GC_THRESHOLDS = (5_000, 20, 20)
 """The arguments of `gc.set_threshold`.
@@ -27,7 +27,7 @@ space.
 """
 
 
-class Sharing(Struct, frozen=True):
+class ThreadTuning(Struct, frozen=True):
     """How a process divides CPU time between its event loop and its workers.
 
     switch_interval_s: how long a thread may hold the GIL while another waits for it.
@@ -37,25 +37,25 @@ class Sharing(Struct, frozen=True):
     switch_interval_s: float
     workers_nice: int
 
-    def begin(self) -> None:
+    def apply(self) -> None:
         """Set the process's GIL switch interval, garbage collection thresholds and thread stack size."""
         sys.setswitchinterval(self.switch_interval_s)
         gc.freeze()  # loaded modules are never garbage, so collections can skip them
         gc.set_threshold(*GC_THRESHOLDS)
         threading.stack_size(THREAD_STACK_BYTES)
 
-    def begin_worker(self) -> None:
+    def init_worker(self) -> None:
         """Name the calling thread and lower its priority.
 
         Only Linux has per-thread priorities, and errors are ignored.
         """
-        show_name()
+        set_os_thread_name()
         if sys.platform == "linux" and self.workers_nice:
             with suppress(OSError):
                 os.setpriority(os.PRIO_PROCESS, 0, self.workers_nice)
 
 
-ANSWERING = Sharing(switch_interval_s=0.0005, workers_nice=10)
+DAEMON_TUNING = ThreadTuning(switch_interval_s=0.0005, workers_nice=10)
 """The tuning of a daemon, which favours low latency for peers and API clients.
 
 Each time the event loop wakes up, it waits one switch interval for every worker that runs Python code. With two such
@@ -63,5 +63,5 @@ workers, p99 ping latency is 145 ms at Python's default of 5 ms, and 12 ms at th
 nice 10 cuts p99 API latency from 22 ms to 13 ms, and makes the sync about 10% slower.
 """
 
-WORKING = Sharing(switch_interval_s=0.005, workers_nice=0)
+BATCH_TUNING = ThreadTuning(switch_interval_s=0.005, workers_nice=0)
 """The tuning of batch commands, which favours throughput. It imports a chain of empty blocks about 10% faster."""

@@ -17,7 +17,7 @@ from pychain.libp2p.relay_messages import HOP, STOP
 from pychain.node.config import Libp2pConfig
 from pychain.node.libp2p.dht import PROTOCOL as DHT
 from pychain.node.libp2p.dht import network_name
-from pychain.p2p.advertised_addresses import Whereabouts
+from pychain.p2p.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.channel import ChannelFactory
 from pychain.p2p.libp2p_channel import PROTOCOL
 from pychain.p2p.netaddress import NetAddress
@@ -26,10 +26,12 @@ from pychain.p2p.secure_channel import libp2p_channels
 
 def libp2p_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Identity) -> Libp2pConfig | None:
     """Build the node's libp2p configuration from its `bound` addresses. Returns None if libp2p is disabled."""
-    if not settings.speaks_libp2p:
+    if not settings.uses_libp2p:
         return None
     # Behind a proxy, advertising a local address would reveal the node.
-    addresses = () if settings.proxy is not None else tuple([Multiaddr.parse(str(each)) for each in own(bound)])
+    addresses = (
+        () if settings.proxy is not None else tuple([Multiaddr.parse(str(each)) for each in local_addresses(bound)])
+    )
     return Libp2pConfig(
         identity,
         addresses,
@@ -37,7 +39,7 @@ def libp2p_config(settings: Settings, bound: tuple[NetAddress, ...], identity: I
         settings.relays,
         settings.options.relay_server,
         settings.connect_relayed,
-        Whereabouts(identity, addresses, int(time.time())),
+        AdvertisedAddresses(identity, addresses, int(time.time())),
     )
 
 
@@ -49,18 +51,18 @@ def libp2p_channel(config: Libp2pConfig, genesis_hash: bytes) -> ChannelFactory:
     return libp2p_channels(config.identity, ours, config.whereabouts)
 
 
-def dialable(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
+def dialable_addresses(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
     """Return `local_addresses(bound)`, or loopback addresses if this machine has no route to other hosts."""
-    return own(bound) or tuple(map(from_this_machine, bound))
+    return local_addresses(bound) or tuple(map(wildcard_to_loopback, bound))
 
 
-def from_this_machine(address: NetAddress) -> NetAddress:
+def wildcard_to_loopback(address: NetAddress) -> NetAddress:
     """Replace a wildcard host (0.0.0.0 or ::) with loopback, so that a local program can connect to the address."""
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(address.host, address.host)
     return NetAddress(host, address.port)
 
 
-def own(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
+def local_addresses(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
     """Return the bound addresses, with each wildcard replaced by this machine's outgoing IP address.
 
     A wildcard is dropped if its address family has no route.

@@ -23,12 +23,12 @@ from pychain.chain.target import work_from_target
 from pychain.daemon.datadir import Ready
 from pychain.daemon.greeting import funded_accounts
 from pychain.daemon.log import describe
-from pychain.mining.figures import rate_text, wait_text
+from pychain.mining.formatting import rate_text, wait_text
 from pychain.node.events import Event, NewTip
 from pychain.node.queries import ChainTip
 from pychain.p2p.netaddress import NetAddress
-from pychain.system.streams import say
-from pychain.system.terminal.forks import Block, Row, tree
+from pychain.system.streams import write_without_blocking
+from pychain.system.terminal.forks import Block, Row, draw_fork_tree
 from pychain.system.terminal.layout import Section, facts, title
 from pychain.system.terminal.screen import Screen
 
@@ -85,7 +85,7 @@ class LiveView:
         self._task.cancel()
         self._screen.__exit__(kind, error, traceback)
         line = f"stopping at height {self._context.queries.tip.height:,}; the log is in {self._log}\n"
-        say(sys.stdout, line)  # the terminal may be closed or stopped
+        write_without_blocking(sys.stdout, line)  # the terminal may be closed or stopped
         with suppress(asyncio.CancelledError):
             await self._task
 
@@ -154,7 +154,7 @@ class LiveView:
         if not tip.height:
             return Text()
         chain = _branch_row(tip.height, tip.height, ACTIVE, f"height {tip.height:,}, active")
-        return tree(
+        return draw_fork_tree(
             chain,
             [_branch_row(each.entry.height, each.branch_length, COMPETING, _branch_label(each)) for each in self._tips],
             columns,

@@ -28,8 +28,8 @@ from pychain.node.events import (
     TransferAccepted,
     TransferDropped,
 )
-from pychain.system.files import open_own
-from pychain.system.streams import Outlet
+from pychain.system.files import open_internal
+from pychain.system.streams import NonBlockingWriter
 
 LogFormat = Literal["text", "json"]
 LEVELS = ("debug", "info", "warning", "error")
@@ -89,7 +89,7 @@ class LogFile(logging.handlers.RotatingFileHandler):
     """A rotating log file that never follows a symlink, and starts anew if the current file is moved or deleted."""
 
     def _open(self) -> TextIOWrapper:
-        descriptor = open_own(Path(self.baseFilename), os.O_WRONLY | os.O_APPEND)
+        descriptor = open_internal(Path(self.baseFilename), os.O_WRONLY | os.O_APPEND)
         return open(descriptor, "a", encoding=self.encoding, errors=self.errors)
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -118,7 +118,7 @@ def set_up_log(
     """
     handler: logging.StreamHandler[TextIO] | logging.StreamHandler[TextIOWrapper]
     if file is None:
-        handler = logging.StreamHandler(cast(TextIO, Outlet(sys.stderr)))
+        handler = logging.StreamHandler(cast(TextIO, NonBlockingWriter(sys.stderr)))
     else:
         handler = LogFile(
             file, maxBytes=LOG_FILE_BYTES, backupCount=LOG_FILES_KEPT, encoding="utf-8", errors="backslashreplace"
@@ -135,7 +135,7 @@ def take_down_log(handler: logging.Handler) -> None:
     """Remove and close a handler that `set_up_log` added."""
     logging.getLogger().removeHandler(handler)
     handler.close()
-    if isinstance(handler, logging.StreamHandler) and isinstance(handler.stream, Outlet):
+    if isinstance(handler, logging.StreamHandler) and isinstance(handler.stream, NonBlockingWriter):
         handler.stream.finish()
 
 

@@ -119,7 +119,7 @@ class Notifier:
             except OSError as error:
                 _log.warning("walletnotify is not run for the transactions of a block that cannot be read: %s", error)
                 continue
-            for txid in [] if raw is None else await self._backend.aside(partial(self._watched_txids, raw)):
+            for txid in [] if raw is None else await self._backend.run_in_thread(partial(self._watched_txids, raw)):
                 self._enqueue(self._transaction, txid)
         self._is_reading = False
 

@@ -28,7 +28,7 @@ class Pruner:
         self._next_height = 0
         self._running: asyncio.Future[int] | None = None
 
-    def tip_moved(self, height: int) -> None:
+    def on_new_tip(self, height: int) -> None:
         """Start pruning in the background if it is due, now that the durable tip is at `height`."""
         below = height - KEPT_BLOCKS
         if not self._keep_bytes or below <= 0 or height < self._next_height or self._running is not None:

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import socket
 
-from pychain.daemon.connection import failure_text
+from pychain.daemon.connection import describe_network_error
 from pychain.node.inputs import NameResolved
 from pychain.p2p.netaddress import AddressError, NetAddress
 
@@ -24,7 +24,7 @@ async def resolve(name: str, port: int) -> NameResolved:
         async with asyncio.timeout(RESOLVE_TIMEOUT_S):
             found = await asyncio.get_running_loop().getaddrinfo(name, port, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:
-        _log.info("cannot resolve %s: %s", name, failure_text(error))
+        _log.info("cannot resolve %s: %s", name, describe_network_error(error))
         return NameResolved(name, ())
     addresses: dict[NetAddress, None] = {}
     for _, _, _, _, endpoint in found[:MAX_ADDRESSES]:

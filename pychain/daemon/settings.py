@@ -16,7 +16,7 @@ import msgspec
 
 from pychain.api.http.guard import Credential, parse_credential
 from pychain.base.errors import ConfigError, DecodeError
-from pychain.base.input import expected, pasted, toml_of, visible
+from pychain.base.input import clean_pasted, explain_value_error, parse_toml, strip_invisible
 from pychain.base.time import NS
 from pychain.chain.address import decode_address
 from pychain.chain.spec import MAX_SPEC_BYTES, PACKAGED_NETWORKS, ChainSpec, packaged_spec, parse_spec
@@ -27,7 +27,7 @@ from pychain.ledger.mempool import DEFAULT_MAX_BYTES, DEFAULT_RELAY_FEE, Mempool
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import PING_INTERVAL_NS
 from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
-from pychain.system.reading import NoFileError, naming, read_text, user_directory
+from pychain.system.reading import NoFileError, prefix_errors, read_text, user_directory
 
 if TYPE_CHECKING:
     from pychain.system.proxy import Proxy
@@ -239,7 +239,7 @@ class Settings:
     api_users: Mapping[str, Credential]
 
     @property
-    def speaks_libp2p(self) -> bool:
+    def uses_libp2p(self) -> bool:
         return self.spec.libp2p and self.options.libp2p
 
     def load_rulebook(self) -> Rulebook:
@@ -427,7 +427,7 @@ def _check_origins(origins: Iterable[str], spec: ChainSpec) -> None:
     if not spec.dev:
         raise ConfigError(f"api_allowed_origins is only for dev networks, and '{spec.name}' is not one")
     for origin in origins:
-        with naming("api_allowed_origins"):
+        with prefix_errors("api_allowed_origins"):
             parse_origin(origin)
 
 
@@ -436,7 +436,7 @@ def load_spec(network: str) -> ChainSpec:
     if network in PACKAGED_NETWORKS or not ("/" in network or network.endswith(".toml")):
         return packaged_spec(network)
     text = read_text(Path(network), MAX_SPEC_BYTES)
-    with naming(network):
+    with prefix_errors(network):
         return parse_spec(text)
 
 
@@ -479,7 +479,7 @@ def _errors_name_variables(names: Container[str]) -> Iterator[None]:
 def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
     """Read and type-check the options in a TOML file. A missing file is an error only if it is `required`."""
     try:
-        table = toml_of(read_text(path, MAX_CONFIG_BYTES))
+        table = parse_toml(read_text(path, MAX_CONFIG_BYTES))
     except NoFileError:
         if required:
             raise
@@ -515,7 +515,7 @@ def _convert(name: str, value: object, label: str, *, strict: bool) -> Any:
     try:
         return msgspec.convert(value, _TYPES[name], strict=strict)
     except msgspec.ValidationError as error:
-        raise ConfigError(f"{label}: {expected(error, _TYPES[name])}") from None
+        raise ConfigError(f"{label}: {explain_value_error(error, _TYPES[name])}") from None
 
 
 def _variable_name(name: str) -> str:
@@ -553,7 +553,7 @@ def _parse_users(lines: list[str]) -> dict[str, Credential]:
 def _parse_endpoint(label: str, text: str, spec: ChainSpec) -> Endpoint:
     """Parse a peer address, defaulting to the network's port. Raises ConfigError starting with `label`."""
     try:
-        return Endpoint.parse(visible(text).strip(), spec.p2p_port or None)
+        return Endpoint.parse(strip_invisible(text).strip(), spec.p2p_port or None)
     except AddressError as error:
         raise ConfigError(f"{label}: {error}") from None
 
@@ -561,7 +561,7 @@ def _parse_endpoint(label: str, text: str, spec: ChainSpec) -> Endpoint:
 def _parse_external(text: str) -> NetAddress:
     """Parse an `external` address, with port 0 if it has none. Raises ConfigError if peers could not dial it."""
     try:
-        address = NetAddress.parse(visible(text).strip(), 0)
+        address = NetAddress.parse(strip_invisible(text).strip(), 0)
     except AddressError as error:
         raise ConfigError(f"external: {error}") from None
     if not NetAddress(address.host, 1).is_usable:
@@ -571,7 +571,7 @@ def _parse_external(text: str) -> NetAddress:
 
 def _parse_relayed_endpoint(text: str) -> RelayedEndpoint:
     try:
-        return RelayedEndpoint.parse(visible(text).strip())
+        return RelayedEndpoint.parse(strip_invisible(text).strip())
     except AddressError as error:
         raise ConfigError(f"connect: {error}") from None
 
@@ -588,6 +588,6 @@ def _parse_proxy(url: str) -> Proxy:
 def _parse_account(name: str, spec: ChainSpec, address: str) -> bytes:
     """Decode the address in option `name` to a public key. Raises ConfigError if it is invalid."""
     try:
-        return decode_address(spec.hrp, pasted(address))
+        return decode_address(spec.hrp, clean_pasted(address))
     except DecodeError as error:
         raise ConfigError(f"{name}: {error}") from None

@@ -48,12 +48,12 @@ class Supervisor:
         if self._output is not None:
             os.close(self._output)
 
-    def ready(self) -> None:
+    def report_ready(self) -> None:
         """Report that the node is ready to serve."""
         self._is_ready.set()
         self._notify("READY=1")
 
-    def stopping(self) -> None:
+    def report_stopping(self) -> None:
         """Report that the node is stopping. If it hangs for `MAX_STOP_S`, dump all threads to the log and exit."""
         stream = self._log.stream  # None after a rotation that failed
         self._output = os.dup(stream.fileno()) if stream else os.open(os.devnull, os.O_WRONLY)

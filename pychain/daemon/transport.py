@@ -10,8 +10,8 @@ import socket
 from collections.abc import Callable, Sequence
 
 from pychain.base.time import NS
-from pychain.daemon.connection import Connection, failure_text
-from pychain.daemon.same_port import socket_beside
+from pychain.daemon.connection import Connection, describe_network_error
+from pychain.daemon.same_port import socket_on_listen_port
 from pychain.node.inputs import DialFailed, Input
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import DIAL_TIMEOUT_NS
@@ -31,7 +31,7 @@ It is large, so that a block needs few system calls. The number of small message
 """
 
 
-MAX_ENDING = 64
+MAX_CLOSING = 64
 """The most connections that may be closing gracefully. Beyond that, the oldest is aborted."""
 
 
@@ -102,13 +102,15 @@ class Transport:
             ):
                 await self._connect(connection, endpoint.address)
         except (OSError, UnicodeError) as error:  # UnicodeError: a name that IDNA cannot encode
-            reason = failure_text(error)
+            reason = describe_network_error(error)
         if connection.peer is None:  # otherwise it opened, and reports its own close
             self.feed(DialFailed(endpoint, reason))
 
     async def _connect_from_listen_port(self, connection: Connection, address: NetAddress) -> bool:
         """Connect from the node's listening port. Returns False if that port cannot be used for this address."""
-        outgoing = None if self._proxy is not None or address.ip is None else socket_beside(self._listeners, address)
+        outgoing = (
+            None if self._proxy is not None or address.ip is None else socket_on_listen_port(self._listeners, address)
+        )
         if outgoing is None:
             return False
         loop = asyncio.get_running_loop()
@@ -140,7 +142,7 @@ class Transport:
                 lambda: connection, address.host, address.port, family=_FAMILIES[address.family]
             )
 
-    def hold_all(self, congested: bool) -> None:
+    def set_congested(self, congested: bool) -> None:
         """Pause or resume reading from all peers. Each connection pauses after its next read."""
         self._congested = congested
         if not congested:
@@ -163,17 +165,17 @@ class Transport:
         self._connections[peer] = connection
         return peer
 
-    def hold_reading(self, connection: Connection) -> bool:
+    def should_pause_reading(self, connection: Connection) -> bool:
         """Return True if the connection must pause reading, and if so remember to resume it after the congestion."""
         if self._congested:
             self._paused.append(connection)
         return self._congested
 
-    def ending(self, connection: Connection) -> None:
+    def on_closing(self, connection: Connection) -> None:
         """Free the slot of a connection that has started to close, and abort the oldest if too many are closing."""
         self._inbound -= connection.is_inbound
         self._ending[connection] = None
-        if len(self._ending) > MAX_ENDING:
+        if len(self._ending) > MAX_CLOSING:
             next(iter(self._ending)).abort("other connections wait to be closed")
 
     def release(self, connection: Connection) -> None:

@@ -31,7 +31,7 @@ class LoopWatchdog:
         """CPU time of the loop's thread until the latest check."""
         self.period_s = PERIOD_S
         """Seconds until the next check."""
-        self.looks = 0
+        self.checks = 0
         self.stalls = 0
         """Checks that were late by more than `STALL_S`."""
         self.worst_s = 0.0
@@ -57,7 +57,7 @@ class LoopWatchdog:
         late_ns = time.monotonic_ns() - self._due_ns
         late_s = late_ns / NS
         self._on_check(max(0, late_ns))
-        self.looks += 1
+        self.checks += 1
         self.stalls += late_s > STALL_S
         self.worst_s = max(self.worst_s, late_s)
         used_ns = time.thread_time_ns()

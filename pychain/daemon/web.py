@@ -36,7 +36,7 @@ class ApiServer:
         )
         self._context = context
         if options.api_faults:
-            context.faults.choose(parse_misbehaviour(options.api_faults))
+            context.faults.configure(parse_misbehaviour(options.api_faults))
         app: App = router
         if options.api_allowed_origins:
             from pychain.api.http.origins import Origins  # few nodes have any

@@ -30,10 +30,16 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.header import HEADER_BYTES
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import MIN_TRANSACTION_BYTES, TRANSFER_BYTES, Transfer
-from pychain.consensus.semantic import check_strictly, parsed_blocks, signed_blocks, sound_blocks, verify_blocks
+from pychain.consensus.semantic import (
+    check_blocks,
+    check_strict_signatures,
+    parse_blocks,
+    verify_block_signatures,
+    verify_blocks,
+)
 from pychain.daemon.committer import Committer
-from pychain.daemon.interpreter import Sharing
-from pychain.ledger.signature_cache import KnownSignatures
+from pychain.daemon.interpreter import ThreadTuning
+from pychain.ledger.signature_cache import SignatureCache
 from pychain.ledger.store import Batch, DamagedBlockError, WritableStore
 from pychain.node.effects import ReadBlocks, VerifyBlocks
 from pychain.node.inputs import (
@@ -46,11 +52,11 @@ from pychain.node.inputs import (
     TransfersVerified,
 )
 from pychain.system.cpus import usable_cpus
-from pychain.system.threads import show_name
+from pychain.system.threads import set_os_thread_name
 
 _log = logging.getLogger(__name__)
 
-FEW = 16
+MAX_INLINE_TRANSFERS = 16
 """Up to this many transfers are verified directly on the event loop's thread.
 
 That takes 0.2 ms with AVX-512 IFMA, 0.5 ms without, and twice as long for bad signatures. Using a worker would cost
@@ -84,8 +90,8 @@ class Workers:
         fail: Callable[[BaseException], None],
         verifiers: int,
         meters: Meters,
-        tuning: Sharing,
-        known: KnownSignatures,
+        tuning: ThreadTuning,
+        known: SignatureCache,
     ) -> None:
         """Create the pools. Call this on the event loop's thread.
 
@@ -101,10 +107,10 @@ class Workers:
         self._meters = meters
         self._loop = asyncio.get_running_loop()
         self._signature_cache = known
-        self._verifiers = ThreadPoolExecutor(verifiers, "verify", tuning.begin_worker)
+        self._verifiers = ThreadPoolExecutor(verifiers, "verify", tuning.init_worker)
         self._python_stage_lock = threading.Lock()
-        self._readers = ThreadPoolExecutor(READERS, "read", show_name)
-        self._prefetcher = ThreadPoolExecutor(1, "prefetch", show_name)
+        self._readers = ThreadPoolExecutor(READERS, "read", set_os_thread_name)
+        self._prefetcher = ThreadPoolExecutor(1, "prefetch", set_os_thread_name)
         self._committer = Committer(store, fail)
 
     def verify_blocks(self, effect: VerifyBlocks) -> None:
@@ -124,7 +130,7 @@ class Workers:
         A small job is done before this returns.
         """
         durations = self._meters.transfer_checks
-        if len(transfers) <= FEW:
+        if len(transfers) <= MAX_INLINE_TRANSFERS:
             self._deliver_result(*_run_timed(lambda: self._run_transfer_checks(job, transfers, ALL_CORES)), durations)
         else:
             self._submit(self._verifiers, lambda: self._run_transfer_checks(job, transfers, 1), durations)
@@ -176,13 +182,13 @@ class Workers:
         """Parse raw blocks and run all checks that need no chain state. Returns `BlocksVerified`."""
         # Two threads in this Python stage would only take turns on the GIL, and slow the event loop down.
         with self._python_stage_lock:
-            results = parsed_blocks(self._spec, effect.raws, effect.heights)
+            results = parse_blocks(self._spec, effect.raws, effect.heights)
             prefetch = self._begin_prefetch(
                 [block for block in results if isinstance(block, Block) and block.count > 1]
             )
-            results = sound_blocks(self._spec, results, effect.heights)
+            results = check_blocks(self._spec, results, effect.heights)
         # Signatures are checked outside the lock, so that the next job's Python stage can run meanwhile.
-        results = signed_blocks(self._spec, results, self._signature_cache)
+        results = verify_block_signatures(self._spec, results, self._signature_cache)
         # The node connects these blocks as soon as it gets the result, so their accounts must be in memory by then.
         if prefetch is not None:
             prefetch.result()
@@ -201,7 +207,7 @@ class Workers:
 
     def _run_transfer_checks(self, job: int, transfers: tuple[Transfer, ...], threads: int) -> Input:
         """Check the signatures of transfers, and cache the valid ones. Returns `TransfersVerified`."""
-        valid = check_strictly(self._spec, transfers, threads)
+        valid = check_strict_signatures(self._spec, transfers, threads)
         # When these transfers arrive in a block, their signatures need not be checked again.
         self._signature_cache.add(
             transfer.txid for transfer, is_valid in zip(transfers, valid, strict=True) if is_valid

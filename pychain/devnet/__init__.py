@@ -13,14 +13,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.devnet.errors import DevnetError
     from pychain.devnet.keys import node_address
     from pychain.devnet.network import Devnet, DevnetNode, Plan
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.devnet.errors": "DevnetError",

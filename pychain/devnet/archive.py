@@ -24,10 +24,10 @@ from pychain.devnet.record import (
     Record,
     decode_record,
     read_record,
-    the_record,
+    require_record,
     write_record,
 )
-from pychain.system.files import make_directory, replaced
+from pychain.system.files import atomic_replace, make_directory
 from pychain.system.irreplaceable import refuse_irreplaceable
 
 SPEC_FILE = "network.toml"
@@ -43,7 +43,7 @@ def export_devnet(directory: Path, file: Path) -> int:
 
     Raises DevnetError if there is no devnet or if it is running.
     """
-    record = the_record(directory)
+    record = require_record(directory)
     if is_up(directory):
         raise DevnetError(f"a devnet runs in {directory}; stop it first, so that its files do not change")
     kept = msgspec.structs.replace(
@@ -53,7 +53,7 @@ def export_devnet(directory: Path, file: Path) -> int:
     if spec is not None:
         kept = msgspec.structs.replace(kept, network=SPEC_FILE)
     refuse_irreplaceable(file)
-    with replaced(file) as out, tarfile.open(fileobj=out, mode="w:gz") as archive:
+    with atomic_replace(file) as out, tarfile.open(fileobj=out, mode="w:gz") as archive:
         _add(archive, RECORD_FILE, msgspec.json.encode(kept))
         if spec is not None:
             _add(archive, SPEC_FILE, spec.read_bytes())

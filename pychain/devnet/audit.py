@@ -10,11 +10,11 @@ from collections.abc import Sequence
 
 from pychain.chain.address import encode_address
 from pychain.client import Client
-from pychain.consensus.subsidy import issued
+from pychain.consensus.subsidy import supply_at
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.keys import node_key
 from pychain.devnet.network import Devnet
-from pychain.devnet.observer import Observer, Picture
+from pychain.devnet.observer import NetworkSnapshot, Observer
 
 POLL_S = 0.2
 MAX_READS = 20
@@ -23,7 +23,7 @@ TIE_S = 5.0
 """After this time all blocks have propagated, so nodes that still disagree have chains of equal work."""
 
 
-async def settle(devnet: Devnet, observer: Observer, timeout_s: float) -> Picture:
+async def wait_for_agreement(devnet: Devnet, observer: Observer, timeout_s: float) -> NetworkSnapshot:
     """Stop all miners, wait until all running nodes agree on a tip, and return the network's state.
 
     Raises DevnetError if a node stops or if the nodes still disagree after `timeout_s`.
@@ -39,7 +39,7 @@ async def settle(devnet: Devnet, observer: Observer, timeout_s: float) -> Pictur
             absence = devnet.nodes[index].absence()
             if absence is not None:
                 raise DevnetError(absence)
-        snapshot = await observer.look()
+        snapshot = await observer.poll()
         before, agreed = agreed, _common_tip(snapshot, expected)
         if agreed is not None and breaking:
             await devnet.rest()
@@ -72,7 +72,7 @@ async def audit(devnet: Devnet) -> int:
         if not node.is_awake:
             continue
         height, held = await _read_balances(node.client, [encode_address(spec.hrp, key) for key in keys])
-        supply = issued(spec, height) - elsewhere
+        supply = supply_at(spec, height) - elsewhere
         if held != supply:
             raise DevnetError(f"node{node.index} holds {held} base units at height {height}, but {supply} were issued")
     return supply
@@ -91,7 +91,7 @@ async def _read_balances(client: Client, addresses: Sequence[str]) -> tuple[int,
     raise DevnetError(f"the node at {client.endpoint.host_port} still connects blocks: its accounts cannot be added up")
 
 
-def _common_tip(snapshot: Picture, expected: Sequence[int]) -> str | None:
+def _common_tip(snapshot: NetworkSnapshot, expected: Sequence[int]) -> str | None:
     """Return the tip that all answering nodes share, or None if they disagree or an `expected` node did not answer."""
     silent = set(expected) - {node.index for node in snapshot.alive}
     return snapshot.tips[0][0] if snapshot.standing == "agree" and snapshot.tips and not silent else None

@@ -42,7 +42,7 @@ class Branches:
         self._blocks: dict[str, MinedBlock] = {}
         self._parents: dict[str, str | None] = {}
 
-    async def learn(self, client: Client, tip: str) -> None:
+    async def fetch_branch(self, client: Client, tip: str) -> None:
         """Fetch the blocks from `tip` back to the first cached block, at most RECENT_BLOCKS.
 
         Raises ClientError if the node does not answer.

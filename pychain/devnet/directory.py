@@ -11,7 +11,7 @@ import msgspec
 from pychain.devnet.control import RELAY_LOG, find_relay
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.processes import NodeProcess
-from pychain.devnet.record import NodeRecord, Record, change_record, exclusive, read_record, the_record
+from pychain.devnet.record import NodeRecord, Record, change_record, exclusive, read_record, require_record
 from pychain.devnet.relay import CONTROL_SOCKET
 from pychain.devnet.stores import remove_stores
 
@@ -41,12 +41,12 @@ async def take_down(directory: Path) -> int:
 
     Raises DevnetError if there is no devnet.
     """
-    the_record(directory)
+    require_record(directory)
     async with exclusive(directory):
         return await _stop_all(directory)
 
 
-async def make_room(directory: Path) -> None:
+async def stop_leftovers(directory: Path) -> None:
     """Stop the processes that a killed owner has left in `directory`. The caller must hold the `exclusive` lock.
 
     Raises DevnetError if a devnet is running there that is detached or whose owner is alive.
@@ -61,16 +61,16 @@ async def make_room(directory: Path) -> None:
 
 async def _stop_all(directory: Path) -> int:
     """Stop the nodes and then the relay, and update the record. Returns how many nodes were running."""
-    relay = find_relay(directory, the_record(directory).relay)
+    relay = find_relay(directory, require_record(directory).relay)
     nodes = running_nodes(directory)
     await asyncio.gather(*(process.stop() for process in nodes))
     if relay is not None:
         await relay.stop()
-    change_record(directory, stopped)
+    change_record(directory, as_stopped)
     return len(nodes)
 
 
-def stopped(record: Record) -> Record:
+def as_stopped(record: Record) -> Record:
     """Return `record` as it is after a shutdown, without processes, links or owner."""
     nodes = [NodeRecord(node.directory) for node in record.nodes]
     return msgspec.structs.replace(record, nodes=nodes, relay=None, links=[], owner=None, ending=False)

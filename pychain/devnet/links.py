@@ -72,7 +72,7 @@ class Link(msgspec.Struct, frozen=True):
         both = Quality(self.lag_ms, self.jitter_ms, self.loss, self.bandwidth)
         return both if index == self.other or self.reverse is None else self.reverse
 
-    def shaped(self, to_one: Quality, to_other: Quality) -> Link:
+    def with_quality(self, to_one: Quality, to_other: Quality) -> Link:
         """Return a copy of the link with the given quality towards each of its nodes."""
         return msgspec.structs.replace(
             self, **msgspec.structs.asdict(to_other), reverse=None if to_one == to_other else to_one
@@ -88,7 +88,7 @@ class Link(msgspec.Struct, frozen=True):
         return f"127.0.0.1:{self.port}"
 
 
-def complete(groups: Iterable[Iterable[int]], count: int) -> Groups:
+def complete_groups(groups: Iterable[Iterable[int]], count: int) -> Groups:
     """Return the groups of a partition of `count` nodes, adding one group for the nodes that are not named.
 
     Raises WrongNodesError if a node does not exist or is in two groups.
@@ -123,7 +123,7 @@ def partition(links: Iterable[Link], groups: Groups) -> list[Link]:
 
 def heal(links: Iterable[Link]) -> list[Link]:
     """Return the links with all cuts, lag, loss and bandwidth limits removed."""
-    return [msgspec.structs.replace(link, cut=False).shaped(IDEAL, IDEAL) for link in links]
+    return [msgspec.structs.replace(link, cut=False).with_quality(IDEAL, IDEAL) for link in links]
 
 
 def shape(links: Sequence[Link], quality: Quality, pairs: Iterable[tuple[int, int]] | None = None) -> list[Link]:
@@ -133,13 +133,13 @@ def shape(links: Sequence[Link], quality: Quality, pairs: Iterable[tuple[int, in
     """
     check_quality(quality)
     if pairs is None:
-        return [link.shaped(quality, quality) for link in links]
+        return [link.with_quality(quality, quality) for link in links]
     changed = {link.nodes: link for link in links}
     for source, target in pairs:
         # `find` on no links only serves to raise its error.
         link = changed.get((min(source, target), max(source, target))) or find((), source, target)
         kept = link.towards(source)
-        changed[link.nodes] = link.shaped(*((quality, kept) if target == link.one else (kept, quality)))
+        changed[link.nodes] = link.with_quality(*((quality, kept) if target == link.one else (kept, quality)))
     return list(changed.values())
 
 

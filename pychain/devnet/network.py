@@ -29,7 +29,7 @@ from pychain.client import ClientError
 from pychain.client.errors import RefusedError
 from pychain.devnet import links as wiring
 from pychain.devnet.control import RelayProcess, find_relay, set_links
-from pychain.devnet.directory import clear, make_room, running_nodes, stopped
+from pychain.devnet.directory import as_stopped, clear, running_nodes, stop_leftovers
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.identity import identify
 from pychain.devnet.keys import node_address
@@ -39,7 +39,7 @@ from pychain.devnet.node import Refreshed
 from pychain.devnet.ports import Ports
 from pychain.devnet.processes import DETACHED, NodeProcess
 from pychain.devnet.programs import Program
-from pychain.devnet.record import NodeRecord, Record, change_record, exclusive, the_record, write_record
+from pychain.devnet.record import NodeRecord, Record, change_record, exclusive, require_record, write_record
 from pychain.devnet.topology import Links, named_links
 from pychain.system.files import make_directory
 from pychain.system.processes import ParentPipe, open_parent_pipe
@@ -111,7 +111,7 @@ class Devnet:
 
         Raises DevnetError if there is no devnet or if it was stopped.
         """
-        record = the_record(directory)
+        record = require_record(directory)
         options = tuple(record.options)
         plan = Plan(directory, record.network, spec, len(record.nodes), record.topology, record.threads, options)
         devnet = cls(plan)
@@ -125,7 +125,7 @@ class Devnet:
     @property
     def record(self) -> Record:
         """The current contents of `devnet.json`, the record that all shells share. Each access reads the file."""
-        return the_record(self.plan.directory)
+        return require_record(self.plan.directory)
 
     # --- life cycle
 
@@ -140,7 +140,7 @@ class Devnet:
         directory = self.plan.directory
         make_directory(directory)
         async with exclusive(directory):
-            await make_room(directory)
+            await stop_leftovers(directory)
             if fresh:
                 clear(directory)
             (directory / PARENT_PIPE).unlink(missing_ok=True)  # left by a killed owner
@@ -231,7 +231,7 @@ class Devnet:
         return Refreshed(record, [node for node, now in zip(self.nodes, record.nodes, strict=True) if node.follow(now)])
 
     @asynccontextmanager
-    async def _turn(self) -> AsyncIterator[None]:
+    async def _locked(self) -> AsyncIterator[None]:
         """Hold the devnet's lock, with a freshly read record, while changing processes or links.
 
         Raises DevnetError if the devnet was stopped.
@@ -250,13 +250,13 @@ class Devnet:
 
     async def link(self, one: int, other: int) -> None:
         """Connect two nodes, by creating a link or restoring their cut link."""
-        async with self._turn():
+        async with self._locked():
             await self._revive_relay()
             await self._connect(((min(one, other), max(one, other)),))
 
     async def cut(self, one: int, other: int) -> None:
         """Cut the link between two nodes. Raises DevnetError if they have no link."""
-        async with self._turn():
+        async with self._locked():
             await self._revive_relay()
             link = wiring.find(await self.links(), one, other)
             await self._wire([msgspec.structs.replace(link, cut=True)])
@@ -267,8 +267,8 @@ class Devnet:
         Nodes that are in no group form one more group. Returns all groups, including that one. Raises WrongNodesError
         if groups overlap or name an unknown node.
         """
-        whole = wiring.complete(groups, self.plan.count)
-        async with self._turn():
+        whole = wiring.complete_groups(groups, self.plan.count)
+        async with self._locked():
             await self._revive_relay()
             before = await self.links()
             await self._apply_links(before, wiring.partition(before, whole))
@@ -279,7 +279,7 @@ class Devnet:
 
         Returns False if nothing had to change. Paused and killed nodes stay as they are.
         """
-        async with self._turn():
+        async with self._locked():
             await self._revive_relay()
             before = await self.links()
             after = wiring.heal(before)
@@ -293,7 +293,7 @@ class Devnet:
         """
         for index in (index for pair in pairs or () for index in pair):
             wiring.check_index(index, self.plan.count)
-        async with self._turn():
+        async with self._locked():
             await self._revive_relay()
             await self._wire(wiring.shape(await self.links(), quality, pairs))
 
@@ -326,7 +326,7 @@ class Devnet:
 
     async def kill(self, index: int) -> None:
         """Kill a node with SIGKILL and wait until it has exited. Raises DevnetError if it is not running."""
-        async with self._turn():
+        async with self._locked():
             node = self._running_node(index)
             await node.close()
             # Record the kill first, so that a shell that watches the devnet does not report it as a crash.
@@ -336,14 +336,14 @@ class Devnet:
 
     async def pause(self, index: int) -> None:
         """Freeze a node with SIGSTOP. Its connections stay open. Raises DevnetError if it is not running."""
-        async with self._turn():
+        async with self._locked():
             node = self._running_node(index)
             await self._revive_relay()  # only the relay can resume the node if the devnet's owner is killed
             await node.process.pause()
 
     async def resume(self, index: int) -> None:
         """Resume a paused node. Raises DevnetError if it was killed or has exited."""
-        async with self._turn():
+        async with self._locked():
             self._running_node(index).process.resume()
 
     async def restart(self, index: int) -> None:
@@ -351,7 +351,7 @@ class Devnet:
 
         It resumes mining if it was mining. A running node is stopped cleanly first.
         """
-        async with self._turn():
+        async with self._locked():
             node = self._node(index)
             await node.close()
             self._record_node(index, absent="restarting")
@@ -496,7 +496,7 @@ class Devnet:
         if self._parent_pipe is not None:
             self._parent_pipe.close()
             self._parent_pipe = None
-        change_record(self.plan.directory, stopped)
+        change_record(self.plan.directory, as_stopped)
 
 
 def _node_directory(index: int) -> str:

@@ -48,7 +48,7 @@ Standing = Literal["agree", "behind", "fork"]
 
 
 @dataclass(frozen=True, slots=True)
-class Picture:
+class NetworkSnapshot:
     """The state of the whole network at one poll.
 
     nodes: each node's state, or None for a node that did not answer.
@@ -111,7 +111,7 @@ class Observer:
         self._news: list[str] = []
         self._forked = False
 
-    async def look(self) -> Picture:
+    async def poll(self) -> NetworkSnapshot:
         """Query every node, fetch new blocks, and return a snapshot of the network."""
         nodes = tuple(await asyncio.gather(*(self._poll_node(index) for index in range(len(self._watched)))))
         alive = [node for node in nodes if node is not None]
@@ -122,7 +122,7 @@ class Observer:
         standing = await self._compare(tips)
         self._note_fork(standing, alive)
         news, self._news = tuple(self._news), []
-        return Picture(
+        return NetworkSnapshot(
             nodes=nodes,
             standing=standing,
             tips=tips,
@@ -143,7 +143,7 @@ class Observer:
         if leader is None:  # the node has just exited
             return "behind"
         with suppress(ClientError):  # the next poll tries again
-            await self._branches.learn(leader, best)
+            await self._branches.fetch_branch(leader, best)
             self._chain = self._branches.chain(best)
         others = [tip for tip, _ in tips[1:]]
         lacking = await _not_on_chain(leader, others) if others else []
@@ -151,7 +151,7 @@ class Observer:
             client = self._client(indexes[0])
             if tip in lacking and client is not None:
                 with suppress(ClientError):
-                    await self._branches.learn(client, tip)
+                    await self._branches.fetch_branch(client, tip)
         return "fork" if lacking else "behind" if others else "agree"
 
     async def _poll_node(self, index: int) -> NodeState | None:

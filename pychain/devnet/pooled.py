@@ -48,7 +48,7 @@ class PooledDevnet(Devnet):
         """Start more nodes until there are at least `count`."""
         if count <= len(self.nodes):
             return
-        async with self._turn():
+        async with self._locked():
             indexes = range(len(self.nodes), count)
             self.plan = replace(self.plan, count=count)
             more = [NodeRecord(f"node{index}") for index in indexes]
@@ -145,7 +145,7 @@ class PooledDevnet(Devnet):
 
     async def _restart_empty(self, node: DevnetNode) -> None:
         """Delete the data directory of a stopped node and start the node again."""
-        async with self._turn():
+        async with self._locked():
             self._snapshots.pop(node.index, None)
             remove_stores(node.process.datadir)
             await self._start_again(node)

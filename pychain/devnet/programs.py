@@ -56,7 +56,7 @@ class Program(msgspec.Struct, frozen=True):
         return [option for option in options if option not in self.lacks]
 
 
-def examine(path: str, network: str) -> Program:
+def detect_features(path: str, network: str) -> Program:
     """Run `path node --help` to detect which options the installation supports.
 
     Raises DevnetError if it is not pychain 0.2.0 or later.

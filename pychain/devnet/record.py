@@ -25,7 +25,7 @@ from pychain.base.formats import decode_document, encode_document
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.identity import Identity
 from pychain.devnet.links import Link
-from pychain.system.files import make_directory, open_own, replaced
+from pychain.system.files import atomic_replace, make_directory, open_internal
 
 RECORD_FILE = "devnet.json"
 LOCK_FILE = "devnet.lock"
@@ -112,7 +112,7 @@ def decode_record(data: bytes) -> Record:
     return decode_document(data, "pychain-devnet", "the record of a devnet", Record)
 
 
-def the_record(directory: Path) -> Record:
+def require_record(directory: Path) -> Record:
     """Read the record in `directory`. Raises DevnetError if it is missing or malformed."""
     record = read_record(directory)
     if record is None:
@@ -123,15 +123,15 @@ def the_record(directory: Path) -> Record:
 def write_record(directory: Path, record: Record) -> None:
     """Write the record atomically, creating the directory if necessary."""
     make_directory(directory)
-    with replaced(directory / RECORD_FILE) as file:
+    with atomic_replace(directory / RECORD_FILE) as file:
         file.write(encode_document(record))
 
 
 def change_record(directory: Path, change: Callable[[Record], Record]) -> Record:
     """Apply `change` to the record in `directory` and return the result. A file lock makes concurrent updates safe."""
-    with open(open_own(directory / LOCK_FILE, os.O_RDWR), "rb") as lock:
+    with open(open_internal(directory / LOCK_FILE, os.O_RDWR), "rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        record = change(the_record(directory))
+        record = change(require_record(directory))
         write_record(directory, record)
     return record
 
@@ -142,7 +142,7 @@ async def exclusive(directory: Path) -> AsyncIterator[None]:
 
     Raises DevnetError after TURN_TIMEOUT_S. The operating system releases the lock if its holder dies.
     """
-    turn = open_own(directory / TURN_FILE, os.O_RDWR)
+    turn = open_internal(directory / TURN_FILE, os.O_RDWR)
     try:
         give_up = time.monotonic() + TURN_TIMEOUT_S
         while not _try_lock(turn):

@@ -33,7 +33,7 @@ from typing import cast
 
 import msgspec
 
-from pychain.base.links import slowed_ns
+from pychain.base.links import link_delay_ns
 from pychain.base.time import NS
 from pychain.devnet.links import IDEAL, Link, Quality
 from pychain.devnet.record import read_record
@@ -104,7 +104,7 @@ class _Pipe:
         if quality == IDEAL and not self._held:
             self._forward(data)
             return
-        delay_ns = slowed_ns(len(data), quality.lag_ns, quality.jitter_ns, quality.loss, random.randrange)
+        delay_ns = link_delay_ns(len(data), quality.lag_ns, quality.jitter_ns, quality.loss, random.randrange)
         due = self._loop.time() + delay_ns / NS
         # TCP delivers in order, so jitter must not let these bytes overtake earlier ones.
         if self._held:

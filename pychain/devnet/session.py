@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from pychain import native
 from pychain.base.units import format_coins
 from pychain.client import Client
-from pychain.devnet.audit import audit, settle
+from pychain.devnet.audit import audit, wait_for_agreement
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.keys import node_address
 from pychain.devnet.links import describe
@@ -19,8 +19,8 @@ from pychain.devnet.network import Devnet
 from pychain.devnet.observer import Observer
 from pychain.devnet.view import DevnetView, Hints
 from pychain.devnet.watch import Watch
-from pychain.system.signals import heeded
-from pychain.system.streams import Outlet
+from pychain.system.signals import unignored_signals
+from pychain.system.streams import NonBlockingWriter
 
 SETTLE_TIMEOUT_S = 30.0
 """The timeout for all nodes to agree on a tip after mining has stopped."""
@@ -58,8 +58,8 @@ class Session:
         self._json = json
         self._hints = hints
         self._companion = companion
-        self._frames = Outlet(sys.stdout)
-        self._messages = Outlet(sys.stderr) if json else self._frames
+        self._frames = NonBlockingWriter(sys.stdout)
+        self._messages = NonBlockingWriter(sys.stderr) if json else self._frames
         """The output for messages. With --json it is standard error, so that standard output has only JSON."""
 
     async def run(self, seconds: float | None, *, fresh: bool) -> None:
@@ -160,7 +160,7 @@ class Session:
 
     async def _run_final_checks(self, observer: Observer) -> None:
         """Stop mining, wait until the nodes agree, audit the supply if requested, and print the results."""
-        picture = await settle(self._devnet, observer, SETTLE_TIMEOUT_S)
+        picture = await wait_for_agreement(self._devnet, observer, SETTLE_TIMEOUT_S)
         leader = picture.leader
         assert leader is not None
         forks = sum(node.reorganisations for node in picture.alive)
@@ -172,7 +172,7 @@ class Session:
 
     def _end_on_signals(self, watch: Watch) -> None:
         """Install signal handlers. The first signal ends the run cleanly, and a second one kills the nodes."""
-        loop, numbers = asyncio.get_running_loop(), heeded()
+        loop, numbers = asyncio.get_running_loop(), unignored_signals()
 
         def interrupted() -> None:
             for number in numbers:

@@ -49,7 +49,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     absence: str | None
 
 
-async def look_at(devnet: Devnet, links: Sequence[Link]) -> list[NodeStatus]:
+async def collect_status(devnet: Devnet, links: Sequence[Link]) -> list[NodeStatus]:
     """Query all nodes concurrently and return the status of each, running or not."""
     return list(await asyncio.gather(*(_node_status(node, links) for node in devnet.nodes)))
 

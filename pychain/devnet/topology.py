@@ -16,7 +16,7 @@ Topology = str | Iterable[tuple[int, int]]
 NAMES = "mesh, line, ring, star, apart, random:K"
 
 
-def scattered(count: int, degree: int, seed: int) -> Links:
+def random_links(count: int, degree: int, seed: int) -> Links:
     """Return the links of a random connected graph with about `degree` links per node: a random spanning tree plus
     random links.
     """
@@ -33,7 +33,7 @@ def named_links(topology: str, count: int, seed: int = 0) -> Links:
     """Return the links of the named topology for `count` nodes. Raises ValueError if the name is not in NAMES."""
     name, _, degree = topology.partition(":")
     if name == "random" and degree.isdecimal() and int(degree):
-        return scattered(count, int(degree), seed)
+        return random_links(count, int(degree), seed)
     if topology == "apart":  # links are made later
         return ()
     if topology not in SHAPES:

@@ -12,8 +12,8 @@ from rich.text import Text
 
 from pychain.base.text import format_hash_rate
 from pychain.devnet.branches import MinedBlock
-from pychain.devnet.observer import NodeState, Picture
-from pychain.system.terminal.forks import Block, Row, tree
+from pychain.devnet.observer import NetworkSnapshot, NodeState
+from pychain.system.terminal.forks import Block, Row, draw_fork_tree
 from pychain.system.terminal.layout import Section, facts, title
 
 COLOURS = ("cyan", "magenta", "yellow", "green", "blue", "red", "bright_cyan", "bright_magenta")
@@ -43,7 +43,7 @@ class Moment:
     faults: a line for each fault of a link or node.
     """
 
-    picture: Picture
+    picture: NetworkSnapshot
     elapsed_s: float
     remaining_s: float | None
     transfers: int
@@ -63,7 +63,7 @@ class DevnetView:
         self._hints = hints
         self._news: deque[str] = deque(maxlen=NEWS_LINES)
 
-    def hear(self, moment: Moment) -> None:
+    def remember_news(self, moment: Moment) -> None:
         """Keep this frame's messages for later frames, because each message is reported only once."""
         self._news.extend(f"{_clock(moment.elapsed_s)}  {line}" for line in moment.picture.news)
 
@@ -90,7 +90,7 @@ class DevnetView:
         """
         picture = moment.picture
         colour = {"agree": "bold green", "behind": "green", "fork": "bold yellow"}[picture.standing]
-        text = Text(standing(picture), style=colour)
+        text = Text(describe_agreement(picture), style=colour)
         leader = picture.leader
         if leader is not None:
             total = sum(node.hash_rate for node in picture.alive)
@@ -100,7 +100,7 @@ class DevnetView:
             text.append(more, style="not bold dim")
         return text
 
-    def _table(self, picture: Picture, columns: int) -> Table:
+    def _table(self, picture: NetworkSnapshot, columns: int) -> Table:
         """Render the table of nodes, with as many columns as fit in a terminal that is `columns` wide."""
         table = Table(box=None, header_style="dim", pad_edge=False, padding=(0, 2, 0, 0))
         shown = ["node", "height", "peers"]
@@ -120,7 +120,7 @@ class DevnetView:
             table.add_row(*(cells.get(column, Text()) for column in shown))
         return table
 
-    def _tree(self, picture: Picture, columns: int, most: int) -> Text:
+    def _tree(self, picture: NetworkSnapshot, columns: int, most: int) -> Text:
         """Render the recent blocks of the best chain and up to `most` competing branches, each block marked by its
         miner.
         """
@@ -133,7 +133,7 @@ class DevnetView:
             Row(each.blocks[0].height, self._blocks(each.blocks), _label(each.blocks, each.nodes), bool(each.nodes))
             for each in picture.competing
         ]
-        return tree(chain, branches, columns, most)
+        return draw_fork_tree(chain, branches, columns, most)
 
     def _blocks(self, blocks: Sequence[MinedBlock]) -> list[Block]:
         """Return the character and colour of each block's miner."""
@@ -142,7 +142,7 @@ class DevnetView:
             for index in (self._miners.get(block.miner) for block in blocks)
         ]
 
-    def _shares(self, picture: Picture) -> Text:
+    def _shares(self, picture: NetworkSnapshot) -> Text:
         """Render how many of the recent blocks each node has mined."""
         text = Text("mined  ", style="dim")
         for address, index in self._miners.items():
@@ -156,7 +156,7 @@ class DevnetView:
         """Return the network's state as one line, preceded by a line for each new message."""
         picture, clock = moment.picture, _clock(moment.elapsed_s)
         leader = picture.leader
-        parts = [clock, standing(picture), *moment.faults]
+        parts = [clock, describe_agreement(picture), *moment.faults]
         if leader is not None:
             parts.append(f"difficulty {leader.difficulty:.4g}")
             parts.append(format_hash_rate(sum(node.hash_rate for node in picture.alive)))
@@ -165,7 +165,7 @@ class DevnetView:
         return "\n".join([*(f"{clock} | {line}" for line in picture.news), " | ".join(parts)])
 
 
-def standing(picture: Picture) -> str:
+def describe_agreement(picture: NetworkSnapshot) -> str:
     """Describe in a few words whether the nodes agree, are catching up, or have forked."""
     leader = picture.leader
     if leader is None:

@@ -66,7 +66,7 @@ class Watch:
         """
         while not self._ended.is_set():
             self._moment = moment = await self._poll(seconds)
-            self._view.hear(moment)
+            self._view.remember_news(moment)
             show(moment)
             if moment.remaining_s is not None and moment.remaining_s <= 0:
                 return
@@ -78,7 +78,7 @@ class Watch:
         `seconds` is the total duration of the run.
         """
         faults = await self._refresh()
-        picture = await self._observer.look()
+        picture = await self._observer.poll()
         elapsed = time.monotonic() - self._begin
         remaining = None if seconds is None else seconds - elapsed
         return Moment(picture, elapsed, remaining, self._traffic.sent, faults)

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.ledger.entry import Entry
     from pychain.ledger.ledger import Ledger
 else:
-    __getattr__, __dir__ = door(__name__, {"pychain.ledger.entry": "Entry", "pychain.ledger.ledger": "Ledger"})
+    __getattr__, __dir__ = lazy_exports(__name__, {"pychain.ledger.entry": "Entry", "pychain.ledger.ledger": "Ledger"})
 
 __all__ = ["Entry", "Ledger"]

@@ -35,8 +35,8 @@ from pychain.consensus.state import (
     EmptyBlocks,
     Reward,
     maturing_height,
+    read_undo_rows,
     reward_of,
-    rows_of_undo,
 )
 from pychain.consensus.structure import check_rules_of_height
 from pychain.ledger.bodies import READ_BLOCKS, Bodies
@@ -210,7 +210,7 @@ class Activation:
             return BLOCK_WORK
         # The body is needed only to return its transfers to the mempool, so a damaged body does not stop the
         # reorganisation.
-        block = self._bodies.recent(entry.hash)
+        block = self._bodies.get_cached(entry.hash)
         if block is None and not self._bodies.is_damaged(entry):
             self._read_bodies(transition.to_undo)
             return 0
@@ -225,7 +225,7 @@ class Activation:
 
         A block that breaks a rule is marked invalid, and the transition is dropped.
         """
-        block = transition.connecting or self._bodies.recent(transition.to_connect[-1].hash)
+        block = transition.connecting or self._bodies.get_cached(transition.to_connect[-1].hash)
         if block is None:
             self._await_body(transition, transition.to_connect[-1])
             return 0
@@ -242,7 +242,7 @@ class Activation:
             self._transition = None
             # A block that needs a newer version is not stored as invalid, so that an updated node checks it again.
             is_newer = error.rule.blame is Blame.VERSION
-            (self._tree.leave_to_newer if is_newer else self._tree.invalidate)(transition.to_connect[-1])
+            (self._tree.mark_needs_newer if is_newer else self._tree.invalidate)(transition.to_connect[-1])
             self._outcomes.invalid.append(InvalidBlock(transition.to_connect[-1], error))
             return BLOCK_WORK
 
@@ -272,7 +272,7 @@ class Activation:
         blocks, cost = EmptyBlocks(self._spec, transition.layer), 0
         while transition.to_connect and cost < budget:
             entry = transition.to_connect[-1]
-            block = self._bodies.recent(entry.hash)
+            block = self._bodies.get_cached(entry.hash)
             if block is None or block.count > 1:
                 break
             check_rules_of_height(self._spec, block, entry.height)
@@ -288,7 +288,7 @@ class Activation:
         """
         if self._bodies.is_damaged(entry):
             self._transition = None
-            self._tree.body_lost(entry)
+            self._tree.mark_body_lost(entry)
             self._bodies.forget_damage(entry)
             self._outcomes.lost_bodies.append(entry)
             return
@@ -400,7 +400,7 @@ class Finality:
         try:
             record = self._overlay.undo(entry.hash)
             if record is not None:
-                return rows_of_undo(record)
+                return read_undo_rows(record)
         except (DecodeError, DamagedStoreError):
             pass
         self._tree.finalize(entry)
@@ -429,7 +429,7 @@ class Finality:
 
     def warnings(self) -> list[str]:
         """Returns a warning for the operator if there is a heavier branch that the node cannot switch to."""
-        missed = self._tree.missed
+        missed = self._tree.best_excluded
         if missed is None:
             return []
         fork = self._tree.fork_point(self._tree.tip, missed)
@@ -442,7 +442,7 @@ class Finality:
 
     def _publish_warning(self) -> None:
         """Publish the warning about a heavier branch that cannot be followed, once for each branch."""
-        missed = self._tree.missed
+        missed = self._tree.best_excluded
         first = None if missed is None else missed.ancestor(self._tree.fork_point(self._tree.tip, missed).height + 1)
         if first is not None and first is not self._warned_about:
             self._outbox.publish(Notice("warning", *self.warnings()))

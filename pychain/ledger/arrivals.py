@@ -38,11 +38,11 @@ class Arrivals:
         """Returns the number of queued transfers from a peer."""
         return len(self._queues.get(peer, ()))
 
-    def own(self) -> Iterable[bytes]:
+    def without_peer(self) -> Iterable[bytes]:
         """Returns the queued transfers that did not come from a peer."""
         return self._queues.get(None, ())
 
-    def take(self, budget: int) -> list[tuple[int | None, list[bytes]]]:
+    def pop_batches(self, budget: int) -> list[tuple[int | None, list[bytes]]]:
         """Remove and return up to `budget` transfers as (peer, transfers) batches, serving the peers round-robin."""
         batches = []
         while self._queues and budget > 0:

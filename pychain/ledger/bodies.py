@@ -94,7 +94,7 @@ class Bodies:
             self._queued = []
             self._queued_bytes = 0
 
-    def is_settled(self, entry: Entry) -> bool:
+    def is_stored_or_verifying(self, entry: Entry) -> bool:
         """Whether the body is stored or being verified, so that it need not be downloaded."""
         return self._is_stored(entry) or entry.hash in self._under_verification
 
@@ -107,7 +107,7 @@ class Bodies:
 
     def is_needed(self, entry: Entry) -> bool:
         """Whether the body must be fetched."""
-        return not self.is_settled(entry) and entry.hash not in self._expected
+        return not self.is_stored_or_verifying(entry) and entry.hash not in self._expected
 
     def _is_stored(self, entry: Entry) -> bool:
         """Whether the body is stored and not waiting for a repair."""
@@ -138,7 +138,7 @@ class Bodies:
         """The number of blocks that are being verified."""
         return len(self._under_verification)
 
-    def verified(self, incoming: BlocksVerified) -> None:
+    def on_verified(self, incoming: BlocksVerified) -> None:
         """Process the results of a verification job.
 
         A valid body is added to the tree and the overlay. A block that breaks a rule is marked invalid, unless the
@@ -164,11 +164,11 @@ class Bodies:
             self._in_repair.pop(entry.hash, None)
             self._overlay.put_body(result.hash, result.raw)
             self._cache_block(result)
-        self._tree.bodies_arrived(arrived)
+        self._tree.mark_bodies_stored(arrived)
         for broken in invalid:
             # A block that needs a newer version is not stored as invalid, so that an updated node checks it again.
             is_newer = broken.error.rule.blame is Blame.VERSION
-            (self._tree.leave_to_newer if is_newer else self._tree.invalidate)(broken.entry)
+            (self._tree.mark_needs_newer if is_newer else self._tree.invalidate)(broken.entry)
         self._outcomes.bodies += verified
         self._outcomes.invalid += invalid
 
@@ -188,7 +188,7 @@ class Bodies:
     def _needs_read(self, block_hash: bytes) -> bool:
         return not (block_hash in self._recent or block_hash in self._being_read or block_hash in self._damaged)
 
-    def recent(self, block_hash: bytes) -> Block | None:
+    def get_cached(self, block_hash: bytes) -> Block | None:
         """Returns a verified block from the cache, or None if it is not cached."""
         return self._recent.get(block_hash)
 
@@ -197,7 +197,7 @@ class Bodies:
         block = self._recent.get(entry.hash)
         return block.raw if block else self._overlay.body(entry.hash)
 
-    def read(self, result: BlocksRead) -> bool:
+    def on_read(self, result: BlocksRead) -> bool:
         """Cache the blocks that a read job returned. Returns False if another part of the node started the job."""
         hashes = self._reading.pop(result.job, None)
         if hashes is None:

@@ -65,7 +65,7 @@ class Commits:
             return
         # Headers are also encoded while a commit is in progress, so that a large backlog does not stall a single turn.
         if self._in_progress is None or self._tree.changed >= ENCODE_THRESHOLD:
-            self._overlay.put_index(self._tree.take_changes())
+            self._overlay.put_index(self._tree.pop_changes())
         if self._in_progress is None and not self._overlay.empty:
             job = self._outbox.new_job()
             # Remember the tip now, because the working tip may move on while the batch is being written.
@@ -76,13 +76,13 @@ class Commits:
         """Forget all headers but the first `count`, and their blocks, in memory and on disk."""
         self._overlay.forget(self._tree.forget(count))
 
-    def done(self, job: int) -> NewTip | None:
+    def on_commit_done(self, job: int) -> NewTip | None:
         """Record that a commit is durable. Returns the `NewTip` event, or None if the durable tip has not moved."""
         assert self._in_progress is not None
         expected, tip = self._in_progress
         assert job == expected, "a commit was reported out of order"
         self._in_progress = None
-        self._overlay.settle()
+        self._overlay.on_committed()
         self.has_state = True
         before, self.durable = self.durable, tip
         if tip is before:

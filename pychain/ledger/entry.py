@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Protocol
 
-from pychain.chain.header import Header, known_header
-from pychain.consensus.branch import MEDIAN_TIME_SPAN, median_time_past, times_of_last
+from pychain.chain.header import Header, decode_header_with_hash
+from pychain.consensus.branch import MEDIAN_TIME_SPAN, median_time_past, read_last_times
 from pychain.ledger.packed import INVALID_BRANCH, LINKED, NEWER_BRANCH, PackedHeaders
 from pychain.ledger.store import Status
 
@@ -55,7 +55,7 @@ class Entry:
     @property
     def header(self) -> Header:
         if self._header is None:
-            self._header = known_header(self._tree.headers.raw(self.row), self.hash)
+            self._header = decode_header_with_hash(self._tree.headers.raw(self.row), self.hash)
         return self._header
 
     @property
@@ -162,7 +162,7 @@ class EntryBranch:
         times = self._last_times
         if not times:
             is_indexed = self.height == self._indexed
-            times.extend(self._index.times(self.row, MEDIAN_TIME_SPAN) if is_indexed else times_of_last(self))
+            times.extend(self._index.times(self.row, MEDIAN_TIME_SPAN) if is_indexed else read_last_times(self))
         return times
 
     def grow(self, header: Header) -> None:
@@ -172,7 +172,7 @@ class EntryBranch:
         if self._last_times:
             self._last_times.append(header.time)
 
-    def settle(self, row: int) -> None:
+    def mark_indexed(self, row: int) -> None:
         """Record that the branch's last header is now in the index, at this row."""
         self.row, self._indexed = row, self.height
 

@@ -192,7 +192,7 @@ class HeaderIntake:
     def _add_to_tree(self, fresh: Sequence[Header], branch: EntryBranch) -> int:
         """Add the headers that were appended to a branch to the tree. Returns the row of the last one."""
         row = self._tree.extend(fresh, branch.row)[-1]
-        branch.settle(row)
+        branch.mark_indexed(row)
         return row
 
     def _branch_to(self, block_hash: bytes) -> EntryBranch:
@@ -217,7 +217,7 @@ class HeaderIntake:
             # Drop the traceback, because its frames would keep the blocks alive until a full garbage collection.
             headers.error = error.with_traceback(None)
         except PresyncError as error:
-            headers.lie = str(error)
+            headers.presync_error = str(error)
         if headers.has_failed:
             if headers.peer is not None:
                 self._end_presync(headers.peer)
@@ -304,7 +304,7 @@ class HeaderIntake:
 
         Returns True once the list is finished and no more headers are ready to be stored.
         """
-        presync.take(headers.headers[headers.checked : end])
+        presync.process_headers(headers.headers[headers.checked : end])
         headers.checked = end
         self._accept_all(headers, presync.release(HEADERS_A_TURN), wall_s)
         # `_accept_all` has counted the released headers, which are not positions in this list.
@@ -314,7 +314,7 @@ class HeaderIntake:
         assert headers.peer is not None
         if presync.done:
             self._end_presync(headers.peer)
-        elif presync.enough() or headers.is_full:
+        elif presync.start_second_pass() or headers.is_full:
             headers.resume = (presync.start, presync.last)
         else:
             self._end_presync(headers.peer)  # the chain ended before it had shown enough work
@@ -427,7 +427,7 @@ class Presync:
         """Whether the chain has shown its work twice, and all its headers so far are released."""
         return self.state is Pass.STORE and self._has_enough_work and not self._held
 
-    def take(self, headers: Sequence[Header]) -> None:
+    def process_headers(self, headers: Sequence[Header]) -> None:
         """Process headers that follow `last`.
 
         Raises RuleError if a header lacks proof of work, and PresyncError for any other fault.
@@ -451,7 +451,7 @@ class Presync:
         """Remove and return up to `count` of the headers that may be stored, oldest first."""
         return decode_headers([self._held.popleft() for _ in range(min(count, self.ready))])
 
-    def enough(self) -> bool:
+    def start_second_pass(self) -> bool:
         """Switch to pass 2 if pass 1 has reached the required work. Returns True if it switched.
 
         The caller must then request the headers after `start` again.

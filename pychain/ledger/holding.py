@@ -48,7 +48,7 @@ class Holding:
     def __bool__(self) -> bool:
         return bool(self.own.unmined or self.waiting.by_txid)
 
-    def wait(self, waiting: Waiting) -> None:
+    def add_orphan(self, waiting: Waiting) -> None:
         """Add a transfer to the orphan pool. If a peer's transfer is evicted for lack of room, record that peer."""
         evicted = self.waiting.add(waiting)
         if evicted is not None and evicted.peer is not None:
@@ -89,7 +89,7 @@ class Holding:
             self.own.obstacles.setdefault(transfer.sender, why)
         else:
             self._outbox.publish(TransferDropped(transfer, why.value))
-            self.wait(Waiting(transfer, None, why, wall_s))
+            self.add_orphan(Waiting(transfer, None, why, wall_s))
 
     def drop(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
         """Permanently drop a transfer that is not in the mempool, and the deferred transfers that depend on it."""

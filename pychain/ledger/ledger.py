@@ -129,7 +129,7 @@ class Ledger:
 
         Call it again at once while `wants_turn` is true, and after each `take`.
         """
-        for entry, raw, _ in self.came_along(self.check_headers(now)):
+        for entry, raw, _ in self.attached_bodies(self.check_headers(now)):
             self.bodies.verify(entry, raw, None, asked=True)
         self.work(now, moving=True)
         # A body that does not match its header leaves the block valid, so `publish_events` does not report it. Without
@@ -140,7 +140,7 @@ class Ledger:
         self.on_outcomes(self.outcomes, now)
         self.deadlines.poll(now)
         self.commit()
-        return self.outbox.take()
+        return self.outbox.pop_effects()
 
     def take(self, result: BlocksVerified | TransfersVerified | BlocksRead | CommitDone, now: Now) -> bool:
         """Process the result of a job that `turn` returned.
@@ -148,12 +148,12 @@ class Ledger:
         Returns False if the result is a `BlocksRead` that another part of the node requested, and True otherwise.
         """
         if isinstance(result, BlocksVerified):
-            self.bodies.verified(result)
+            self.bodies.on_verified(result)
         elif isinstance(result, TransfersVerified):
-            self.transfers.verified(result.job, result.valid, now)
+            self.transfers.on_verified(result.job, result.valid, now)
         elif isinstance(result, BlocksRead):
-            return self.bodies.read(result)
-        elif (change := self.commits.done(result.job)) is not None:
+            return self.bodies.on_read(result)
+        elif (change := self.commits.on_commit_done(result.job)) is not None:
             self.outbox.publish(change)
         return True
 
@@ -165,12 +165,12 @@ class Ledger:
         self.finality.on_outcomes(self.outcomes, now)
         return self.outcomes.headers
 
-    def came_along(self, checked: Sequence[HeaderList]) -> list[tuple[Entry, bytes, int | None]]:
+    def attached_bodies(self, checked: Sequence[HeaderList]) -> list[tuple[Entry, bytes, int | None]]:
         """Returns (entry, raw block, sending peer) for each valid header that arrived together with its body."""
         found: list[tuple[Entry, bytes, int | None]] = []
         for headers in checked:
             if headers.raws and headers.last is not None:
-                entries = self.tree.newest(headers.last, headers.headers[: headers.checked])
+                entries = self.tree.entries_of(headers.last, headers.headers[: headers.checked])
                 found += [(entry, raw, headers.peer) for entry, raw in zip(entries, headers.raws, strict=False)]
         return found
 
@@ -284,7 +284,7 @@ class Ledger:
         entry = self.tree.get(block_hash)
         return entry is not None and not entry.invalid and self.bodies.is_needed(entry)
 
-    def is_next(self, block_hash: bytes) -> bool:
+    def is_compact_candidate(self, block_hash: bytes) -> bool:
         """Whether the block extends the tip and the mempool is not empty, so a compact block is worthwhile."""
         entry = self.tree.get(block_hash)
         return entry is not None and entry.parent is self.tree.tip and len(self.mempool) > 0
@@ -300,10 +300,10 @@ class Ledger:
         assert entry is not None
         return entry.height
 
-    def reach(self, tip_hash: bytes, target: Entry | None = None) -> int:
+    def common_height(self, tip_hash: bytes, target: Entry | None = None) -> int:
         """Returns the last height that a chain shares with the chain to `target` (by default the best header)."""
         entry = self.tree.get(tip_hash)
-        return 0 if entry is None else self.tree.reach(entry, target)
+        return 0 if entry is None else self.tree.common_height(entry, target)
 
     def weight(self, block_hash: bytes) -> int:
         """Returns the fork-choice weight of the chain that ends at a block, or 0 if it is unknown or unusable."""

@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from pychain.base.errors import DecodeError
-from pychain.chain.block import Block, named_height
-from pychain.chain.hashes import index_in
+from pychain.chain.block import Block, read_coinbase_height
+from pychain.chain.hashes import find_hash_index
 from pychain.chain.transaction import Transaction, Transfer
 from pychain.consensus.state import ABSENT, Account, Reward
 from pychain.ledger.store import (
@@ -70,7 +70,7 @@ class _Rows:
         transaction.
         """
         for block_hash, block in reversed(self.chain.items()):
-            if (position := index_in(block.txids, txid)) >= 0:
+            if (position := find_hash_index(block.txids, txid)) >= 0:
                 return TransactionPlace(block_hash, position)
         return None
 
@@ -341,7 +341,7 @@ def _damage(block_hash: bytes) -> DamagedBlockError:
 def _height(raw: bytes) -> int:
     """Returns the height that a serialised block states, or -1 if it cannot be decoded."""
     try:
-        return named_height(raw)
+        return read_coinbase_height(raw)
     except DecodeError:
         return -1
 
@@ -356,7 +356,7 @@ def parties(transaction: Transaction) -> tuple[bytes, ...]:
     return transaction.sender, transaction.recipient
 
 
-def touched(block: Block) -> dict[bytes, list[int]]:
+def positions_by_account(block: Block) -> dict[bytes, list[int]]:
     """Returns, for each account that a block involves, the positions of its transactions in the block, in order."""
     places: list[list[int]] = [[] for _ in block.accounts]
     for position, (sender, recipient, _, _, _) in enumerate(block.moves, 1):

@@ -272,7 +272,7 @@ class Mempool:
         """Returns the lowest fee rate that beats all the victims and is at least the relay fee."""
         return max(self.limits.relay_fee, 1 + max((victim.rate for victim in victims), default=-1))
 
-    def take_changes(self) -> list[Change]:
+    def pop_changes(self) -> list[Change]:
         """Remove and return the records of transfers that left or returned since the last call, in order."""
         changes, self._changes = self._changes, []
         return changes
@@ -316,7 +316,7 @@ class Mempool:
             self._check_room(transfer, self.bytes + growth - self.limits.max_bytes)
         return place
 
-    def still_fits(self, transfer: Transfer, place: int, losses: int) -> bool:
+    def is_check_current(self, transfer: Transfer, place: int, losses: int) -> bool:
         """Whether an earlier result of `check` certainly still holds, so that the check need not be repeated.
 
         place: what `check` returned, when called without `coming`.
@@ -450,11 +450,11 @@ class Mempool:
             self._stale.setdefault(self._by_txid[txid].transfer.sender, {})
 
     @property
-    def is_settled(self) -> bool:
+    def is_up_to_date(self) -> bool:
         """Whether every queue matches the tip."""
         return not self._stale
 
-    def settle(self, budget: int) -> None:
+    def rebuild_stale(self, budget: int) -> None:
         """Rebuild stale queues against the new tip, processing about `budget` transfers at most."""
         while self._stale and budget > 0:
             sender, returning = self._stale.popitem()

@@ -97,10 +97,10 @@ class Mining:
 
     def start(self, now: Now) -> None:
         """Begin to mine, if a recipient is configured. Called when the node starts."""
-        self._pace.tip_moved(now)
+        self._pace.on_tip_change(now)
         self._wake(0)
 
-    def ask(self, request_id: int) -> None:
+    def request_template(self, request_id: int) -> None:
         """Queue a request for a template on the working tip. It is answered once the transfers are selected."""
         self._template_requests.append(request_id)
         self._wake(0)
@@ -112,10 +112,10 @@ class Mining:
         steady stream of transfers cannot keep it from finishing.
         """
         tip, revision = self._tree.tip, self._mempool.revision
-        made = self._selection is not None and self._selection.is_made
+        made = self._selection is not None and self._selection.is_complete
         if self._selection is None or self._selected[0] is not tip or (made and self._selected[1] != revision):
             # Stale queues may have transfers that are invalid on the new tip.
-            if not self._mempool.is_settled:
+            if not self._mempool.is_up_to_date:
                 return None
             self._selection = self._new_selection(self._mempool.queues())
             self._selected = (tip, revision)
@@ -151,7 +151,7 @@ class Mining:
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Schedule a new template if the tip or the mempool has changed, or if a block mined here was rejected."""
         if outcomes.tips:
-            self._pace.tip_moved(now)
+            self._pace.on_tip_change(now)
             if self._template_requests:
                 self._wake(0)
         for headers in outcomes.headers:
@@ -302,7 +302,7 @@ class Pace:
         """The mean seconds between blocks, or None if blocks are not paced."""
         return (self._least_ns + self._drawn_ns) / NS or None
 
-    def tip_moved(self, now: Now) -> None:
+    def on_tip_change(self, now: Now) -> None:
         """Draw the time at which the next block is due. Called at the start, and whenever the tip changes."""
         if self._drawn_ns:
             self.due_ns = now.mono_ns + self._least_ns + exponential(self._random, self._drawn_ns)

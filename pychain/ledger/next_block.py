@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from pychain.chain.transaction import SharedTransfer, Transfer
 from pychain.consensus.contextual import check_locks
 from pychain.consensus.rules import RuleError
-from pychain.consensus.semantic import check_strictly, read_transfers
+from pychain.consensus.semantic import check_strict_signatures, read_transfers
 from pychain.consensus.state import Account, AccountReader
-from pychain.consensus.structure import known_at
+from pychain.consensus.structure import reject_if_inactive
 from pychain.ledger.entry import EntryBranch
 from pychain.ledger.mempool import Policy, PolicyError
 from pychain.ledger.tree import BlockTree
@@ -21,7 +21,7 @@ def next_block_refusal(tree: BlockTree, transfer: SharedTransfer) -> PolicyError
     The reason is an inactive upgrade or a timelock. Neither is the sending peer's fault, as its tip may be ahead of
     ours.
     """
-    inactive = known_at(tree.rulebook.spec, tree.tip.height + 1, transfer)
+    inactive = reject_if_inactive(tree.rulebook.spec, tree.tip.height + 1, transfer)
     if isinstance(inactive, RuleError):
         return PolicyError(Policy.INACTIVE, inactive.detail)
     try:
@@ -37,7 +37,7 @@ def invalid_transfers(tree: BlockTree, accounts: AccountReader, transfers: Seque
     This repeats every check, signatures included, and trusts no cache. It takes long for a full block, so it is only
     for the case that should never happen: a block from this node's own template was refused.
     """
-    signed = check_strictly(tree.rulebook.spec, transfers)
+    signed = check_strict_signatures(tree.rulebook.spec, transfers)
     parsed = read_transfers([transfer.raw for transfer in transfers])
     senders: dict[bytes, Account] = {}
     invalid = []

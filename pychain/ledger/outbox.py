@@ -25,7 +25,7 @@ class Outbox:
         self._jobs += 1
         return self._jobs
 
-    def take(self) -> list[Any]:
+    def pop_effects(self) -> list[Any]:
         """Remove and return all collected effects, in the order in which they were emitted."""
         effects, self.effects = self.effects, []
         return effects

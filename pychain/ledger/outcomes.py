@@ -45,7 +45,7 @@ class HeaderList(Struct):
     last: Entry | None = None
     """The last header that is in the tree now."""
     error: RuleError | None = None
-    lie: str | None = None
+    presync_error: str | None = None
     """The text of the PresyncError, if the list contradicts earlier headers of its peer."""
     is_presync: bool = False
     """Whether the list belongs to a chain that has not yet proved enough work to be stored."""
@@ -56,7 +56,7 @@ class HeaderList(Struct):
 
     @property
     def has_failed(self) -> bool:
-        return self.error is not None or self.lie is not None
+        return self.error is not None or self.presync_error is not None
 
 
 class Verification(Struct, frozen=True, gc=False):
@@ -104,7 +104,7 @@ class Candidate(Struct):
 
     is_own: whether it was submitted to this node, now or earlier.
     waiting_since: the wall second at which it began to wait outside the mempool, None if it has not.
-    place, losses: arguments of `Mempool.still_fits`.
+    place, losses: arguments of `Mempool.is_check_current`.
     """
 
     transfer: Transfer
@@ -179,7 +179,7 @@ class Outcomes:
 
     def clear(self) -> None:
         """Remove all outcomes."""
-        if self.concern_blocks:
+        if self.has_block_outcomes:
             self.headers.clear()
             self.bodies.clear()
             self.invalid.clear()
@@ -194,10 +194,10 @@ class Outcomes:
         self.mempool_changed = False
 
     @property
-    def concern_blocks(self) -> bool:
+    def has_block_outcomes(self) -> bool:
         """Whether any outcome is about headers or blocks, as opposed to transfers."""
         return bool(self.headers or self.bodies or self.invalid or self.lost_bodies or self.tips or self.forgotten)
 
     def __bool__(self) -> bool:
         concern_transfers = self.arrivals or self.accepted or self.refused or self.missed or self.mempool_changed
-        return bool(concern_transfers or self.concern_blocks)
+        return bool(concern_transfers or self.has_block_outcomes)

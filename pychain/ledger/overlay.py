@@ -12,7 +12,7 @@ from functools import partial
 
 from pychain import native
 from pychain.chain.block import Block
-from pychain.consensus.accounts import AccountTable, accounts_in, rows_of
+from pychain.consensus.accounts import AccountTable, decode_accounts, read_rows
 from pychain.consensus.state import Account, BulkAccountReader, Reward
 from pychain.ledger.store import Batch, IndexRecord, Store
 
@@ -30,11 +30,11 @@ class AccountLayer:
         return self.changes.find(key) or self.base.account(key)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        return accounts_in(self.account_rows(b"".join(keys)))
+        return decode_accounts(self.account_rows(b"".join(keys)))
 
     def account_rows(self, keys: bytes) -> bytes:
         """Returns the packed account rows for concatenated keys, taking changed accounts from this layer."""
-        return native.look_up(keys, (self.changes.table,), partial(rows_of, self.base))
+        return native.look_up(keys, (self.changes.table,), partial(read_rows, self.base))
 
 
 class Overlay:
@@ -74,11 +74,11 @@ class Overlay:
         return self._store.account(key)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        return accounts_in(self.account_rows(b"".join(keys)))
+        return decode_accounts(self.account_rows(b"".join(keys)))
 
     def account_rows(self, keys: bytes) -> bytes:
         """Returns the packed account rows for concatenated keys, at the working tip."""
-        return native.look_up(keys, [layer.table for layer in self._layers], partial(rows_of, self._store))
+        return native.look_up(keys, [layer.table for layer in self._layers], partial(read_rows, self._store))
 
     def undo(self, block_hash: bytes) -> bytes | None:
         return self._undo.get(block_hash) or self._under_way.undo.get(block_hash) or self._store.undo(block_hash)
@@ -167,7 +167,7 @@ class Overlay:
         self._reset()
         return self._under_way
 
-    def settle(self) -> None:
+    def on_committed(self) -> None:
         """Drop the sealed batch, because the store now shows its changes."""
         for block in self._under_way.connected.values():
             block.forget_moves()

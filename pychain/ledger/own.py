@@ -64,7 +64,7 @@ class OwnTransfers:
         self.unlogged: list[Pending | DroppedTransfer | None] = []
         """Changes that are not on the disk yet: a transfer was kept, it was dropped, or (None) all were forgotten."""
 
-    def keep(self, transfer: Transfer, wall_s: int) -> None:
+    def track(self, transfer: Transfer, wall_s: int) -> None:
         """Start tracking a transfer as an own transfer. The caller must defer it unless it is in the mempool."""
         if transfer.txid not in self.unmined:
             self.dropped.pop(transfer.txid, None)
@@ -117,10 +117,10 @@ class OwnTransfers:
 
     # --- following the chain
 
-    def follow(self, change: TipChange, wall_s: int) -> None:
+    def on_tip_change(self, change: TipChange, wall_s: int) -> None:
         """Defer the own transfers of disconnected blocks, and record those of connected blocks as mined."""
         for block in reversed(change.disconnected):
-            self.read_back(block, wall_s)
+            self.defer_disconnected(block, wall_s)
         height = 0
         for block in change.connected:
             assert block.coinbase is not None
@@ -140,13 +140,13 @@ class OwnTransfers:
             self.mined[block_hash] = MinedIn(height, array("I"))
         self.mined[block_hash].positions.append(position)
 
-    def read_back(self, block: Block, wall_s: int) -> None:
+    def defer_disconnected(self, block: Block, wall_s: int) -> None:
         """Defer the own transfers of a block that has left the active chain."""
         mined = self.mined.pop(block.hash, None)
         for position in () if mined is None else mined.positions:
             transfer = block.transaction(position)
             assert isinstance(transfer, Transfer)
-            self.keep(transfer, wall_s)
+            self.track(transfer, wall_s)
             self.defer(transfer)
 
 

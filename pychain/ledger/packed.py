@@ -18,8 +18,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from struct import Struct
 
 from pychain import native
-from pychain.chain.hashes import HASH_BYTES, ZERO_HASH, matching, split_hashes
-from pychain.chain.header import OWN_BYTES, PREV_HASH, Header, known_header, whole_header
+from pychain.chain.hashes import HASH_BYTES, ZERO_HASH, search_hashes, split_hashes
+from pychain.chain.header import OWN_BYTES, PREV_HASH, Header, decode_header_with_hash, restore_header
 from pychain.chain.target import work_from_bits
 from pychain.ledger.store import IndexRecord, Status
 
@@ -173,7 +173,7 @@ class PackedHeaders:
 
     def matching(self, part: bytes, at: int, limit: int, start: int, stop: int) -> list[int]:
         """Returns up to `limit` rows between `start` and `stop` whose hash contains `part` at the offset `at`."""
-        return matching(self._hashes, part, at, limit, start, min(stop, len(self)))
+        return search_hashes(self._hashes, part, at, limit, start, min(stop, len(self)))
 
     def hash(self, row: int) -> bytes:
         found: bytes = _HASH.unpack_from(self._hashes, HASH_BYTES * row)[0]
@@ -185,10 +185,10 @@ class PackedHeaders:
 
     def raw(self, row: int) -> bytes:
         """The header's 80 bytes."""
-        return whole_header(self._own[OWN_BYTES * row : OWN_BYTES * (row + 1)], self.prev_hash(row))
+        return restore_header(self._own[OWN_BYTES * row : OWN_BYTES * (row + 1)], self.prev_hash(row))
 
     def header(self, row: int) -> Header:
-        return known_header(self.raw(row), self.hash(row))
+        return decode_header_with_hash(self.raw(row), self.hash(row))
 
     def records(self, rows: Iterable[int]) -> list[IndexRecord]:
         """Returns the index records of these rows, in the form that the store keeps."""

@@ -31,14 +31,14 @@ class Returning:
     def __bool__(self) -> bool:
         return bool(self._moves or self._undone)
 
-    def tip_changed(self, disconnected: Sequence[Block], connected: Sequence[Block]) -> None:
+    def on_tip_change(self, disconnected: Sequence[Block], connected: Sequence[Block]) -> None:
         """Queue the blocks of a tip change. `disconnected` has the old tip first."""
         if not self and not disconnected:
             return
         self._moves.extend([(block, True) for block in reversed(disconnected)])
         self._moves.extend([(block, False) for block in connected])
 
-    def take(self, budget: int, accounts: BulkAccountReader) -> tuple[list[Transfer], list[Transfer]]:
+    def pop_transfers(self, budget: int, accounts: BulkAccountReader) -> tuple[list[Transfer], list[Transfer]]:
         """Process about `budget` transfers of disconnected blocks. `accounts` is the state after the working tip.
 
         Returns two lists: the transfers that may return to the mempool, and those whose sequence another transfer has

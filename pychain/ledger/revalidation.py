@@ -24,7 +24,7 @@ from pychain.base.time import Now
 from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import SHARED_TYPE
-from pychain.chain.upgrades import SHARED_FROM_THE_START, Adopted
+from pychain.chain.upgrades import SHARED_FROM_THE_START, UpgradeDigest
 from pychain.consensus.contextual import check_header_in_context
 from pychain.consensus.rules import RuleError
 from pychain.consensus.upgrades import rules_at
@@ -74,7 +74,7 @@ class StoredRules:
         self._record = _decode(stored)
         self._saved = stored or msgspec.msgpack.encode(self._record)
         is_of_0_3 = self._saved != msgspec.msgpack.encode(self._record)
-        before = [Adopted(*line) for line in self._record.lines]
+        before = [UpgradeDigest(*line) for line in self._record.lines]
         if before != list(self._upgrades.judging):
             self._adopt(before)
         else:
@@ -135,7 +135,7 @@ class StoredRules:
         """Whether the active chain has passed the optional mark with a block that lacks it."""
         return self._active_height(self._record.unmarked) is not None
 
-    def _record_unmarked(self, before: Sequence[Adopted]) -> None:
+    def _record_unmarked(self, before: Sequence[UpgradeDigest]) -> None:
         """Record whether the active block at the optional mark's height has the mark, which older versions did not."""
         entry = self._active_at(self._upgrades.optional_mark)
         if entry is not None:
@@ -143,7 +143,7 @@ class StoredRules:
 
     # --- a changed table of upgrades
 
-    def _adopt(self, before: Sequence[Adopted]) -> None:
+    def _adopt(self, before: Sequence[UpgradeDigest]) -> None:
         """Revalidate the stored blocks for the spec's upgrades. `before` are those under which they were stored.
 
         Raises ConfigError if the active chain depends on an upgrade that was removed.
@@ -168,7 +168,7 @@ class StoredRules:
             self._refuse_too_large(lowest, before)
         self._record.lines = [(height, digest) for height, digest in upgrades.judging]
 
-    def _require_not_passed(self, line: Adopted, before: Sequence[Adopted]) -> None:
+    def _require_not_passed(self, line: UpgradeDigest, before: Sequence[UpgradeDigest]) -> None:
         """Raise ConfigError if the active chain has followed an upgrade that the spec no longer has."""
         entry = self._active_at(line.height)
         if entry is not None and (line.height == 1 or self._has_mark(entry, before, line.digest)):
@@ -195,7 +195,9 @@ class StoredRules:
                     f"spec of '{self._spec.name}' {allowed}. Put `shared_accounts = 1` under [upgrades]"
                 )
 
-    def _clear_stale_marks(self, before: Sequence[Adopted], changed: Sequence[int], refused: Sequence[Entry]) -> None:
+    def _clear_stale_marks(
+        self, before: Sequence[UpgradeDigest], changed: Sequence[int], refused: Sequence[Entry]
+    ) -> None:
         """Clear the invalid marks that the earlier table may have caused.
 
         Besides the blocks in `refused`, these are blocks at the height of a mark. A block that breaks another rule of
@@ -212,29 +214,29 @@ class StoredRules:
                 record.cut.append(entry.hash)
             else:
                 forgiven.append(entry)
-        self._tree.forgive(forgiven)
+        self._tree.clear_invalid(forgiven)
         record.refused = []
 
-    def _may_be_for_mark(self, entry: Entry, before: Sequence[Adopted]) -> bool:
+    def _may_be_for_mark(self, entry: Entry, before: Sequence[UpgradeDigest]) -> bool:
         """Whether a block may be invalid only for its mark. Version 0.3 did not record the operator's marks."""
         block = self._block(entry)
         digest = dict(before).get(entry.height)
         return block is None or (digest is not None and not _begins_with(block, digest))
 
-    def _refuse_unmarked(self, before: Sequence[Adopted], entries: Iterable[Entry | None]) -> None:
+    def _refuse_unmarked(self, before: Sequence[UpgradeDigest], entries: Iterable[Entry | None]) -> None:
         """Mark as invalid each of these blocks that is stored as valid but lacks the upgrade mark of its height."""
         for entry in entries:
             if entry is not None and entry.has_body and not entry.invalid and not self._has_mark(entry, before):
                 self._refuse(entry)
 
-    def _has_mark(self, entry: Entry, before: Sequence[Adopted], digest: bytes | None = None) -> bool:
+    def _has_mark(self, entry: Entry, before: Sequence[UpgradeDigest], digest: bytes | None = None) -> bool:
         """Whether a block that was stored as valid has a mark, by default the one that the spec has at its height."""
         digest = digest or self._upgrades.marks[entry.height]
         block = self._block(entry)
         if block is not None:
             return _begins_with(block, digest)
         # The body is pruned or damaged. If the earlier spec had this mark, the block was checked for it then.
-        return Adopted(entry.height, digest) in before and entry.hash != self._record.unmarked
+        return UpgradeDigest(entry.height, digest) in before and entry.hash != self._record.unmarked
 
     def _refuse_headers(self, lowest: int) -> None:
         """Check the headers of all branches from a height on, and refuse the first one of each that breaks a rule."""
@@ -259,10 +261,10 @@ class StoredRules:
             self._refuse(self._tree.entry(row))
             return False
         branch.grow(header)
-        branch.settle(row)
+        branch.mark_indexed(row)
         return True
 
-    def _refuse_too_large(self, lowest: int, before: Sequence[Adopted]) -> None:
+    def _refuse_too_large(self, lowest: int, before: Sequence[UpgradeDigest]) -> None:
         """Check the sizes of stored blocks under a limit from block 1 on, which no mark protects."""
         was_changed = any(line.height == 1 and line != SHARED_FROM_THE_START for line in before)
         if not was_changed and rules_at(self._spec, 1).max_block_bytes >= self._spec.max_block_bytes:
@@ -327,7 +329,7 @@ class StoredRules:
             if tree.outweighs_tip(last):
                 text += f". To restore the earlier blocks, run `pychain rpc reconsiderblock {hash_hex(entry.hash)}`"
             elif entry.hash not in self._record.refused and entry.hash not in self._record.invalidated:
-                tree.forgive([entry])
+                tree.clear_invalid([entry])
             warnings.append((entry, text))
         return warnings
 

@@ -15,7 +15,7 @@ KNOWN = 100_000
 """At least this many of the newest txids are kept, and at most twice as many (20 MB). That covers several blocks."""
 
 
-class KnownSignatures:
+class SignatureCache:
     """The txids of transfers with verified signatures. The oldest are dropped first. Lookups are thread-safe."""
 
     def __init__(self, capacity: int = KNOWN) -> None:

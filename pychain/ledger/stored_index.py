@@ -11,7 +11,14 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
 from pychain.chain.hashes import HASH_BYTES, ZERO_HASH, split_hashes
-from pychain.chain.header import OWN_BYTES, Header, known_header, own_parts, parent_hashes, whole_header
+from pychain.chain.header import (
+    OWN_BYTES,
+    Header,
+    decode_header_with_hash,
+    parent_hashes,
+    restore_header,
+    strip_parent_hashes,
+)
 from pychain.ledger.store import IndexSlice
 
 
@@ -43,7 +50,7 @@ class StoredIndex:
                 if parent != previous:
                     self._starts.append(at)
                     self._parents.append(parent)
-        self.own += own_parts(part.raw)
+        self.own += strip_parent_hashes(part.raw)
         self.hashes += part.hashes
         self.statuses += part.statuses
 
@@ -55,7 +62,9 @@ class StoredIndex:
         run = bisect_left(self._starts, at)
         is_start = run < len(self._starts) and self._starts[run] == at
         parent = self._parents[run] if is_start else self.hash(at - 1)
-        return known_header(whole_header(self.own[OWN_BYTES * at : OWN_BYTES * (at + 1)], parent), self.hash(at))
+        return decode_header_with_hash(
+            restore_header(self.own[OWN_BYTES * at : OWN_BYTES * (at + 1)], parent), self.hash(at)
+        )
 
     def path(self, tip_hash: bytes) -> list[range]:
         """Returns the ranges of positions that form the chain up to `tip_hash`, genesis first.

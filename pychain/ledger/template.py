@@ -139,7 +139,7 @@ class Selection:
         self.transfers: list[Transfer] = []
         self.fees = 0
         """Fees of the transfers selected so far."""
-        self.is_made = False
+        self.is_complete = False
 
     def advance(self, budget: int) -> bool:
         """Process about `budget` more transfers. Returns True when the selection is complete."""
@@ -152,7 +152,7 @@ class Selection:
             budget -= self._add_best_chunk()
             if budget <= 0:
                 return False
-        self.is_made = True
+        self.is_complete = True
         return True
 
     def _rank(self, order: int, chunks: list[Chunk], queue: Queue) -> None:

@@ -34,7 +34,7 @@ from pychain.chain.transaction import SharedTransfer, Transfer
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import ReadTransfer
 from pychain.consensus.state import BulkAccountReader
-from pychain.consensus.structure import known_at
+from pychain.consensus.structure import reject_if_inactive
 from pychain.ledger.arrivals import Arrivals
 from pychain.ledger.events import TransferAccepted
 from pychain.ledger.holding import Holding
@@ -68,9 +68,9 @@ MAX_UNCHECKED = 4 * BATCH
 MAX_CONTENDERS = 8
 """Transfers of one account and sequence that wait for the signature check of another one; a peer that sends a forged
 transfer is disconnected."""
-SETTLED_A_TURN = 1_000
+REBUILT_A_TURN = 1_000
 """Pending transfers processed in one turn after the tip moved, a few ms of Python including their events."""
-SETTLED_WITH_TIP = 100
+REBUILT_WITH_TIP = 100
 """The smaller budget for the turn in which the best block becomes the tip, because its announcement and its commit wait
 for that turn.
 """
@@ -147,7 +147,7 @@ class TransferIntake:
         self._next_expiry_ns = 0
         """When the mempool is next checked for expired transfers, unless it is empty."""
 
-    def unknown(self, txids: Iterable[bytes]) -> list[bytes]:
+    def filter_unknown(self, txids: Iterable[bytes]) -> list[bytes]:
         """Returns the txids worth requesting: those that are not pending, held, being verified or recently rejected."""
         unknown = []
         for txid in txids:
@@ -194,14 +194,14 @@ class TransferIntake:
         """Drop the queued transfers of a disconnected peer. They can be requested from other peers."""
         self._arrived.forget(peer)
 
-    def unsettled(self) -> list[bytes]:
+    def raws_in_transit(self) -> list[bytes]:
         """Returns the raw transfers that are on their way into the mempool, so that they can be saved with it.
 
         They were loaded from disk, come from disconnected blocks, wait to return, or are being verified.
         """
         transfers = [candidate.transfer for candidate in self._unverified_candidates()]
         transfers += [waiting.transfer for waiting in self._holding.waiting.by_txid.values() if waiting.peer is None]
-        return [*self._arrived.own(), *self._returning.raws(), *(transfer.raw for transfer in transfers)]
+        return [*self._arrived.without_peer(), *self._returning.raws(), *(transfer.raw for transfer in transfers)]
 
     def requests(self) -> list[int]:
         """Returns the ids of the API requests whose transfers wait for signature verification."""
@@ -235,7 +235,7 @@ class TransferIntake:
 
         Before multisig is active, a malformed multisig transfer only has an unknown type, which is not penalised.
         """
-        known = known_at(self._tree.rulebook.spec, self._tree.tip.height + 1, error)
+        known = reject_if_inactive(self._tree.rulebook.spec, self._tree.tip.height + 1, error)
         assert isinstance(known, RuleError)
         return known.with_traceback(None)
 
@@ -336,7 +336,7 @@ class TransferIntake:
         is_deferred = transfer.txid in self.own.unmined and policy is not Policy.SEQUENCE_USED
         if candidate.is_own and (transfer.txid in self._pending or is_deferred):
             # A pending transfer was submitted again. It is an own transfer from now on, and is announced again.
-            self.own.keep(transfer, now.wall_s)
+            self.own.track(transfer, now.wall_s)
             self._outcomes.accepted.append(candidate)
             return
         # A held transfer has lost its sequence, perhaps to another one, so its recipient may never get the coins.
@@ -346,7 +346,7 @@ class TransferIntake:
         waits = policy.is_temporary and candidate.request is None
         if waits:
             since = now.wall_s if candidate.waiting_since is None else candidate.waiting_since
-            self._holding.wait(Waiting(transfer, candidate.peer, policy, since))
+            self._holding.add_orphan(Waiting(transfer, candidate.peer, policy, since))
             self._wake(self._next_expiry_ns)
         elif policy is Policy.SEQUENCE_GAP and (deferred := self.own.deferred_of(transfer.sender)):
             kept = f"this node keeps sequence {deferred[0].sequence} until the mempool can accept it"
@@ -368,7 +368,7 @@ class TransferIntake:
 
     # --- results
 
-    def verified(self, job: int, valid: Sequence[bool], now: Now) -> None:
+    def on_verified(self, job: int, valid: Sequence[bool], now: Now) -> None:
         """Process the result of a signature job.
 
         Results are applied in the order in which the jobs were started, so that an account's transfers stay in order.
@@ -400,7 +400,7 @@ class TransferIntake:
         transfer = candidate.transfer
         try:
             # The tip or the mempool may have changed while the signature was being verified.
-            if not self.mempool.still_fits(transfer, candidate.place, candidate.losses):
+            if not self.mempool.is_check_current(transfer, candidate.place, candidate.losses):
                 self.mempool.check(transfer)
             if candidate.is_own:
                 self._holding.check_submission(transfer)
@@ -413,7 +413,7 @@ class TransferIntake:
         """Add a fully checked transfer to the mempool, and track it if it was submitted to this node."""
         self.mempool.add(candidate.transfer, now.wall_s)
         if candidate.is_own:
-            self.own.keep(candidate.transfer, now.wall_s)
+            self.own.track(candidate.transfer, now.wall_s)
         self._on_entered(candidate, now)
 
     def _on_entered(self, candidate: Candidate, now: Now) -> None:
@@ -432,7 +432,7 @@ class TransferIntake:
     def _handle_changes(self, now: Now) -> None:
         """Report the transfers that left the mempool or returned to it, and hold those that may become valid again."""
         # Handling a change can admit held transfers, which can cause further changes.
-        while changes := self.mempool.take_changes():
+        while changes := self.mempool.pop_changes():
             for transfer, why in changes:
                 self._outcomes.mempool_changed = True
                 if why is None:
@@ -447,9 +447,9 @@ class TransferIntake:
         """Apply one tip change: mark the affected queues as stale, and queue the disconnected and held transfers."""
         if change.disconnected:
             self.mempool.recheck_shared()
-        self._returning.tip_changed(change.disconnected, change.connected)
+        self._returning.on_tip_change(change.disconnected, change.connected)
         self.mempool.rebase(change.touched, (), self._mined_of_interest(change.connected), now.wall_s)
-        self.own.follow(change, now.wall_s)
+        self.own.on_tip_change(change, now.wall_s)
         # A rejection depends on the state at the old tip, so the transfer may be acceptable now.
         self.forget_rejections()
         self.offer_held()
@@ -496,7 +496,7 @@ class TransferIntake:
 
     def _mined_of_interest(self, connected: Sequence[Block]) -> list[bytes]:
         """Returns the txids of the connected blocks, or an empty list if the mempool has nothing to match them with."""
-        if not len(self.mempool) and self.mempool.is_settled:
+        if not len(self.mempool) and self.mempool.is_up_to_date:
             return []
         return [txid for block in connected for txid in block.txid_list()]
 
@@ -531,10 +531,10 @@ class TransferIntake:
         is_at_rest = self._is_at_best and self._is_durable
         if is_at_rest and self._returning:
             self._return_disconnected(now)
-        self.mempool.settle(SETTLED_WITH_TIP if self._is_at_best and self._outcomes.tips else SETTLED_A_TURN)
+        self.mempool.rebuild_stale(REBUILT_WITH_TIP if self._is_at_best and self._outcomes.tips else REBUILT_A_TURN)
         self._handle_changes(now)
         # The store must show the working tip, because it decides whether a deferred transfer was mined.
-        if is_at_rest and self.mempool.is_settled and not self._returning:
+        if is_at_rest and self.mempool.is_up_to_date and not self._returning:
             self._offer_again(now)
         self._is_following = not self.matches_tip
 
@@ -545,12 +545,12 @@ class TransferIntake:
             return False
         may_process = self._arrived and self._unchecked < MAX_UNCHECKED
         may_return = (self._returning or self._to_offer_again) and self._is_durable
-        return (self._is_at_best and bool(may_process or may_return)) or not self.mempool.is_settled
+        return (self._is_at_best and bool(may_process or may_return)) or not self.mempool.is_up_to_date
 
     @property
     def matches_tip(self) -> bool:
         """Whether the mempool matches the tip, and no transfer waits to return to it or to be offered again."""
-        return self.mempool.is_settled and not (self._returning or self._to_offer_again)
+        return self.mempool.is_up_to_date and not (self._returning or self._to_offer_again)
 
     def poll(self, now: Now) -> None:
         """Drop expired transfers."""
@@ -582,7 +582,7 @@ class TransferIntake:
 
     def _return_disconnected(self, now: Now) -> None:
         """Return some transfers of disconnected blocks to the mempool, and drop those whose sequence is now used."""
-        returned, lost = self._returning.take(SETTLED_A_TURN, self._accounts)
+        returned, lost = self._returning.pop_transfers(REBUILT_A_TURN, self._accounts)
         self.mempool.rebase((), [each for each in returned if each.txid not in self.own.dropped], (), now.wall_s)
         for transfer in lost:
             self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)
@@ -591,9 +591,9 @@ class TransferIntake:
         """Parse and check a bounded number of queued transfers, unless too many signatures wait for verification."""
         if self._unchecked >= MAX_UNCHECKED:
             return
-        for peer, raws in self._arrived.take(ARRIVED_A_TURN):
+        for peer, raws in self._arrived.pop_batches(ARRIVED_A_TURN):
             transfers = dict(self._read(raws))
             if peer is not None:
                 self._outcomes.arrivals.append(Arrival(peer, transfers))
-            for txid in self.unknown(transfers):
+            for txid in self.filter_unknown(transfers):
                 self._process_parsed((txid, transfers[txid]), peer, None, now)

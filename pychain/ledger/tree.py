@@ -107,7 +107,7 @@ class BlockTree:
         return 0 if self._best == self.tip.row else self.best_header.height - self.tip.height
 
     @property
-    def missed(self) -> Entry | None:
+    def best_excluded(self) -> Entry | None:
         """A valid header that is heavier than `best_header` but can never become active, or None.
 
         Its branch leaves the active chain below the final block.
@@ -119,7 +119,7 @@ class BlockTree:
         )
 
     @property
-    def beyond(self) -> Entry | None:
+    def first_needing_newer(self) -> Entry | None:
         """The first block that needs a newer version, if it is on the heaviest branch of all. Otherwise None."""
         if self._beyond is None or self._weight(self._beyond) <= self._best_weight:
             return None
@@ -162,7 +162,7 @@ class BlockTree:
         """The number of index records that are new or changed since the last `pop_changes`."""
         return len(self._changed)
 
-    def take_changes(self) -> list[IndexRecord]:
+    def pop_changes(self) -> list[IndexRecord]:
         """Remove and return the changed index records, for the next commit."""
         if not self._changed:
             return []
@@ -219,7 +219,7 @@ class BlockTree:
             self._mark_branch_invalid(row)
         self.genesis, self.tip = self.entry(0), self.entry(self._active[-1])
         self._changed.clear()
-        self.recount()
+        self.recompute_best()
 
     def forget(self, count: int) -> list[IndexRecord]:
         """Forget all headers but the first `count` that became known, and return their records. The tip must stay."""
@@ -231,22 +231,22 @@ class BlockTree:
             for row in [row for row in rows if row >= count]:
                 del rows[row]
         self._held = deque((entry for entry in self._held if entry.row < count), maxlen=HELD_ENTRIES)
-        self.recount()
+        self.recompute_best()
         return records
 
-    def bodies_arrived(self, rows: Iterable[int]) -> None:
+    def mark_bodies_stored(self, rows: Iterable[int]) -> None:
         """Record that the bodies of these rows are verified and stored, and update the candidate for the next tip."""
         arrived = dict.fromkeys(rows)
         self._changed.update(arrived)
         self._update_candidate(self.headers.link(arrived, _READY))
 
-    def body_lost(self, entry: Entry) -> None:
+    def mark_body_lost(self, entry: Entry) -> None:
         """Record that a block's stored body is lost. It and its descendants cannot connect until it is downloaded."""
         self.headers.clear(entry.row, _READY)
         self._changed[entry.row] = None
         for descendant in self.headers.descendants(entry.row):
             self.headers.clear(descendant, LINKED)
-        self.recount()
+        self.recompute_best()
 
     # --- choosing
 
@@ -307,7 +307,7 @@ class BlockTree:
     def prefer(self, entry: Entry) -> None:
         """Treat `entry` as if it had arrived first, like Bitcoin Core's preciousblock. This is not stored."""
         self._precious[entry.row] = min(self._precious.values(), default=0) - 1
-        self.recount()
+        self.recompute_best()
 
     # --- finality
 
@@ -346,15 +346,15 @@ class BlockTree:
         self.headers.set(entry.row, _INVALID)
         self._changed[entry.row] = None
         self._mark_branch_invalid(entry.row)
-        self.recount()
+        self.recompute_best()
 
-    def leave_to_newer(self, entry: Entry) -> None:
+    def mark_needs_newer(self, entry: Entry) -> None:
         """Mark `entry` and its descendants as invalid because they need a newer version of pychain.
 
         The mark is not stored, so an updated node validates them again.
         """
         self._mark_branch_invalid(entry.row)
-        self.recount()
+        self.recompute_best()
 
     def _record_needs_newer(self, row: int) -> None:
         """Remember the heaviest header on a branch that needs a newer version."""
@@ -369,7 +369,7 @@ class BlockTree:
         """Returns the blocks that have an invalid mark of their own, which the store keeps."""
         return [self.entry(row) for row in self._invalid if self.headers.has(row, _INVALID)]
 
-    def forgive(self, entries: Sequence[Entry]) -> None:
+    def clear_invalid(self, entries: Sequence[Entry]) -> None:
         """Clear the invalid marks of these blocks, which must be among `marked_invalid`, because the rules changed."""
         if entries:
             self._clear_invalid_marks([entry.row for entry in entries])
@@ -386,9 +386,9 @@ class BlockTree:
         # A descendant may still be invalid through another mark, so apply the remaining marks again.
         for row in self._invalid:
             self._mark_branch_invalid(row)
-        self.recount()
+        self.recompute_best()
 
-    def recount(self) -> None:
+    def recompute_best(self) -> None:
         """Recompute the best header and the candidate, after validity has changed."""
         self._candidate = self._missed = self._beyond = None
         self._tip_is_invalid = self._is_invalid(self.tip.row)
@@ -452,7 +452,7 @@ class BlockTree:
         row = self.headers.fork_point(one.row, other.row)
         return one if row == one.row else other if row == other.row else self.entry(row)
 
-    def reach(self, entry: Entry, target: Entry | None = None) -> int:
+    def common_height(self, entry: Entry, target: Entry | None = None) -> int:
         """Returns the height of the last block that `entry` shares with `target`, by default the best header."""
         return self.headers.height(self.headers.fork_point(entry.row, self._best if target is None else target.row))
 
@@ -493,7 +493,7 @@ class BlockTree:
         """Returns the blocks after `fork` up to and including its descendant `last`, lowest first."""
         return [self.entry(row) for row in self.headers.path(fork.row, last.row)]
 
-    def newest(self, last: Entry, headers: Sequence[Header]) -> list[Entry]:
+    def entries_of(self, last: Entry, headers: Sequence[Header]) -> list[Entry]:
         """Returns the entries for a chain of headers that are in the tree. `last` is the entry of the last header."""
         rows, row = [], last.row
         for _ in headers:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.base.entropy import Random
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pychain.libp2p.relay_server import RelayServer
     from pychain.libp2p.yamux import Ended, Received, Reset
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.base.entropy": "Random",

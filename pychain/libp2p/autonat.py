@@ -19,8 +19,8 @@ from pychain.libp2p.connection import Connection, Event, StreamReady
 from pychain.libp2p.keys import PeerId, peer_id_bytes
 from pychain.libp2p.limits import MAX_ADDRESSES, MAX_RELAY_MESSAGE
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.protobuf import Fields, blob, number, prefixed, take_prefixed
-from pychain.libp2p.records import readable
+from pychain.libp2p.protobuf import Fields, add_length_prefix, blob, number, pop_prefixed
+from pychain.libp2p.records import decode_multiaddrs
 from pychain.libp2p.yamux import Ended, Received, Reset
 
 PROTOCOL: Final = "/libp2p/autonat/1.0.0"
@@ -28,7 +28,7 @@ ANSWERS: Final = 3
 """How many consecutive results must agree before the verdict changes."""
 WITNESSES: Final = 4
 """How many servers must agree ("more than 3 peers" in the specification). If fewer are known, all must agree."""
-MAX_VOICES: Final = 16
+MAX_VOTES: Final = 16
 """Servers whose last answers are kept."""
 
 _TYPE, _DIAL, _RESPONSE = 1, 2, 3
@@ -77,7 +77,7 @@ class DialTried(NamedTuple):
     reached: bool | None
 
 
-Told: TypeAlias = DialAsked | DialTried
+AutonatEvent: TypeAlias = DialAsked | DialTried
 
 
 Question = TypeVar("Question")
@@ -126,7 +126,7 @@ class QuestionStreams(ABC, Generic[Question, Answer]):
         """Forget a finished stream, and report its request if that is still unanswered."""
 
 
-class AutonatLink(QuestionStreams[bytearray, Told]):
+class AutonatLink(QuestionStreams[bytearray, AutonatEvent]):
     """The AutoNAT v1 client and server on one connection, which must not be relayed."""
 
     accepted = PROTOCOL
@@ -136,30 +136,30 @@ class AutonatLink(QuestionStreams[bytearray, Told]):
         stream = self._connection.open(PROTOCOL)
         if stream is not None:
             self._asked[stream] = bytearray()
-            self._connection.send(stream, prefixed(encode_dial(ours, addresses)))
+            self._connection.send(stream, add_length_prefix(encode_dial(ours, addresses)))
 
     def answer(self, stream: int, status: Status, address: Multiaddr | None = None) -> None:
         """Answer a `DialAsked`."""
-        self._connection.send(stream, prefixed(encode_answer(status, address)))
+        self._connection.send(stream, add_length_prefix(encode_answer(status, address)))
         self._connection.close(stream)
 
-    def _end_stream(self, stream: int) -> list[Told]:
+    def _end_stream(self, stream: int) -> list[AutonatEvent]:
         self._inbound.pop(stream, None)
         return [] if self._asked.pop(stream, None) is None else [DialTried(None)]
 
-    def _on_data(self, stream: int, data: bytes) -> list[Told]:
+    def _on_data(self, stream: int, data: bytes) -> list[AutonatEvent]:
         """Buffer bytes until a whole request or response has arrived, and return its event. Raises DecodeError."""
         is_answer = stream in self._asked
         incoming = self._asked[stream] if is_answer else self._inbound[stream]
         incoming += data
-        encoded = take_prefixed(incoming, MAX_RELAY_MESSAGE)
+        encoded = pop_prefixed(incoming, MAX_RELAY_MESSAGE)
         if encoded is None:
             return []
         message = Fields(encoded)
         if not is_answer:
             del self._inbound[stream]
             addresses = Fields(Fields(message.blob(_DIAL) or b"").blob(_PEER) or b"").blobs(_ADDRESSES)
-            return [DialAsked(stream, readable(addresses[:MAX_ADDRESSES]))]
+            return [DialAsked(stream, decode_multiaddrs(addresses[:MAX_ADDRESSES]))]
         response = message.blob(_RESPONSE)
         if response is None:
             raise NatError("a message is no answer")
@@ -175,14 +175,14 @@ class Reachability(Enum):
     PRIVATE = "private"
 
 
-class Witnesses(Struct):
+class ReachabilityVotes(Struct):
     """Decides from dial-back results whether we are publicly reachable.
 
     A lying server gains little, because the verdict only starts or stops our search for a relay.
     """
 
     verdict: Reachability = Reachability.UNKNOWN
-    voices: dict[str, bool] = field(default_factory=dict)
+    votes: dict[str, bool] = field(default_factory=dict)
     """The latest result from each server, newest last."""
     in_a_row: int = 0
 
@@ -191,13 +191,13 @@ class Witnesses(Struct):
 
         servers: how many servers are available. If fewer than `WITNESSES` are, all of them must agree.
         """
-        is_same = next(reversed(self.voices.values()), reached) is reached
+        is_same = next(reversed(self.votes.values()), reached) is reached
         self.in_a_row = self.in_a_row + 1 if is_same else 1
-        self.voices.pop(server, None)
-        self.voices[server] = reached
-        if len(self.voices) > MAX_VOICES:
-            del self.voices[next(iter(self.voices))]
-        agreeing = sum(voice is reached for voice in self.voices.values())
+        self.votes.pop(server, None)
+        self.votes[server] = reached
+        if len(self.votes) > MAX_VOTES:
+            del self.votes[next(iter(self.votes))]
+        agreeing = sum(voice is reached for voice in self.votes.values())
         if self.in_a_row < ANSWERS or agreeing < min(servers, WITNESSES):
             return False
         before, self.verdict = self.verdict, Reachability.PUBLIC if reached else Reachability.PRIVATE

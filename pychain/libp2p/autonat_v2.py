@@ -17,7 +17,7 @@ from pychain.libp2p.autonat import DialTried, NatError, QuestionStreams
 from pychain.libp2p.connection import Connection
 from pychain.libp2p.limits import DIAL_DATA_PIECE, MAX_DIAL_DATA, MAX_RELAY_MESSAGE
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.protobuf import Fields, blob, number, prefixed, take_prefixed, varint
+from pychain.libp2p.protobuf import Fields, add_length_prefix, blob, number, pop_prefixed, varint
 
 REQUEST: Final = "/libp2p/autonat/2/dial-request"
 BACK: Final = "/libp2p/autonat/2/dial-back"
@@ -45,7 +45,7 @@ class DialBacks:
         self._awaited: dict[bytes, bool] = {}
         """For each nonce, whether a dial-back has delivered it."""
 
-    def asked(self, nonce: bytes) -> None:
+    def expect(self, nonce: bytes) -> None:
         """Start waiting for a dial-back with this nonce."""
         self._awaited[nonce] = False
 
@@ -54,7 +54,7 @@ class DialBacks:
         if nonce in self._awaited:
             self._awaited[nonce] = True
 
-    def done(self, nonce: bytes) -> bool:
+    def finish(self, nonce: bytes) -> bool:
         """Stop waiting for a nonce. Returns True if a dial-back delivered it."""
         return self._awaited.pop(nonce, False)
 
@@ -74,12 +74,12 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
         if stream is None:
             return
         self._asked[stream] = _Question(nonce, bytearray())
-        self._backs.asked(nonce)
+        self._backs.expect(nonce)
         listed = b"".join([blob(_ADDRESSES, address.encode()) for address in addresses])
         request = listed + varint(_NONCE << 3 | _FIXED64) + nonce
-        self._connection.send(stream, prefixed(blob(_REQUEST, request)))
+        self._connection.send(stream, add_length_prefix(blob(_REQUEST, request)))
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         """Drop all pending requests, because the connection has closed."""
         for stream in list(self._asked):
             self._end_stream(stream)
@@ -89,7 +89,7 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
         question = self._asked.pop(stream, None)
         if question is None:
             return []
-        was_delivered = self._backs.done(question.nonce)
+        was_delivered = self._backs.finish(question.nonce)
         # A server's claim of success counts only if its dial-back really delivered the nonce.
         return [DialTried(reached if was_delivered or not reached else None)]
 
@@ -97,13 +97,13 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
         """Handle bytes of a dial-back, a request for dial data, or a dial response. Raises DecodeError."""
         incoming = self._inbound[stream] if stream in self._inbound else self._asked[stream].incoming
         incoming += data
-        encoded = take_prefixed(incoming, MAX_RELAY_MESSAGE)
+        encoded = pop_prefixed(incoming, MAX_RELAY_MESSAGE)
         if encoded is None:
             return []
         message = Fields(encoded)
         if stream in self._inbound:
             self._backs.on_dial_back(message.blob(1) or b"")
-            self._connection.send(stream, prefixed(number(1, 0)))
+            self._connection.send(stream, add_length_prefix(number(1, 0)))
             self._connection.close(stream)
             return self._end_stream(stream)
         wanted = message.blob(_DATA_REQUEST)
@@ -125,4 +125,4 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
             raise NatError(f"a server wants {count} bytes before it dials")
         question.has_sent_data = True
         for _ in range(0, count, DIAL_DATA_PIECE):
-            self._connection.send(stream, prefixed(blob(_DATA, blob(1, bytes(DIAL_DATA_PIECE)))))
+            self._connection.send(stream, add_length_prefix(blob(_DATA, blob(1, bytes(DIAL_DATA_PIECE)))))

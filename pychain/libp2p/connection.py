@@ -24,7 +24,7 @@ from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import PeerId
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.multistream import Proposer, Responder
-from pychain.libp2p.protobuf import prefixed, take_prefixed
+from pychain.libp2p.protobuf import add_length_prefix, pop_prefixed
 from pychain.libp2p.upgrade import Upgrade
 from pychain.libp2p.yamux import Ended, GoAway, Opened, Pong, Received, Reset
 from pychain.libp2p.yamux import Event as FrameEvent
@@ -365,7 +365,7 @@ class Connection:
     def _send_identify(self, number: int) -> None:
         """Send our identify message on a stream, and close the stream."""
         ours = structs.replace(self._ours, observed=self.observed)
-        self.send(number, prefixed(encode_about(ours, self._identity.public_key, self._envelope)))
+        self.send(number, add_length_prefix(encode_about(ours, self._identity.public_key, self._envelope)))
         self.close(number)
 
     def _on_service_data(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
@@ -385,7 +385,7 @@ class Connection:
     def _on_identify_data(self, number: int, stream: _Stream, data: bytes, events: list[Event]) -> None:
         """Decode the identify messages on a stream. Long information is split into several, which are merged."""
         stream.buffer += data
-        while (message := take_prefixed(stream.buffer, limits.MAX_IDENTIFY)) is not None:
+        while (message := pop_prefixed(stream.buffer, limits.MAX_IDENTIFY)) is not None:
             self.charge(_IDENTIFY_COST)
             self.close(number)
             assert self.remote is not None

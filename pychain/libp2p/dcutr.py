@@ -18,8 +18,8 @@ from pychain.base.errors import DecodeError
 from pychain.libp2p.connection import Connection, Event, StreamReady
 from pychain.libp2p.limits import MAX_ADDRESSES, MAX_RELAY_MESSAGE
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.protobuf import Fields, blob, number, prefixed, take_prefixed
-from pychain.libp2p.records import readable
+from pychain.libp2p.protobuf import Fields, add_length_prefix, blob, number, pop_prefixed
+from pychain.libp2p.records import decode_multiaddrs
 from pychain.libp2p.yamux import Ended, Received, Reset
 
 PROTOCOL: Final = "/libp2p/dcutr"
@@ -51,7 +51,7 @@ class PunchMessage(Struct, frozen=True):
         kind = fields.number(_TYPE)
         if kind not in (Kind.CONNECT, Kind.SYNC):
             raise PunchError(f"{kind} is not a known message type")
-        return cls(Kind(kind), readable(fields.blobs(_ADDRESSES)[:MAX_ADDRESSES]))
+        return cls(Kind(kind), decode_multiaddrs(fields.blobs(_ADDRESSES)[:MAX_ADDRESSES]))
 
 
 class Punch(NamedTuple):
@@ -114,12 +114,12 @@ class HolePuncher:
 
     def _send(self, message: PunchMessage) -> None:
         assert self._stream is not None
-        self._connection.send(self._stream, prefixed(message.encode()))
+        self._connection.send(self._stream, add_length_prefix(message.encode()))
 
     def _on_data(self, now_ns: int) -> Punch | None:
         """Process the buffered messages, and return a `Punch` if the exchange is complete. Raises DecodeError."""
         punch = None
-        while (encoded := take_prefixed(self._incoming, MAX_RELAY_MESSAGE)) is not None:
+        while (encoded := pop_prefixed(self._incoming, MAX_RELAY_MESSAGE)) is not None:
             message = PunchMessage.decode(encoded)
             if self._begun_ns is not None and message.kind is Kind.CONNECT and self._theirs is None:
                 self._theirs = message.addresses

@@ -15,7 +15,7 @@ from pychain.libp2p.keys import PeerId, peer_id_bytes, peer_id_from_bytes
 from pychain.libp2p.limits import MAX_ADDRESSES_OF_CONTACT, MAX_CONTACTS, MAX_DHT_KEY, MAX_DHT_MESSAGE
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.protobuf import Fields, blob, number
-from pychain.libp2p.records import readable
+from pychain.libp2p.records import decode_multiaddrs
 
 _KIND, _KEY, _CLOSER, _PROVIDERS = 1, 2, 8, 9
 """Fields of a message."""
@@ -98,5 +98,5 @@ def _decode_contacts(encoded: list[bytes]) -> tuple[Contact, ...]:
             peer = peer_id_from_bytes(fields.blob(_ID) or b"")
         except DecodeError:
             continue
-        found.append(Contact(peer, readable(fields.blobs(_ADDRESS)[:MAX_ADDRESSES_OF_CONTACT])))
+        found.append(Contact(peer, decode_multiaddrs(fields.blobs(_ADDRESS)[:MAX_ADDRESSES_OF_CONTACT])))
     return tuple(found)

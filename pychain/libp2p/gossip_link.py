@@ -9,7 +9,7 @@ from pychain.libp2p.connection import Connection, Event, Identified, StreamReady
 from pychain.libp2p.gossipsub import PROTOCOLS, Gossipsub
 from pychain.libp2p.gossipsub import Event as GossipEvent
 from pychain.libp2p.limits import MAX_RPC, MAX_UNSENT_TO_PEER
-from pychain.libp2p.protobuf import take_prefixed
+from pychain.libp2p.protobuf import pop_prefixed
 from pychain.libp2p.yamux import Ended, Received, Reset
 
 MAX_REOPENED: Final = 4
@@ -153,7 +153,7 @@ class GossipLink:
         incoming += data
         events: list[GossipEvent] = []
         try:
-            while self.is_joined and (rpc := take_prefixed(incoming, MAX_RPC)) is not None:
+            while self.is_joined and (rpc := pop_prefixed(incoming, MAX_RPC)) is not None:
                 try:
                     events += self._router.receive(self._connection.remote, rpc, now_ns)
                 except DecodeError:  # the next one may be good

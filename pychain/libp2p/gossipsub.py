@@ -24,8 +24,8 @@ from pychain.libp2p import limits
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import PeerId, peer_id_bytes
 from pychain.libp2p.mesh import Degrees, Meshes
-from pychain.libp2p.message_cache import MessageCache, Seen
-from pychain.libp2p.protobuf import prefixed
+from pychain.libp2p.message_cache import MessageCache, SeenCache
+from pychain.libp2p.protobuf import add_length_prefix
 from pychain.libp2p.pubsub import (
     DisputedError,
     Message,
@@ -148,7 +148,7 @@ class Gossipsub:
         """The joined links of each peer, newest last. The links maintain this."""
         self._waiting: dict[PeerId, None] = {}
         """Peers for which there is output."""
-        self._seen = Seen()
+        self._seen = SeenCache()
         self._cache = MessageCache()
         self._pending: dict[bytes, _Pending] = {}
         self._pending_bytes = 0
@@ -202,7 +202,7 @@ class Gossipsub:
         for name in self._waiting:
             peer = self._peers[name]
             if peer.control is not None:
-                peer.frames += map(prefixed, peer.control.encode_split(limits.MAX_SENT_RPC))
+                peer.frames += map(add_length_prefix, peer.control.encode_split(limits.MAX_SENT_RPC))
                 peer.control = None
             taken.append((name, b"".join(peer.frames)))
             peer.frames.clear()
@@ -240,7 +240,7 @@ class Gossipsub:
                 peer for peer in self.meshes.subscribers(topic) if self.scores.score(peer) >= least
             ]
         else:
-            receivers = self.meshes.publishing(topic, now_ns)
+            receivers = self.meshes.publish_targets(topic, now_ns)
         return self._send(identifier, message.raw, receivers, {})
 
     def has_seen(self, identifier: bytes) -> bool:
@@ -273,7 +273,7 @@ class Gossipsub:
         for name in receivers:
             peer = self._peers[name]
             if name not in without and identifier not in peer.dont_want and not peer.is_full:
-                frame = frame or prefixed(encode_published(raw))
+                frame = frame or add_length_prefix(encode_published(raw))
                 peer.frames.append(frame)
                 self._waiting[name] = None
                 count += 1
@@ -300,9 +300,9 @@ class Gossipsub:
             known = self._peers[sender].dont_want
             known.update(dict.fromkeys(rpc.dont_want[: max(limits.MAX_DONT_WANT - len(known), 0)], DONT_WANT_BEATS))
         for topic in rpc.graft:
-            self.meshes.grafted_by(sender, topic, now_ns)
+            self.meshes.on_graft(sender, topic, now_ns)
         for prune in rpc.prune:
-            self.meshes.pruned_by(sender, prune.topic, prune.backoff_s, now_ns)
+            self.meshes.on_prune(sender, prune.topic, prune.backoff_s, now_ns)
             if prune.peers and self.scores.score(sender) >= self.scores.weights.exchange:
                 events.append(PeersOffered(_checked_records(prune)))
         if (rpc.have or rpc.want) and self.scores.score(sender) >= self.scores.weights.gossip:
@@ -413,13 +413,13 @@ class Gossipsub:
                 del self._promises[identifier]
                 self.scores.penalise(name, BROKEN_PROMISE)
         self.scores.decay(now_ns)
-        self.meshes.upkeep(now_ns)
+        self.meshes.run_heartbeat(now_ns)
         self._queue_mesh_changes(now_ns)
         for topic in self.meshes.published_topics():
             identifiers = self._cache.recent(topic)
             if identifiers:
                 new_topics = [name for name, peer in self._peers.items() if topic in peer.new_topics]
-                for name in dict.fromkeys([*self.meshes.listeners(topic), *new_topics]):
+                for name in dict.fromkeys([*self.meshes.gossip_targets(topic), *new_topics]):
                     some = self._random.shuffled(identifiers)[: limits.MAX_IHAVE_IDS]
                     self._pending_control(name).have.append((topic, some))
         self._cache.shift()
@@ -436,7 +436,7 @@ class Gossipsub:
             if backoff_ns is None:
                 self._pending_control(name).graft.append(topic)
             else:
-                others = self.meshes.others(topic, name) if offers and self.scores.score(name) >= 0 else []
+                others = self.meshes.exchange_peers(topic, name) if offers and self.scores.score(name) >= 0 else []
                 peers = tuple([(peer_id_bytes(other), self._peers[other].record) for other in others])
                 self._pending_control(name).prune.append(Prune(topic, backoff_ns // NS, peers))
 

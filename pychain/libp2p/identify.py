@@ -14,7 +14,7 @@ from pychain.libp2p.keys import PeerId, PublicKey
 from pychain.libp2p.limits import MAX_ADDRESSES, MAX_AGENT, MAX_PROTOCOL_NAME, MAX_PROTOCOLS
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.protobuf import Fields, blob
-from pychain.libp2p.records import NoRecordError, PeerRecord, open_record, readable
+from pychain.libp2p.records import NoRecordError, PeerRecord, decode_multiaddrs, open_record
 
 IDENTIFY: Final = "/ipfs/id/1.0.0"
 PUSH: Final = "/ipfs/id/push/1.0.0"
@@ -89,8 +89,8 @@ def decode_about(message: bytes, sender: PeerId, before: About | None = None) ->
         agent=agent[-1][:MAX_AGENT] if agent else about.agent,
         version=version[-1][:MAX_AGENT] if version else about.version,
         protocols=tuple([name[:MAX_PROTOCOL_NAME] for name in protocols[:MAX_PROTOCOLS]]) or about.protocols,
-        addresses=readable(addresses[:MAX_ADDRESSES]) if addresses else about.addresses,
-        observed=next(iter(readable(observed[-1:])), about.observed),
+        addresses=decode_multiaddrs(addresses[:MAX_ADDRESSES]) if addresses else about.addresses,
+        observed=next(iter(decode_multiaddrs(observed[-1:])), about.observed),
         record=record,
         envelope=about.envelope if envelope is None else envelope,
     )

@@ -56,13 +56,13 @@ class Proved(NamedTuple):
     muxers: tuple[str, ...]
 
 
-def with_muxers(proof: bytes, muxers: Sequence[str]) -> bytes:
+def append_muxers(proof: bytes, muxers: Sequence[str]) -> bytes:
     """Append our stream multiplexers to a handshake payload, which saves a round trip of negotiation."""
     named = b"".join([blob(_STREAM_MUXERS, muxer.encode()) for muxer in muxers])
     return proof + blob(_EXTENSIONS, named) if muxers else proof
 
 
-def proved_identity(proof: bytes, static: bytes) -> Proved:
+def verify_identity(proof: bytes, static: bytes) -> Proved:
     """Verify that a handshake payload signs the sender's Noise static key, and decode it. Raises IdentityError."""
     try:
         fields = Fields(proof)

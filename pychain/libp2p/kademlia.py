@@ -23,7 +23,7 @@ from pychain.libp2p.limits import MAX_ADDRESSES_OF_CONTACT, MAX_PROVIDERS, MAX_S
 from pychain.libp2p.lookup import Lookup
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.providers import Providers
-from pychain.libp2p.routing_table import BUCKET, RoutingTable, place
+from pychain.libp2p.routing_table import BUCKET, RoutingTable, key_position
 
 ANSWER_NS: Final = seconds(10)
 """The timeout of a request, including the dial."""
@@ -146,7 +146,9 @@ class Kademlia:
                 raise DhtError("values are not stored here")
         if not message.key:
             raise DhtError("a question has no key")
-        closer = [each for each in self.table.closest(place(message.key), BUCKET + 1) if each.peer != sender][:BUCKET]
+        closer = [each for each in self.table.closest(key_position(message.key), BUCKET + 1) if each.peer != sender][
+            :BUCKET
+        ]
         if message.kind is Kind.FIND_NODE:
             wanted = self._local_contact(message.key)
             closer = wanted + [each for each in closer if each not in wanted]
@@ -213,7 +215,7 @@ class Kademlia:
         if len(self._searches) >= MAX_SEARCHES:
             return None
         self._count += 1
-        target = place(question.key)
+        target = key_position(question.key)
         lookup = Lookup(self.ours, target, self.table.closest(target))
         self._searches[self._count] = search = _Search(question, lookup, sought, announces)
         self._add_results(search, known)
@@ -227,7 +229,7 @@ class Kademlia:
         search = None if asked is None else self._searches.get(asked.search)
         if asked is None or search is None:
             return
-        search.lookup.answered(asked.receiver, answer.closer)
+        search.lookup.on_response(asked.receiver, answer.closer)
         if search.sought is not None:
             self._add_results(search, [each for each in answer.closer if each.peer == search.sought])
             if asked.receiver == search.sought:  # the peer itself answered, so the search is complete
@@ -245,7 +247,7 @@ class Kademlia:
         self.table.remove(asked.receiver)
         search = self._searches.get(asked.search)
         if search is not None:
-            search.lookup.failed(asked.receiver)
+            search.lookup.on_failure(asked.receiver)
 
     def _add_results(self, search: _Search, contacts: Iterable[Contact]) -> None:
         """Add contacts to a search's results, merging the addresses reported for the same peer."""

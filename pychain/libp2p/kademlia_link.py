@@ -14,7 +14,7 @@ from pychain.libp2p.dht_messages import Contact, DhtError, DhtMessage
 from pychain.libp2p.kademlia import Kademlia, Question
 from pychain.libp2p.limits import DHT_ANSWER_READ, DHT_RATE, MAX_DHT_MESSAGE
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.protobuf import prefixed, read_varint, take_prefixed
+from pychain.libp2p.protobuf import add_length_prefix, pop_prefixed, read_varint
 from pychain.libp2p.yamux import Ended, Received, Reset
 
 NO_NUMBER: Final = 0
@@ -90,7 +90,7 @@ class KademliaLink:
             self._dht.failed(question.number)
             return
         self._streams[stream] = question.number, bytearray()
-        self._connection.send(stream, prefixed(self._filter_outgoing(question.message).encode()))
+        self._connection.send(stream, add_length_prefix(self._filter_outgoing(question.message).encode()))
         self._connection.close(stream)
 
     def closed(self) -> None:
@@ -113,13 +113,13 @@ class KademliaLink:
         if number != NO_NUMBER:
             self._on_answer(stream, number, incoming)
             return
-        while (encoded := take_prefixed(incoming, MAX_DHT_MESSAGE)) is not None:
+        while (encoded := pop_prefixed(incoming, MAX_DHT_MESSAGE)) is not None:
             message = self._filter_incoming(DhtMessage.decode(encoded))
             if not self._rate.take(1, now_ns):
                 raise DhtError("too many questions came")
             answer = self._dht.answer(self._connection.remote, self._network, message, now_ns)
             if answer is not None:
-                self._connection.send(stream, prefixed(self._filter_outgoing(answer).encode()))
+                self._connection.send(stream, add_length_prefix(self._filter_outgoing(answer).encode()))
 
     def _on_answer(self, stream: int, number: int, incoming: bytearray) -> None:
         """Pass a response to the DHT once it is complete or `max_answer` bytes have arrived. Raises DecodeError."""

@@ -108,9 +108,11 @@ class PublicKey(Struct, frozen=True):
             except (BadSignatureError, ValueError):
                 if strict:
                     return False
-        from pychain.libp2p.other_keys import verifies  # seldom needed, and OpenSSL's key formats take memory
+        from pychain.libp2p.other_keys import (
+            verify_with_openssl,  # seldom needed, and OpenSSL's key formats take memory
+        )
 
-        return verifies(self.kind.name, self.data, message, signature)
+        return verify_with_openssl(self.kind.name, self.data, message, signature)
 
 
 def author_key(multihash: bytes, encoded: bytes) -> PublicKey:

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from pychain.libp2p.dht_messages import Contact
 from pychain.libp2p.keys import PeerId
-from pychain.libp2p.routing_table import BUCKET, place_of
+from pychain.libp2p.routing_table import BUCKET, peer_position
 
 CONCURRENCY: Final = 10
 """Requests in flight (the specification's alpha)."""
@@ -47,7 +47,7 @@ class Lookup:
         """Add peers as candidates. If there are too many, the farthest unqueried ones are dropped."""
         for contact in contacts:
             if contact.peer != self._ours and contact.peer not in self._candidates:
-                self._candidates[contact.peer] = _Candidate(contact, place_of(contact.peer) ^ self._target)
+                self._candidates[contact.peer] = _Candidate(contact, peer_position(contact.peer) ^ self._target)
         if len(self._candidates) > MAX_CANDIDATES:
             left = [candidate for candidate in self._candidates.values() if candidate.state is _State.NEW]
             left.sort(key=lambda candidate: candidate.distance, reverse=True)
@@ -66,12 +66,12 @@ class Lookup:
                 return candidate.contact
         return None
 
-    def answered(self, peer: PeerId, closer: Iterable[Contact]) -> None:
+    def on_response(self, peer: PeerId, closer: Iterable[Contact]) -> None:
         """Record a queried peer's response, and add the closer peers in it as candidates."""
         self._candidates[peer].state = _State.ANSWERED
         self.add_candidates(closer)
 
-    def failed(self, peer: PeerId) -> None:
+    def on_failure(self, peer: PeerId) -> None:
         """Record that a queried peer was unreachable or timed out."""
         self._candidates[peer].state = _State.FAILED
 

@@ -115,7 +115,7 @@ class Meshes:
     def mesh(self, topic: str) -> list[PeerId]:
         return list(self._meshes.get(topic, ()))
 
-    def publishing(self, topic: str, now_ns: int) -> list[PeerId]:
+    def publish_targets(self, topic: str, now_ns: int) -> list[PeerId]:
         """Return the peers to send our own message to: the topic's mesh, or its fanout if we have not joined it."""
         if topic in self._meshes:
             return self.mesh(topic)
@@ -124,7 +124,7 @@ class Meshes:
         self._fill_fanout(topic, known)
         return list(known)
 
-    def listeners(self, topic: str) -> list[PeerId]:
+    def gossip_targets(self, topic: str) -> list[PeerId]:
         """Pick random subscribers outside the mesh, with a sufficient score, to send IHAVE to."""
         near = self._meshes.get(topic) or self._fanout.get(topic, ({}, 0))[0]
         least = self._scores.weights.gossip
@@ -132,7 +132,7 @@ class Meshes:
         count = max(self._degrees.lazy, int(self._degrees.lazy_share * len(others)))
         return self._random.shuffled(others)[:count]
 
-    def others(self, topic: str, peer: PeerId) -> list[PeerId]:
+    def exchange_peers(self, topic: str, peer: PeerId) -> list[PeerId]:
         """Pick random subscribers with a non-negative score to offer to a pruned `peer`."""
         good = [each for each in self.subscribers(topic) if each != peer and self._scores.score(each) >= 0]
         return self._random.shuffled(good)[:MAX_EXCHANGED_PEERS]
@@ -164,7 +164,7 @@ class Meshes:
 
     # --- what peers do
 
-    def grafted_by(self, peer: PeerId, topic: str, now_ns: int) -> None:
+    def on_graft(self, peer: PeerId, topic: str, now_ns: int) -> None:
         """Handle a peer's GRAFT: add it to our mesh, or prune it if it is in backoff, has a negative score or finds no
         room.
         """
@@ -182,7 +182,7 @@ class Meshes:
             self.subscribed(peer, topic, now_ns)
             self._scores.grafted(peer, topic, now_ns)
 
-    def pruned_by(self, peer: PeerId, topic: str, backoff_s: int, now_ns: int) -> None:
+    def on_prune(self, peer: PeerId, topic: str, backoff_s: int, now_ns: int) -> None:
         """Handle a peer's PRUNE: remove it from our mesh, and start the backoff that it requests, up to a limit."""
         if topic not in self._meshes:
             return
@@ -191,7 +191,7 @@ class Meshes:
 
     # --- the heartbeat
 
-    def upkeep(self, now_ns: int) -> None:
+    def run_heartbeat(self, now_ns: int) -> None:
         """Run the heartbeat's mesh maintenance: prune negative scores, restore size and outbound quota, and expire
         fanouts.
         """

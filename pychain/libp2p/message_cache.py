@@ -16,7 +16,7 @@ GOSSIPED: Final = 3
 """Heartbeats for which messages are announced with IHAVE."""
 
 
-class Seen:
+class SeenCache:
     """Two generations of ids; the old one is dropped when the young one is full, or as old as `SEEN_NS`."""
 
     def __init__(self) -> None:
@@ -33,7 +33,7 @@ class Seen:
         self._young[identifier] = None
 
 
-class Kept(NamedTuple):
+class CachedMessage(NamedTuple):
     """A cached message in its wire encoding."""
 
     topic: str
@@ -46,18 +46,18 @@ class MessageCache:
     """The messages of the last few heartbeats, in one window per heartbeat."""
 
     def __init__(self) -> None:
-        self._messages: dict[bytes, Kept] = {}
+        self._messages: dict[bytes, CachedMessage] = {}
         self._windows: deque[list[bytes]] = deque([[]])
         self._size = 0
 
     def put(self, identifier: bytes, topic: str, raw: bytes) -> None:
         """Cache a message, unless it is already cached or the cache is full."""
         if identifier not in self._messages and self._size + len(raw) <= MAX_CACHED_BYTES:
-            self._messages[identifier] = Kept(topic, raw, {})
+            self._messages[identifier] = CachedMessage(topic, raw, {})
             self._windows[0].append(identifier)
             self._size += len(raw)
 
-    def get(self, identifier: bytes) -> Kept | None:
+    def get(self, identifier: bytes) -> CachedMessage | None:
         return self._messages.get(identifier)
 
     def recent(self, topic: str) -> list[bytes]:

@@ -25,7 +25,7 @@ class NegotiationError(DecodeError):
     """The peer violated multistream-select, or has no protocol in common with us."""
 
 
-def encoded(name: str) -> bytes:
+def encode_line(name: str) -> bytes:
     """Encode one multistream-select message: a varint length, the name and a newline."""
     line = name.encode() + b"\n"
     return varint(len(line)) + line
@@ -77,7 +77,7 @@ class Proposer:
         self._proposed = self._left.pop()
         self._messages = _MessageReader()
         self._greeted = False
-        self._output = encoded(HEADER) + encoded(self._proposed)
+        self._output = encode_line(HEADER) + encode_line(self._proposed)
         self.chosen: str | None = None
 
     def output(self) -> bytes:
@@ -104,7 +104,7 @@ class Proposer:
                 raise NegotiationError(f"the other side does not speak {self._proposed}")
             else:
                 self._proposed = self._left.pop()
-                self._output += encoded(self._proposed)
+                self._output += encode_line(self._proposed)
         return b""
 
 
@@ -134,14 +134,14 @@ class Responder:
                 if line != HEADER:
                     raise NegotiationError("the other side does not speak multistream-select 1.0")
                 self._greeted = True
-                self._output += encoded(HEADER)
+                self._output += encode_line(HEADER)
             elif line in self._protocols:
                 self.chosen = line
-                self._output += encoded(line)
+                self._output += encode_line(line)
                 return self._messages.rest()
             else:
                 self._refused += 1
                 if self._refused > MAX_PROPOSALS:
                     raise NegotiationError(f"over {MAX_PROPOSALS} protocols were proposed")
-                self._output += encoded(_REFUSED)
+                self._output += encode_line(_REFUSED)
         return b""

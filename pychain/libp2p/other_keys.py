@@ -47,7 +47,7 @@ _CHECKS: Final[Mapping[str, Check]] = MappingProxyType(
 """The verification function for each key type's name."""
 
 
-def verifies(kind: str, data: bytes, message: bytes, signature: bytes) -> bool:
+def verify_with_openssl(kind: str, data: bytes, message: bytes, signature: bytes) -> bool:
     """Return True if `signature` is valid for `message` under the public key `data`, whose type is named by `kind`."""
     try:
         _CHECKS[kind](data, message, signature)

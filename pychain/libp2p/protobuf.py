@@ -71,12 +71,12 @@ def blob(field: int, value: bytes) -> bytes:
     return varint(field << 3 | _BYTES) + varint(len(value)) + value
 
 
-def prefixed(message: bytes) -> bytes:
+def add_length_prefix(message: bytes) -> bytes:
     """Prefix a message with its varint length, for sending on a stream."""
     return varint(len(message)) + message
 
 
-def take_prefixed(incoming: bytearray, most: int) -> bytes | None:
+def pop_prefixed(incoming: bytearray, most: int) -> bytes | None:
     """Remove and return the next length-prefixed message from a receive buffer, or None if it is incomplete.
 
     Raises ProtobufError if the message is longer than `most` bytes.

@@ -47,18 +47,18 @@ class PeerRecord(Struct, frozen=True):
     addresses: tuple[Multiaddr, ...]
 
 
-def sealed(identity: Identity, domain: bytes, payload_type: bytes, payload: bytes) -> bytes:
+def seal_envelope(identity: Identity, domain: bytes, payload_type: bytes, payload: bytes) -> bytes:
     """Wrap a payload in a libp2p signed envelope, signed by `identity`."""
     signature = identity.sign(_signing_message(domain, payload_type, payload))
     key = identity.public_key.encode()
     return blob(_KEY, key) + blob(_TYPE, payload_type) + blob(_PAYLOAD, payload) + blob(_SIGNATURE, signature)
 
 
-def sealed_record(identity: Identity, sequence: int, addresses: Iterable[Multiaddr]) -> bytes:
+def seal_record(identity: Identity, sequence: int, addresses: Iterable[Multiaddr]) -> bytes:
     """Return our peer record with these addresses, as a signed envelope."""
     payload = blob(_PEER, peer_id_bytes(identity.peer_id)) + number(_SEQUENCE, sequence)
     payload += b"".join([blob(_ADDRESSES, blob(_ADDRESS, address.encode())) for address in addresses])
-    return sealed(identity, DOMAIN, PAYLOAD_TYPE, payload)
+    return seal_envelope(identity, DOMAIN, PAYLOAD_TYPE, payload)
 
 
 def open_record(envelope: bytes) -> PeerRecord:
@@ -84,10 +84,10 @@ def open_record(envelope: bytes) -> PeerRecord:
         raise RecordError("the signature of a peer record is wrong")
     if key.peer_id != peer:
         raise RecordError("a peer record is signed by another peer")
-    return PeerRecord(peer, record.number(_SEQUENCE) or 0, readable(entries))
+    return PeerRecord(peer, record.number(_SEQUENCE) or 0, decode_multiaddrs(entries))
 
 
-def readable(addresses: Iterable[bytes]) -> tuple[Multiaddr, ...]:
+def decode_multiaddrs(addresses: Iterable[bytes]) -> tuple[Multiaddr, ...]:
     """Decode binary multiaddrs, skipping those that are malformed or use unknown protocols."""
     found = []
     for address in addresses:

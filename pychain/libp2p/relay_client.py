@@ -15,7 +15,7 @@ from pychain.base.errors import DecodeError
 from pychain.libp2p.connection import Connection, Event, StreamReady
 from pychain.libp2p.keys import PeerId
 from pychain.libp2p.limits import MAX_RELAY_MESSAGE
-from pychain.libp2p.protobuf import prefixed, take_prefixed
+from pychain.libp2p.protobuf import add_length_prefix, pop_prefixed
 from pychain.libp2p.relay_messages import (
     HOP,
     STOP,
@@ -70,7 +70,7 @@ class Parted(NamedTuple):
     circuit: Circuit
 
 
-Told: TypeAlias = Reserved | Refused | Relayed | Parted
+RelayEvent: TypeAlias = Reserved | Refused | Relayed | Parted
 
 
 class RelayClient:
@@ -119,7 +119,7 @@ class RelayClient:
             self._connection.charge(circuit.connection.take_overhead())
             self._connection.send(circuit.stream, circuit.connection.output())
 
-    def take(self, event: Event) -> list[Told] | None:
+    def take(self, event: Event) -> list[RelayEvent] | None:
         """Handle a connection event and return the resulting relay events, or None if it belongs to another
         protocol.
         """
@@ -148,9 +148,9 @@ class RelayClient:
         stream = self._connection.open(HOP)
         if stream is not None:  # with too many open streams, the request is dropped
             self._requests[stream] = target, bytearray()
-            self._connection.send(stream, prefixed(message.encode()))
+            self._connection.send(stream, add_length_prefix(message.encode()))
 
-    def _end_stream(self, stream: int, reason: str) -> list[Told]:
+    def _end_stream(self, stream: int, reason: str) -> list[RelayEvent]:
         """Forget a finished stream, and report its circuit as ended or its request as refused."""
         self._stop_streams.pop(stream, None)
         circuit = self.circuits.pop(stream, None)
@@ -158,7 +158,7 @@ class RelayClient:
             return [Parted(circuit)]
         return [Refused(self._requests.pop(stream)[0], reason)] if stream in self._requests else []
 
-    def _on_data(self, stream: int, data: bytes) -> list[Told]:
+    def _on_data(self, stream: int, data: bytes) -> list[RelayEvent]:
         """Handle bytes of a circuit, a relay's request or a relay's response.
 
         Raises DecodeError to reset the stream.
@@ -167,14 +167,14 @@ class RelayClient:
             return self._feed_circuit(self.circuits[stream], data)
         incoming = self._stop_streams[stream] if stream in self._stop_streams else self._requests[stream][1]
         incoming += data
-        encoded = take_prefixed(incoming, MAX_RELAY_MESSAGE)
+        encoded = pop_prefixed(incoming, MAX_RELAY_MESSAGE)
         if encoded is None:
             return []
         if stream in self._stop_streams:
             return self._on_stop_request(stream, StopMessage.decode(encoded), bytes(incoming))
         return self._on_hop_response(stream, HopMessage.decode(encoded), bytes(incoming))
 
-    def _on_hop_response(self, stream: int, answer: HopMessage, rest: bytes) -> list[Told]:
+    def _on_hop_response(self, stream: int, answer: HopMessage, rest: bytes) -> list[RelayEvent]:
         """Handle the relay's response to our RESERVE or CONNECT. Raises RelayError if the relay refused.
 
         rest: bytes after the response, which already belong to the relayed connection.
@@ -191,26 +191,26 @@ class RelayClient:
         self.has_reserved = True
         return [Reserved(answer.reservation)]
 
-    def _on_stop_request(self, stream: int, message: StopMessage, rest: bytes) -> list[Told]:
+    def _on_stop_request(self, stream: int, message: StopMessage, rest: bytes) -> list[RelayEvent]:
         """Accept or refuse an inbound connection that the relay offers. Accepting needs a reservation and room."""
         if message.kind is not StopKind.CONNECT or message.peer is None:
             raise RelayError("a relay did not say who wants to connect")
         del self._stop_streams[stream]
         if not (self.has_reserved and self._has_room()):
             status = Status.RESOURCE_LIMIT_EXCEEDED if self.has_reserved else Status.PERMISSION_DENIED
-            self._connection.send(stream, prefixed(StopMessage(StopKind.STATUS, status).encode()))
+            self._connection.send(stream, add_length_prefix(StopMessage(StopKind.STATUS, status).encode()))
             self._connection.close(stream)
             return []
-        self._connection.send(stream, prefixed(StopMessage(StopKind.STATUS, Status.OK).encode()))
+        self._connection.send(stream, add_length_prefix(StopMessage(StopKind.STATUS, Status.OK).encode()))
         return self._open_circuit(Circuit(stream, message.peer, self._make(False), inbound=True), rest)
 
-    def _open_circuit(self, circuit: Circuit, rest: bytes) -> list[Told]:
+    def _open_circuit(self, circuit: Circuit, rest: bytes) -> list[RelayEvent]:
         """Register a new circuit, send its first bytes, and process the bytes that have already arrived for it."""
         self.circuits[circuit.stream] = circuit
         self.flush()
         return self._feed_circuit(circuit, rest) if rest else []
 
-    def _feed_circuit(self, circuit: Circuit, data: bytes) -> list[Told]:
+    def _feed_circuit(self, circuit: Circuit, data: bytes) -> list[RelayEvent]:
         """Feed bytes to a relayed connection. Raises DecodeError if they are invalid or the wrong peer answers."""
         events = circuit.connection.receive(data)
         remote = circuit.connection.remote

@@ -16,7 +16,7 @@ from pychain.libp2p.keys import PeerId, peer_id_bytes, peer_id_from_bytes
 from pychain.libp2p.limits import MAX_ADDRESSES
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.protobuf import Fields, blob, number
-from pychain.libp2p.records import readable, sealed
+from pychain.libp2p.records import decode_multiaddrs, seal_envelope
 
 HOP: Final = "/libp2p/circuit/relay/0.2.0/hop"
 STOP: Final = "/libp2p/circuit/relay/0.2.0/stop"
@@ -108,7 +108,7 @@ class HopMessage(Struct, frozen=True):
         reservation = None
         if encoded is not None:
             inner = Fields(encoded)
-            addresses = readable(inner.blobs(_ADDRESSES)[:MAX_ADDRESSES])
+            addresses = decode_multiaddrs(inner.blobs(_ADDRESSES)[:MAX_ADDRESSES])
             reservation = Reservation(inner.number(_EXPIRES) or 0, addresses, inner.blob(_VOUCHER) or b"")
         kind, status = _decode_kind(HopKind, fields.number(1)), _decode_status(fields.number(5))
         return cls(kind, status, _decode_peer(fields.blob(2)), reservation, _decode_limit(fields.blob(4)))
@@ -145,10 +145,10 @@ class StopMessage(Struct, frozen=True):
         return cls(kind, status, _decode_peer(fields.blob(2)), _decode_limit(fields.blob(3)))
 
 
-def voucher(identity: Identity, peer: PeerId, expires_s: int) -> bytes:
+def sign_voucher(identity: Identity, peer: PeerId, expires_s: int) -> bytes:
     """Return the relay's signed voucher for a peer's reservation until `expires_s`."""
     payload = blob(1, peer_id_bytes(identity.peer_id)) + blob(2, peer_id_bytes(peer)) + number(3, expires_s)
-    return sealed(identity, _VOUCHER_DOMAIN, _VOUCHER_TYPE, payload)
+    return seal_envelope(identity, _VOUCHER_DOMAIN, _VOUCHER_TYPE, payload)
 
 
 def _encode_peer(field: int, peer: PeerId) -> bytes:

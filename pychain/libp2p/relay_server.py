@@ -19,7 +19,7 @@ from pychain.libp2p.connection import Connection, Event, StreamReady
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import PeerId
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.protobuf import prefixed, take_prefixed
+from pychain.libp2p.protobuf import add_length_prefix, pop_prefixed
 from pychain.libp2p.relay_messages import (
     HOP,
     STOP,
@@ -31,7 +31,7 @@ from pychain.libp2p.relay_messages import (
     Status,
     StopKind,
     StopMessage,
-    voucher,
+    sign_voucher,
 )
 from pychain.libp2p.yamux import Ended, Received, Reset
 
@@ -187,7 +187,7 @@ class RelayServer:
         """Buffer bytes of a `hop` request. Once it is complete, charge the rate limit and serve it."""
         asking.incoming += data
         try:
-            encoded = take_prefixed(asking.incoming, limits.MAX_RELAY_MESSAGE)
+            encoded = pop_prefixed(asking.incoming, limits.MAX_RELAY_MESSAGE)
             if encoded is None:
                 return
             message = HopMessage.decode(encoded)
@@ -208,7 +208,7 @@ class RelayServer:
         limit = None if reservation is None else LIMIT
         message = HopMessage(HopKind.STATUS, status, reservation=reservation, limit=limit)
         client.requests.pop((end.connection, end.stream), None)
-        end.connection.send(end.stream, prefixed(message.encode()))
+        end.connection.send(end.stream, add_length_prefix(message.encode()))
         end.connection.close(end.stream)
 
     def _reserve(self, client: _Client, asking: _End, now: Now) -> None:
@@ -220,7 +220,7 @@ class RelayServer:
                 self._answer(client, asking, Status.RESERVATION_REFUSED)
                 return
         client.expires_s = int(now.wall_s) + limits.RESERVATION_S
-        promise = voucher(self._identity, asking.peer, client.expires_s)
+        promise = sign_voucher(self._identity, asking.peer, client.expires_s)
         self._answer(client, asking, Status.OK, Reservation(client.expires_s, self._addresses, promise))
 
     def _connect(self, client: _Client, caller: _End, target: PeerId, now: Now) -> None:
@@ -238,7 +238,7 @@ class RelayServer:
         if stream is None:
             self._answer(client, caller, Status.CONNECTION_FAILED)
             return
-        newest.send(stream, prefixed(StopMessage(StopKind.CONNECT, peer=caller.peer, limit=LIMIT).encode()))
+        newest.send(stream, add_length_prefix(StopMessage(StopKind.CONNECT, peer=caller.peer, limit=LIMIT).encode()))
         del client.requests[caller.connection, caller.stream]
         asked = _End(target, newest, stream, bytearray())
         circuit = _Circuit(caller, asked, now.mono_ns + seconds(limits.CIRCUIT_S))
@@ -274,7 +274,7 @@ class RelayServer:
         """Handle the target's response to our `stop` request: open the circuit if it accepts, otherwise end it."""
         caller, target = circuit.caller, circuit.target
         try:
-            encoded = take_prefixed(target.incoming, limits.MAX_RELAY_MESSAGE)
+            encoded = pop_prefixed(target.incoming, limits.MAX_RELAY_MESSAGE)
             if encoded is None:
                 return
             message = StopMessage.decode(encoded)
@@ -285,7 +285,7 @@ class RelayServer:
             return
         circuit.phase = _Phase.OPEN
         accepted = HopMessage(HopKind.STATUS, Status.OK, limit=LIMIT)
-        caller.connection.send(caller.stream, prefixed(accepted.encode()))
+        caller.connection.send(caller.stream, add_length_prefix(accepted.encode()))
         self._touched[caller.peer] = None
         for end in (caller, target):
             rest, end.incoming = bytes(end.incoming), bytearray()

@@ -23,14 +23,14 @@ MAX_OF_NETWORK: Final = 3
 _BITS: Final = 256
 
 
-def place(key: bytes) -> int:
+def key_position(key: bytes) -> int:
     """Return a key's position in the DHT's key space, which is its SHA-256 as an integer."""
     return int.from_bytes(sha256(key).digest(), "big")
 
 
-def place_of(peer: PeerId) -> int:
+def peer_position(peer: PeerId) -> int:
     """Return a peer's position in the DHT's key space."""
-    return place(peer_id_bytes(peer))
+    return key_position(peer_id_bytes(peer))
 
 
 class _Entry(Struct):
@@ -43,17 +43,17 @@ class RoutingTable:
     """The peers that serve the DHT, in buckets."""
 
     def __init__(self, ours: PeerId) -> None:
-        self._ours = place_of(ours)
+        self._ours = peer_position(ours)
         self._buckets: dict[int, dict[PeerId, _Entry]] = {}
 
     def __len__(self) -> int:
         return sum(map(len, self._buckets.values()))
 
     def __contains__(self, peer: PeerId) -> bool:
-        return peer in self._bucket_of(place_of(peer))
+        return peer in self._bucket_of(peer_position(peer))
 
     def get(self, peer: PeerId) -> Contact | None:
-        known = self._bucket_of(place_of(peer)).get(peer)
+        known = self._bucket_of(peer_position(peer)).get(peer)
         return None if known is None else known.contact
 
     def add(self, contact: Contact, network: str = "") -> bool:
@@ -61,7 +61,7 @@ class RoutingTable:
 
         network: the peer's network group, such as its IP prefix. "" is exempt from the limit per group.
         """
-        where = place_of(contact.peer)
+        where = peer_position(contact.peer)
         if where == self._ours:
             return False
         bucket = self._buckets.setdefault(self._bucket_index(where), {})
@@ -74,7 +74,7 @@ class RoutingTable:
 
     def remove(self, peer: PeerId) -> None:
         """Remove a peer, if it is in the table."""
-        self._bucket_of(place_of(peer)).pop(peer, None)
+        self._bucket_of(peer_position(peer)).pop(peer, None)
 
     def closest(self, target: int, count: int = BUCKET) -> list[Contact]:
         """Return up to `count` peers closest to a key space position, closest first."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from pychain.libp2p.identity import Identity, proved_identity, with_muxers
+from pychain.libp2p.identity import Identity, append_muxers, verify_identity
 from pychain.libp2p.keys import PeerId
 from pychain.libp2p.noise import MAX_MESSAGE, TAG_BYTES, Cipher, Handshake
 
@@ -23,7 +23,7 @@ class SecuredStream:
         self, identity: Identity, dialled: bool, ephemeral: bytes, prologue: bytes = b"", muxers: Sequence[str] = ()
     ) -> None:
         """`ephemeral`: 32 fresh random bytes."""
-        self._proof = with_muxers(identity.proof, muxers)
+        self._proof = append_muxers(identity.proof, muxers)
         self._handshake: Handshake | None = Handshake(
             dialled=dialled,
             static=identity.static,
@@ -115,7 +115,7 @@ class SecuredStream:
         assert handshake is not None
         payload = handshake.read(message)
         if handshake.remote_static is not None:
-            self.remote, self.remote_muxers = proved_identity(payload, handshake.remote_static)
+            self.remote, self.remote_muxers = verify_identity(payload, handshake.remote_static)
         if handshake.writes_next:
             self._output += _add_length_prefix(handshake.write(self._proof))
         if handshake.is_done:

@@ -24,7 +24,7 @@ NOISE: Final = "/noise"
 YAMUX: Final = "/yamux/1.0.0"
 
 
-def negotiation(dialled: bool, *protocols: str) -> Proposer | Responder:
+def start_negotiation(dialled: bool, *protocols: str) -> Proposer | Responder:
     """Return our side of a multistream-select negotiation: the proposer if we dialled, otherwise the responder."""
     return Proposer(protocols) if dialled else Responder(protocols)
 
@@ -43,7 +43,7 @@ class Upgrade:
         """`window`, `max_streams`: as in `Yamux`."""
         self._dialled = dialled
         self._new_muxer = partial(Yamux, dialled, window, max_streams)
-        self._securing: Proposer | Responder | None = negotiation(dialled, NOISE)
+        self._securing: Proposer | Responder | None = start_negotiation(dialled, NOISE)
         self._secured = SecuredStream(identity, dialled, entropy.bytes(KEY_BYTES), muxers=(YAMUX,))
         self._muxing: Proposer | Responder | None = None
         self._output = self._securing.output()
@@ -93,7 +93,7 @@ class Upgrade:
                 return plaintext
             if named:
                 raise NegotiationError("the other side does not speak yamux")
-            self._muxing = negotiation(self._dialled, YAMUX)
+            self._muxing = start_negotiation(self._dialled, YAMUX)
         plaintext = self._muxing.receive(plaintext)
         answer = self._muxing.output()
         if answer:

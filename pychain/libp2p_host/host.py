@@ -110,7 +110,7 @@ class Host:
             task.cancel()
         links = [*self._inbound, *self._all_links()]
         for link in dict.fromkeys(links):
-            link.part()
+            link.close_gracefully()
         ends = asyncio.gather(*[link.closed.wait() for link in links], *self._keeping, return_exceptions=True)
         with suppress(TimeoutError):  # a peer that does not read could block the close forever
             await asyncio.wait_for(ends, TIMEOUT_S)
@@ -251,7 +251,7 @@ class Host:
                 link.abort()
                 raise
         if expected not in (None, name):
-            link.part()
+            link.close_gracefully()
             raise ConnectionError(f"{name} answered")
         self._remember_addresses(name, address)
         return link

@@ -26,13 +26,13 @@ MAX_WAITING: Final = 1 << 20
 class Owner(NamedTuple):
     """The callbacks through which a connection reports to its host."""
 
-    serving: Callable[[str], Serve | None]
+    handler_for: Callable[[str], Serve | None]
     """Returns the handler for a protocol's streams, or None if a service handles them."""
-    joined: Callable[[Link], None]
+    on_authenticated: Callable[[Link], None]
     """Called when the peer is authenticated. Raises ConnectionError to reject it."""
-    happened: Callable[[Link, Event], None]
+    on_event: Callable[[Link, Event], None]
     """Called with every event."""
-    left: Callable[[Link], None]
+    on_closed: Callable[[Link], None]
     """Called when the connection has closed."""
 
 
@@ -91,7 +91,7 @@ class Link(asyncio.Protocol):
         async with asyncio.timeout(TIMEOUT_S):
             await answer
 
-    def part(self, code: GoAway = GoAway.NORMAL) -> None:
+    def close_gracefully(self, code: GoAway = GoAway.NORMAL) -> None:
         """Close the connection gracefully, after sending a go-away with this code."""
         if self._transport is not None and self.is_open:
             self.connection.leave(code)
@@ -137,27 +137,27 @@ class Link(asyncio.Protocol):
                 raise DecodeError("too many streams, pings or other small frames came")
         except (DecodeError, ConnectionError) as error:
             self._fail_waiters(error)
-            self.part(GoAway.PROTOCOL_ERROR if isinstance(error, DecodeError) else GoAway.NORMAL)
+            self.close_gracefully(GoAway.PROTOCOL_ERROR if isinstance(error, DecodeError) else GoAway.NORMAL)
             return
         self.flush()
         self.resume_writing()
         if self.connection.farewell is not None:
-            self.part()
+            self.close_gracefully()
 
     def resume_writing(self) -> None:
         """Let each stream pause or resume its writer, depending on how much output is queued."""
         for stream in list(self._streams.values()):
-            stream.look()
+            stream.update_backpressure()
 
     def connection_lost(self, error: Exception | None) -> None:
         self._timer.cancel()
         failure = error or ConnectionResetError(f"the connection with {self.peer or 'the peer'} has ended")
         self._fail_waiters(failure)
         for stream in self._streams.values():
-            stream.lost(failure)
+            stream.on_lost(failure)
         self._streams.clear()
         self.closed.set()
-        self._owner.left(self)
+        self._owner.on_closed(self)
 
     def _fail_waiters(self, error: Exception) -> None:
         """Fail all pending futures (handshake, stream opens and pings) with a ConnectionError."""
@@ -187,27 +187,27 @@ class Link(asyncio.Protocol):
         match event:
             case Connected(peer):
                 self.peer = peer
-                self._owner.joined(self)
+                self._owner.on_authenticated(self)
             case Identified() if not self.ready.done():
                 self.ready.set_result(self.peer)
             case StreamReady(number, protocol, True):
-                serve = self._owner.serving(protocol)
+                serve = self._owner.handler_for(protocol)
                 if serve is not None:
                     self._streams[number] = Stream(self, number, protocol, serve)
             case StreamReady(number, protocol) if self._is_opening(number):
                 self._streams[number] = stream = Stream(self, number, protocol)
                 self._opening[number].set_result(stream)
             case Received(number, data) if number in self._streams:
-                self._streams[number].received(data)
+                self._streams[number].on_data(data)
             case Ended(number) if number in self._streams:
-                self._streams[number].ended()
+                self._streams[number].on_eof()
             case Reset(number) if self._is_opening(number):
                 refusal = ConnectionRefusedError(f"{self.peer} does not support that protocol")
                 self._opening[number].set_exception(refusal)
             case Reset(number) if number in self._streams:
-                self._streams.pop(number).lost(ConnectionResetError(f"{self.peer} has ended the stream"))
+                self._streams.pop(number).on_lost(ConnectionResetError(f"{self.peer} has ended the stream"))
             case PingAnswered() if self._pings:
                 answer = self._pings.popleft()
                 if not answer.done():
                     answer.set_result(None)
-        self._owner.happened(self, event)
+        self._owner.on_event(self, event)

@@ -57,7 +57,7 @@ class Stream(asyncio.Transport):
 
     # --- from the connection
 
-    def received(self, data: bytes) -> None:
+    def on_data(self, data: bytes) -> None:
         """Deliver received bytes to the reader. Bytes that arrive after `close` reset the stream."""
         if self._is_closing:
             self._connection.reset(self._number)
@@ -67,7 +67,7 @@ class Stream(asyncio.Transport):
         self._protocol.data_received(data)
         self._consume()
 
-    def ended(self) -> None:
+    def on_eof(self) -> None:
         """Report EOF to the reader, because the peer has closed its sending half."""
         self._has_ended = True
         if self._is_closing:
@@ -75,13 +75,13 @@ class Stream(asyncio.Transport):
         else:
             self._protocol.eof_received()
 
-    def lost(self, error: Exception) -> None:
+    def on_lost(self, error: Exception) -> None:
         """Report that the stream is gone. The reader sees `error` only if the peer had not finished sending."""
         if not self._is_closing:
             self._is_closing = True
             self._protocol.connection_lost(None if self._has_ended else error)
 
-    def look(self) -> None:
+    def update_backpressure(self) -> None:
         """Pause or resume the application's writer, depending on whether the connection's send queue is full."""
         if self._carrier.is_full is not self._is_paused and not self._is_closing:
             self._is_paused = self._carrier.is_full
@@ -92,7 +92,7 @@ class Stream(asyncio.Transport):
     def write(self, data: bytes | bytearray | memoryview) -> None:
         self._connection.send(self._number, bytes(data))
         self._carrier.flush()
-        self.look()
+        self.update_backpressure()
 
     def can_write_eof(self) -> bool:
         return True

@@ -48,7 +48,7 @@ class PoolJob:
         """Returns the timestamp for a header: the job's time plus the seconds since the job arrived."""
         return (self.assignment.job.time + (time.monotonic_ns() - self._begun_ns) // NS) % 2**32
 
-    def share(self, share: Share) -> None:
+    def submit_share(self, share: Share) -> None:
         """Pass a share to the `found` callback, blocking while too many are unanswered.
 
         Drops it if the job has stopped.
@@ -87,4 +87,4 @@ class ExtranonceWork:
         solved = assignment.job.header(self._merkle_root, version, self._time, nonce)
         value = int.from_bytes(native.header_hash(solved), "little")
         is_block = value <= assignment.block_target
-        self._pool_job.share(Share(assignment, self._extranonce2, self._time, nonce, version, is_block))
+        self._pool_job.submit_share(Share(assignment, self._extranonce2, self._time, nonce, version, is_block))

@@ -26,13 +26,13 @@ from pychain.mining.stratum.client import (
     Assignment,
     ClientState,
     Event,
-    Judged,
     LoggedIn,
     Lost,
     NewWork,
     PoolSession,
     Send,
     Share,
+    ShareResult,
     Told,
 )
 from pychain.mining.stratum.lines import LineFramer
@@ -59,7 +59,7 @@ SOLVED_WAIT_S = 2.0
 """How long to wait for a new job after finding a block, before the search resumes on the old job."""
 
 Fields = dict[str, str | int | float | bool | dict[str, int]]
-Tell = Callable[[str, str, Fields], None]
+EventCallback = Callable[[str, str, Fields], None]
 """A callback for miner events. It receives the kind of event, a human-readable line, and machine-readable fields."""
 
 
@@ -129,7 +129,7 @@ class Tally:
 class PoolMiner:
     """Mines for one server until it is cancelled."""
 
-    def __init__(self, server: Server, threads: int, tell: Tell, proxy: ProxyClient | None = None) -> None:
+    def __init__(self, server: Server, threads: int, tell: EventCallback, proxy: ProxyClient | None = None) -> None:
         self.server = server
         self.tally = Tally()
         self._report = tell
@@ -264,7 +264,7 @@ class PoolMiner:
                     self.tally.difficulty = assignment.difficulty
                     self.tally.block_hashes = 2**256 / (assignment.block_target + 1)
                     self._start(assignment)
-                case Judged():
+                case ShareResult():
                     self._on_share_result(event)
                 case LoggedIn():
                     self._pause_s = FIRST_PAUSE_S
@@ -304,7 +304,7 @@ class PoolMiner:
         if self._job is job:
             self._start(job.assignment)
 
-    def _on_share_result(self, judged: Judged) -> None:
+    def _on_share_result(self, judged: ShareResult) -> None:
         """Count and report the server's verdict on a share, and allow another share to be submitted."""
         self._room.release()
         tally, share = self.tally, judged.share

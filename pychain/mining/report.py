@@ -17,7 +17,7 @@ from rich.text import Text
 from pychain import native
 from pychain.base.text import format_hash_rate, format_span, printable
 from pychain.base.time import NS
-from pychain.mining.figures import rate_text, wait_text
+from pychain.mining.formatting import rate_text, wait_text
 from pychain.mining.pool import Fields, PoolMiner
 from pychain.system.terminal.layout import Section, facts, title
 from pychain.system.terminal.screen import Screen
@@ -33,9 +33,9 @@ RECENT_LINES = 6
 class Reporter(Protocol):
     """Receives a miner's events."""
 
-    def tell(self, event: str, text: str, fields: Fields) -> None: ...
+    def report(self, event: str, text: str, fields: Fields) -> None: ...
 
-    async def watch(self, miner: PoolMiner) -> None:
+    async def display(self, miner: PoolMiner) -> None:
         """Display the miner's state periodically, until cancelled."""
         ...
 
@@ -74,10 +74,10 @@ class LineReporter:
     def __init__(self, write: Callable[[str, str, Fields], None]) -> None:
         self._write = write
 
-    def tell(self, event: str, text: str, fields: Fields) -> None:
+    def report(self, event: str, text: str, fields: Fields) -> None:
         self._write(event, text, fields)
 
-    async def watch(self, miner: PoolMiner) -> None:
+    async def display(self, miner: PoolMiner) -> None:
         while True:
             await asyncio.sleep(RATE_PERIOD_S)
             rate = miner.hash_rate()
@@ -114,10 +114,10 @@ class LiveReporter:
         with suppress(OSError):  # the terminal was closed
             print("\n".join(self._recent), flush=True)
 
-    def tell(self, event: str, text: str, fields: Fields) -> None:
+    def report(self, event: str, text: str, fields: Fields) -> None:
         self._recent.append(f"{time.strftime('%H:%M:%S', time.localtime())} {printable(text)}")
 
-    async def watch(self, miner: PoolMiner) -> None:
+    async def display(self, miner: PoolMiner) -> None:
         self._miner = miner
         while True:
             self._screen.draw()

@@ -16,7 +16,7 @@ from typing import Protocol
 
 from pychain import native
 from pychain.base.time import NS
-from pychain.system.threads import lower_priority, show_name
+from pychain.system.threads import lower_priority, set_os_thread_name
 
 _log = logging.getLogger(__name__)
 
@@ -164,7 +164,7 @@ class SearchThreads:
     # --- on the threads
 
     def _run(self) -> None:
-        show_name()
+        set_os_thread_name()
         try:
             self._mine()
         except Exception as error:

@@ -42,7 +42,7 @@ def as_bytes(data: Bytes, what: str) -> bytes:
     raise ValueError(f"{what} must be bytes, not {type(data).__name__}")
 
 
-def sized(data: Bytes, size: int, what: str) -> bytes:
+def require_size(data: Bytes, size: int, what: str) -> bytes:
     """Returns `data` as bytes, after checking that it has exactly `size` bytes."""
     data = as_bytes(data, what)
     if len(data) != size:
@@ -50,7 +50,7 @@ def sized(data: Bytes, size: int, what: str) -> bytes:
     return data
 
 
-def integer(value: int, least: int, greatest: int, what: str) -> int:
+def require_int(value: int, least: int, greatest: int, what: str) -> int:
     """Returns `value`, after checking that it is an integer from `least` to `greatest`."""
     if not isinstance(value, int):
         raise ValueError(f"{what} must be an integer, not {type(value).__name__}")
@@ -67,10 +67,10 @@ def merkle_leaves(hashes: Bytes) -> bytes:
     return hashes
 
 
-def records(buffer: Bytes, size: int) -> bytes:
+def require_records(buffer: Bytes, size: int) -> bytes:
     """Returns `buffer` as bytes, after checking that it consists of whole records of `size` bytes."""
     buffer = as_bytes(buffer, "buffer")
-    if integer(size, 1, BUFFER_MAX, "record size") and len(buffer) % size:
+    if require_int(size, 1, BUFFER_MAX, "record size") and len(buffer) % size:
         raise ValueError(f"buffer must be a multiple of {size} bytes, not {len(buffer)}")
     return buffer
 
@@ -80,18 +80,18 @@ def message_offsets(buffer: Bytes, offsets: Offsets) -> tuple[bytes, array[int]]
     buffer = as_bytes(buffer, "buffer")
     if len(buffer) > BUFFER_MAX:
         raise ValueError(f"buffer of {len(buffer)} bytes is longer than {BUFFER_MAX}")
-    offsets = words(offsets, "offsets")
+    offsets = to_u32_array(offsets, "offsets")
     if not offsets:
         raise ValueError("offsets must hold at least one offset, the end of the last message")
     return buffer, offsets
 
 
-def bad_offset(offsets: array[int], index: int, size: int) -> ValueError:
+def bad_offset_error(offsets: array[int], index: int, size: int) -> ValueError:
     """Returns the error for the offset at `index`, which is out of order or beyond a buffer of `size` bytes."""
     return ValueError(f"offset {index} ({offsets[index]}) is not ascending within the buffer of {size} bytes")
 
 
-def words(values: Sequence[int], what: str) -> array[int]:
+def to_u32_array(values: Sequence[int], what: str) -> array[int]:
     """Returns `values` as an array of unsigned 32-bit integers."""
     if isinstance(values, array) and values.typecode == "I":
         return values
@@ -103,7 +103,7 @@ def words(values: Sequence[int], what: str) -> array[int]:
 
 def sortable_records(parts: Sequence[Bytes], size: int) -> list[bytes]:
     """Returns each part as bytes, after checking that it consists of whole records of `size` bytes."""
-    integer(size, 1, BUFFER_MAX, "size")
+    require_int(size, 1, BUFFER_MAX, "size")
     sortable = [as_bytes(part, "a part") for part in parts]
     for part in sortable:
         if len(part) % size:
@@ -111,18 +111,18 @@ def sortable_records(parts: Sequence[Bytes], size: int) -> list[bytes]:
     return sortable
 
 
-def record_runs_of(data: bytes | memoryview, size: int, key: int, longest: int) -> None:
+def check_run_arguments(data: bytes | memoryview, size: int, key: int, longest: int) -> None:
     """Check the arguments of `record_runs`.
 
     Mutable data is not copied here, because it is large and a concurrent change can only give different runs.
     """
-    integer(size, 1, BUFFER_MAX, "size")
+    require_int(size, 1, BUFFER_MAX, "size")
     if not isinstance(data, (bytes, memoryview)):
         raise ValueError(f"data must be bytes, not {type(data).__name__}")
     if len(data) % size or len(data) // size > BUFFER_MAX:
         raise ValueError(f"data of {len(data)} bytes are not records of {size} bytes each")
-    integer(key, 1, size, "key")
-    integer(longest, 1, BUFFER_MAX, "longest")
+    require_int(key, 1, size, "key")
+    require_int(longest, 1, BUFFER_MAX, "longest")
 
 
 def field_bounds(fields: Sequence[tuple[int, int]], size: int) -> array[int]:
@@ -130,38 +130,40 @@ def field_bounds(fields: Sequence[tuple[int, int]], size: int) -> array[int]:
     bytes.
     """
     for start, end in fields:
-        integer(start, 0, integer(end, 0, size, "the end of a field"), "the start of a field")
+        require_int(start, 0, require_int(end, 0, size, "the end of a field"), "the start of a field")
     return array("I", chain.from_iterable(fields))
 
 
-def table_of(hashes: array[int], size: int) -> None:
+def check_table_size(hashes: array[int], size: int) -> None:
     """Check that `hashes` is an array of 64-bit integers, and that `size` is a power of two greater than its length."""
     if not isinstance(hashes, array) or hashes.typecode != "q":
         raise ValueError('hashes must be an array("q")')
-    integer(size, len(hashes) + 1, BUFFER_MAX, "size")
+    require_int(size, len(hashes) + 1, BUFFER_MAX, "size")
     if size & (size - 1):
         raise ValueError(f"size {size} is not a power of two")
 
 
-def named_keys(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> tuple[bytes, array[int], array[int]]:
+def check_account_indexes(
+    keys: Bytes, senders: Offsets, recipients: Offsets, first: int
+) -> tuple[bytes, array[int], array[int]]:
     """Check the arguments of `touches`. Returns the keys as bytes and the two index lists as u32 arrays."""
-    keys = records(keys, PUBLIC_KEY_SIZE)
+    keys = require_records(keys, PUBLIC_KEY_SIZE)
     if len(senders) != len(recipients):
         raise ValueError(f"there must be as many senders as recipients, not {len(senders)} and {len(recipients)}")
-    integer(first, 0, 2**64 - 1 - len(senders), "first")
-    return keys, words(senders, "senders"), words(recipients, "recipients")
+    require_int(first, 0, 2**64 - 1 - len(senders), "first")
+    return keys, to_u32_array(senders, "senders"), to_u32_array(recipients, "recipients")
 
 
-def keys_from(keys: Bytes, first: int) -> bytes:
+def require_numbered_keys(keys: Bytes, first: int) -> bytes:
     """Returns `keys` as bytes, after checking that numbering them from `first` on stays within 64 bits."""
-    keys = records(keys, KEY_SIZE)
-    integer(first, 0, 2**64 - 1 - len(keys) // KEY_SIZE, "first")
+    keys = require_records(keys, KEY_SIZE)
+    require_int(first, 0, 2**64 - 1 - len(keys) // KEY_SIZE, "first")
     return keys
 
 
 def row_size(size: int) -> int:
     """Returns `size`, after checking that a table row of that size can hold its key."""
-    return integer(size, KEY_SIZE, BUFFER_MAX, "row size")
+    return require_int(size, KEY_SIZE, BUFFER_MAX, "row size")
 
 
 def same_row_size(sizes: list[int]) -> int:
@@ -171,12 +173,12 @@ def same_row_size(sizes: list[int]) -> int:
     return sizes[0]
 
 
-def not_rising() -> ValueError:
+def offset_order_error() -> ValueError:
     """Returns the error for transaction offsets that do not ascend within the data."""
     return ValueError("the offsets do not rise within the data")
 
 
-def unknown_key() -> ValueError:
+def key_index_error() -> ValueError:
     """Returns the error for a sender or recipient index that is beyond the list of keys."""
     return ValueError("a sender or recipient index is beyond the list of keys")
 
@@ -186,8 +188,8 @@ def scan_range(data: Bytes, start: int, count: int) -> bytes:
     data = as_bytes(data, "data")
     if len(data) > BUFFER_MAX:
         raise ValueError(f"data of {len(data)} bytes is longer than {BUFFER_MAX}")
-    integer(start, 0, len(data), "start")
-    integer(count, 0, len(data), "count")
+    require_int(start, 0, len(data), "start")
+    require_int(count, 0, len(data), "count")
     return data
 
 
@@ -201,29 +203,29 @@ def extents(data: Bytes, starts: Sequence[int], ends: Sequence[int]) -> tuple[by
         raise ValueError(f"data of {len(data)} bytes is longer than {BUFFER_MAX}")
     if len(starts) != len(ends):
         raise ValueError(f"there must be as many starts as ends, not {len(starts)} and {len(ends)}")
-    return data, words(starts, "starts"), words(ends, "ends")
+    return data, to_u32_array(starts, "starts"), to_u32_array(ends, "ends")
 
 
-def not_a_transfer(index: int) -> ValueError:
+def incomplete_transfer_error(index: int) -> ValueError:
     """Returns the error for the item at `index`, which is not a complete transfer."""
     return ValueError(f"item {index} is not a complete transfer")
 
 
-def search_range(target: int, start: int, count: int) -> None:
+def check_search_range(target: int, start: int, count: int) -> None:
     """Check that the target fits into 256 bits, and that the nonce range ends at or before 2^32."""
-    integer(target, 0, TARGET_MAX, "target")
-    integer(start, 0, NONCE_RANGE, "start")
-    integer(count, 0, NONCE_RANGE - start, "count")
+    require_int(target, 0, TARGET_MAX, "target")
+    require_int(start, 0, NONCE_RANGE, "start")
+    require_int(count, 0, NONCE_RANGE - start, "count")
 
 
 def version_words(versions: Sequence[int]) -> list[int]:
     """Returns header versions, signed or not, as unsigned 32-bit integers."""
     if not 1 <= len(versions) <= MAX_VERSIONS:
         raise ValueError(f"versions must be 1 to {MAX_VERSIONS}, not {len(versions)}")
-    return [integer(version, -(2**31), 2**32 - 1, "version") % 2**32 for version in versions]
+    return [require_int(version, -(2**31), 2**32 - 1, "version") % 2**32 for version in versions]
 
 
-def many_txids(txids: Bytes) -> int:
+def count_txids(txids: Bytes) -> int:
     """Returns the number of txids in a buffer.
 
     A mutable buffer is not copied, because it is large and no caller changes it.
@@ -235,16 +237,16 @@ def many_txids(txids: Bytes) -> int:
     return len(txids) // HASH_SIZE
 
 
-def signed(public_key: Bytes, message: Bytes, signature: Bytes) -> tuple[bytes, bytes, bytes]:
+def check_signature_arguments(public_key: Bytes, message: Bytes, signature: Bytes) -> tuple[bytes, bytes, bytes]:
     """Returns a public key, a message and a signature as bytes, after checking their sizes."""
     return (
-        sized(public_key, PUBLIC_KEY_SIZE, "public key"),
+        require_size(public_key, PUBLIC_KEY_SIZE, "public key"),
         as_bytes(message, "message"),
-        sized(signature, SIGNATURE_SIZE, "signature"),
+        require_size(signature, SIGNATURE_SIZE, "signature"),
     )
 
 
-def same_length(public_keys: Sequence[Bytes], messages: Sequence[Bytes], signatures: Sequence[Bytes]) -> None:
+def check_batch_lengths(public_keys: Sequence[Bytes], messages: Sequence[Bytes], signatures: Sequence[Bytes]) -> None:
     """Check that a batch has one key and one message for each signature."""
     if not len(public_keys) == len(messages) == len(signatures):
         raise ValueError(
@@ -253,14 +255,14 @@ def same_length(public_keys: Sequence[Bytes], messages: Sequence[Bytes], signatu
         )
 
 
-def seed(entropy: Entropy) -> bytes | None:
+def batch_seed(entropy: Entropy) -> bytes | None:
     """Returns the seed for the random weights of a batch, or None if the operating system's entropy is to be used."""
     if entropy is None:
         return None
-    return sized(entropy(SEED_SIZE) if callable(entropy) else entropy, SEED_SIZE, "entropy")
+    return require_size(entropy(SEED_SIZE) if callable(entropy) else entropy, SEED_SIZE, "entropy")
 
 
-def joined(parts: Sequence[Bytes], what: str) -> bytes:
+def join_parts(parts: Sequence[Bytes], what: str) -> bytes:
     """Returns the concatenation of `parts`, after checking that all are bytes-like."""
     try:
         return b"".join(parts)
@@ -269,9 +271,9 @@ def joined(parts: Sequence[Bytes], what: str) -> bytes:
         raise ValueError(f"{what} must be bytes, not {type(wrong).__name__}") from None
 
 
-def joined_sized(parts: Sequence[Bytes], size: int, what: str) -> bytes:
+def join_fixed_size(parts: Sequence[Bytes], size: int, what: str) -> bytes:
     """Returns the concatenation of `parts`, after checking that each has `size` bytes."""
-    whole = joined(parts, what)
+    whole = join_parts(parts, what)
     lengths = [*map(len, parts)]
     if lengths.count(size) != len(lengths):
         raise ValueError(f"{what} must be {size} bytes, not {min(set(lengths) - {size})}")
@@ -281,9 +283,9 @@ def joined_sized(parts: Sequence[Bytes], size: int, what: str) -> bytes:
     return whole
 
 
-def joined_messages(messages: Sequence[Bytes]) -> tuple[bytes, array[int]]:
+def join_messages(messages: Sequence[Bytes]) -> tuple[bytes, array[int]]:
     """Returns the concatenation of n messages, and n + 1 offsets: the start of each message and the end of the last."""
-    buffer = joined(messages, "message")
+    buffer = join_parts(messages, "message")
     if len(buffer) > BUFFER_MAX:
         raise ValueError(f"messages of {len(buffer)} bytes are more than {BUFFER_MAX} bytes in all")
     offsets = array("I", accumulate(map(len, messages), initial=0))

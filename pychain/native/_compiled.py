@@ -17,16 +17,16 @@ from pychain.native._arguments import (
     Bytes,
     Offsets,
     as_bytes,
-    bad_offset,
+    bad_offset_error,
+    check_search_range,
     merkle_leaves,
     message_offsets,
-    records,
-    search_range,
-    sized,
+    require_records,
+    require_size,
     version_words,
 )
 from pychain.native._core import ffi, lib
-from pychain.native._errors import unavailable
+from pychain.native._errors import unavailable_kernel_error
 from pychain.native.cpu import CpuInfo, SearchBound
 from pychain.native.stop import StopFlag
 
@@ -92,7 +92,7 @@ def use(name: str) -> None:
     first, plus, form = name.partition("+")
     rolling = _SHA256 + form if plus else first
     if lib.pychain_kernel_use(first.encode(), rolling.encode()) != 0:
-        raise unavailable(name, kernels())
+        raise unavailable_kernel_error(name, kernels())
 
 
 def cpu() -> CpuInfo:
@@ -173,13 +173,13 @@ def sha256d_many(buffer: Bytes, offsets: Offsets) -> bytes:
     out = _hashes(count)
     bad = lib.pychain_sha256d_many(out, buffer, len(buffer), ffi.from_buffer(_WORDS, offsets), count)
     if bad >= 0:
-        raise bad_offset(offsets, bad, len(buffer))
+        raise bad_offset_error(offsets, bad, len(buffer))
     return ffi.unpack(out, HASH_SIZE * count)
 
 
 def sha256d_records(buffer: Bytes, size: int) -> bytes:
     """Returns the concatenated double hashes of the records of `size` bytes in `buffer`, such as 80-byte headers."""
-    buffer = records(buffer, size)
+    buffer = require_records(buffer, size)
     count = len(buffer) // size
     out = _hashes(count)
     lib.pychain_sha256d_records(out, buffer, size, count)
@@ -188,7 +188,7 @@ def sha256d_records(buffer: Bytes, size: int) -> bytes:
 
 def header_hash(header: Bytes) -> bytes:
     """Returns the hash of an 80-byte block header, in internal byte order."""
-    return sha256d(sized(header, HEADER_SIZE, "header"))
+    return sha256d(require_size(header, HEADER_SIZE, "header"))
 
 
 def merkle_root_checked(hashes: Bytes) -> tuple[bytes, bool]:
@@ -216,9 +216,9 @@ def _scan(
 
     Returns the hits as (nonce, index into `versions`), and the number of hashes tried.
     """
-    header = sized(header, HEADER_SIZE, "header")
+    header = require_size(header, HEADER_SIZE, "header")
     words = [int.from_bytes(header[:4], "little")] if versions is None else version_words(versions)
-    search_range(target, start, count)
+    check_search_range(target, start, count)
     hits = ffi.new(_HITS, room)
     cell = ffi.NULL if stop is None else ffi.from_buffer(_BYTES, stop.cell)
     limit = target.to_bytes(HASH_SIZE, "little")
@@ -311,5 +311,5 @@ def _verify(
     weights = ffi.NULL if seed is None else seed
     bad = call(valid, public_keys, messages, len(messages), words, signatures, count, weights, threads)
     if bad >= 0:
-        raise bad_offset(offsets, bad, len(messages))
+        raise bad_offset_error(offsets, bad, len(messages))
     return ffi.unpack(valid, count)

@@ -10,14 +10,14 @@ from pychain.native._arguments import (
     PUBLIC_KEY_SIZE,
     Bytes,
     Offsets,
+    check_account_indexes,
+    check_run_arguments,
+    check_table_size,
     field_bounds,
-    keys_from,
-    named_keys,
-    record_runs_of,
-    records,
+    key_index_error,
+    require_numbered_keys,
+    require_records,
     sortable_records,
-    table_of,
-    unknown_key,
 )
 from pychain.native._core import ffi, lib
 
@@ -49,7 +49,7 @@ def record_runs(data: bytes | memoryview, size: int, key: int, longest: int) -> 
 
     A run has at most `longest` records. Returns the index of the first record of each run.
     """
-    record_runs_of(data, size, key, longest)
+    check_run_arguments(data, size, key, longest)
     count = len(data) // size
     starts = array("I", bytes(4 * count))
     found = lib.pychain_record_runs(
@@ -60,7 +60,7 @@ def record_runs(data: bytes | memoryview, size: int, key: int, longest: int) -> 
 
 def record_fields(data: Bytes, size: int, *fields: tuple[int, int]) -> bytes:
     """Returns the (start, end) byte ranges `fields` of every record of `size` bytes, all concatenated."""
-    data, bounds = records(data, size), field_bounds(fields, size)
+    data, bounds = require_records(data, size), field_bounds(fields, size)
     count = len(data) // size
     length = count * (sum(bounds[1::2]) - sum(bounds[::2]))
     out = ffi.new(_BYTES, length)
@@ -76,7 +76,7 @@ def filled_slots(hashes: array[int], size: int) -> array[int]:
 
     Returns the slots. Each holds the index of an item plus 1, or 0 if it is free.
     """
-    table_of(hashes, size)
+    check_table_size(hashes, size)
     slots = array("I", bytes(4 * size))
     lib.pychain_fill_slots(ffi.from_buffer(_WORDS, slots), size, ffi.from_buffer(_HASHES, hashes), len(hashes))
     return slots
@@ -89,19 +89,19 @@ def touches(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> b
     sender, and one for its recipient if that is another account. A record is the key followed by `first` + i as a
     big-endian u64.
     """
-    keys, senders, recipients = named_keys(keys, senders, recipients, first)
+    keys, senders, recipients = check_account_indexes(keys, senders, recipients, first)
     count = len(senders)
     out = ffi.new(_BYTES, 2 * lib.PYCHAIN_TOUCH_BYTES * count)
     pairs = ffi.from_buffer(_WORDS, senders), ffi.from_buffer(_WORDS, recipients)
     found = lib.pychain_touches(out, keys, len(keys) // PUBLIC_KEY_SIZE, *pairs, count, first)
     if found < 0:
-        raise unknown_key()
+        raise key_index_error()
     return ffi.unpack(out, found * lib.PYCHAIN_TOUCH_BYTES)
 
 
 def numbered(keys: Bytes, first: int) -> bytes:
     """Returns each of the concatenated 32-byte `keys` followed by a big-endian u64 that counts up from `first`."""
-    keys = keys_from(keys, first)
+    keys = require_numbered_keys(keys, first)
     count = len(keys) // KEY_SIZE
     out = ffi.new(_BYTES, lib.PYCHAIN_TOUCH_BYTES * count)
     lib.pychain_numbered(out, keys, count, first)

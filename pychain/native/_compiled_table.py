@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from pychain.native._arguments import KEY_SIZE, Bytes, records, row_size, same_row_size, sized
+from pychain.native._arguments import KEY_SIZE, Bytes, require_records, require_size, row_size, same_row_size
 from pychain.native._core import ffi, lib
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class Table:
 
     def put(self, rows: Bytes, *, replace: bool = True) -> None:
         """Add concatenated rows. A row replaces an existing row with the same key only if `replace` is true."""
-        rows = records(rows, self.size)
+        rows = require_records(rows, self.size)
         if not rows:
             return
         if not self._held:
@@ -69,14 +69,14 @@ def look_up(keys: Bytes, tables: Iterable[Table], rest: Callable[[bytes], bytes]
 
     `rest` is called once with the keys that no table has, and must return their rows in the same order.
     """
-    keys, filled = records(keys, KEY_SIZE), [table for table in tables if table.count]
+    keys, filled = require_records(keys, KEY_SIZE), [table for table in tables if table.count]
     if not (keys and filled):
         return keys and rest(keys)
     count, size = len(keys) // KEY_SIZE, same_row_size([table.size for table in filled])
     rows, missing, places = ffi.new(_BYTES, count * size), ffi.new(_BYTES, len(keys)), ffi.new(_WORDS, count)
     left = lib.pychain_look_up(rows, missing, places, [table._held for table in filled], len(filled), keys, count)
     if left:
-        found = sized(rest(ffi.unpack(missing, left * KEY_SIZE)), left * size, "the other rows")
+        found = require_size(rest(ffi.unpack(missing, left * KEY_SIZE)), left * size, "the other rows")
         if left == count:
             return found
         lib.pychain_scatter(rows, places, found, size, left)

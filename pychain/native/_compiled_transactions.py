@@ -13,14 +13,14 @@ from pychain.native._arguments import (
     Entropy,
     Offsets,
     as_bytes,
+    batch_seed,
     extents,
+    incomplete_transfer_error,
+    key_index_error,
     message_offsets,
-    not_a_transfer,
-    not_rising,
-    records,
+    offset_order_error,
+    require_records,
     scan_range,
-    seed,
-    unknown_key,
 )
 from pychain.native._core import ffi, lib
 from pychain.native.shared import SharedError, SharedFault, SharedParts
@@ -66,7 +66,7 @@ def transaction_types(data: Bytes, offsets: Offsets) -> tuple[bytes, int]:
     types = ffi.new(_BYTES, count)
     longest = lib.pychain_transaction_types(types, data, len(data), ffi.from_buffer(_WORDS, offsets), count)
     if longest < 0:
-        raise not_rising()
+        raise offset_order_error()
     return ffi.unpack(types, count), longest
 
 
@@ -74,7 +74,7 @@ def transfers_in_bounds(transfers: Bytes) -> int:
     """Returns how many leading rows of `transfer_rows` have a sequence below 2^64 - 1 and an amount plus fee that fits
     a u64.
     """
-    transfers = records(transfers, TRANSFER_ROW_SIZE)
+    transfers = require_records(transfers, TRANSFER_ROW_SIZE)
     return lib.pychain_transfers_in_bounds(transfers, len(transfers) // TRANSFER_ROW_SIZE)
 
 
@@ -84,13 +84,13 @@ def apply_transfers(accounts: Bytes, transfers: Bytes) -> tuple[bytes, int, int]
     An account is `32 key | u64 balance | u64 sequence`, little-endian, and sums wrap at 2^64. Returns the updated
     accounts, the number of transfers applied, and the sum of their fees.
     """
-    after, transfers = bytearray(records(accounts, ACCOUNT_SIZE)), records(transfers, TRANSFER_ROW_SIZE)
+    after, transfers = bytearray(require_records(accounts, ACCOUNT_SIZE)), require_records(transfers, TRANSFER_ROW_SIZE)
     fees, count = ffi.new(_NUMBERS, 1), len(transfers) // TRANSFER_ROW_SIZE
     applied = lib.pychain_apply_transfers(
         ffi.from_buffer(_BYTES, after), fees, len(after) // ACCOUNT_SIZE, transfers, count
     )
     if applied < 0:
-        raise unknown_key()
+        raise key_index_error()
     return bytes(after), applied, fees[0]
 
 
@@ -127,7 +127,7 @@ def verify_transfers(
     """Check the signatures of many transfers in the C core. See `signatures.verify_transfers` for the arguments."""
     data, starts, ends = extents(data, starts, ends)
     count = len(starts)
-    valid, weights = ffi.new(_BYTES, count), seed(entropy)
+    valid, weights = ffi.new(_BYTES, count), batch_seed(entropy)
     first, last = ffi.from_buffer(_WORDS, starts), ffi.from_buffer(_WORDS, ends)
     sizes = len(data), first, last, count, prefix, len(prefix), shared_prefix, len(shared_prefix)
     _check(lib.pychain_verify_transfers(valid, data, *sizes, ffi.NULL if weights is None else weights, threads))
@@ -139,4 +139,4 @@ def _check(answer: int) -> None:
     if answer == lib.PYCHAIN_NO_MEMORY:
         raise MemoryError("no memory to read the transfers")
     if answer >= 0:
-        raise not_a_transfer(answer)
+        raise incomplete_transfer_error(answer)

@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pychain.native._arguments import MAX_THREADS, Bytes, Entropy, integer, same_length, seed, signed
+from pychain.native._arguments import (
+    MAX_THREADS,
+    Bytes,
+    Entropy,
+    batch_seed,
+    check_batch_lengths,
+    check_signature_arguments,
+    require_int,
+)
 
 _ORDER = 2**252 + 27742317777372353535851937790883648493  # of the base point (RFC 8032, 5.1)
 
@@ -18,7 +26,7 @@ def verify_strict(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
     from nacl.bindings import crypto_sign_open  # with the core, a node seldom gets here
     from nacl.exceptions import BadSignatureError
 
-    public_key, message, signature = signed(public_key, message, signature)
+    public_key, message, signature = check_signature_arguments(public_key, message, signature)
     if int.from_bytes(signature[32:], "little") >= _ORDER:
         return False
     try:
@@ -39,7 +47,7 @@ def verify_strict_batch(
 
     `entropy` and `threads` are checked but not used. They exist so that the arguments match the native function's.
     """
-    same_length(public_keys, messages, signatures)
-    integer(threads, 0, MAX_THREADS, "threads")
-    seed(entropy)
+    check_batch_lengths(public_keys, messages, signatures)
+    require_int(threads, 0, MAX_THREADS, "threads")
+    batch_seed(entropy)
     return [verify_strict(*each) for each in zip(public_keys, messages, signatures, strict=True)]

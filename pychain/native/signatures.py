@@ -20,13 +20,13 @@ from pychain.native._arguments import (
     SIGNATURE_SIZE,
     Bytes,
     Entropy,
-    integer,
-    joined_messages,
-    joined_sized,
-    same_length,
-    seed,
-    signed,
-    sized,
+    batch_seed,
+    check_batch_lengths,
+    check_signature_arguments,
+    join_fixed_size,
+    join_messages,
+    require_int,
+    require_size,
 )
 from pychain.native._libsodium import verify_strict
 from pychain.native.reference import ed25519
@@ -62,7 +62,7 @@ def verify(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
 
     The call releases the GIL.
     """
-    public_key, message, signature = signed(public_key, message, signature)
+    public_key, message, signature = check_signature_arguments(public_key, message, signature)
     if _in_core() and len(message) <= BUFFER_MAX:
         return verify_signature(public_key, message, signature)
     return verify_strict(public_key, message, signature) or ed25519.verify(public_key, message, signature)
@@ -117,7 +117,7 @@ def is_canonical_large_order(public_key: Bytes) -> bool:
     """
     if not _in_core():
         return ed25519.is_canonical_large_order(public_key)
-    return is_safe_key(sized(public_key, PUBLIC_KEY_SIZE, "public key"))
+    return is_safe_key(require_size(public_key, PUBLIC_KEY_SIZE, "public key"))
 
 
 def _batch(
@@ -128,11 +128,11 @@ def _batch(
     threads: int,
 ) -> tuple[bytes, bytes, array[int], bytes, bytes | None, int]:
     """Check the arguments of a batch, and return them as the concatenated buffers that the C core takes."""
-    same_length(public_keys, messages, signatures)
-    integer(threads, 0, MAX_THREADS, "threads")
-    keys = joined_sized(public_keys, PUBLIC_KEY_SIZE, "public key")
-    packed = joined_sized(signatures, SIGNATURE_SIZE, "signature")
-    return keys, *joined_messages(messages), packed, seed(entropy), threads
+    check_batch_lengths(public_keys, messages, signatures)
+    require_int(threads, 0, MAX_THREADS, "threads")
+    keys = join_fixed_size(public_keys, PUBLIC_KEY_SIZE, "public key")
+    packed = join_fixed_size(signatures, SIGNATURE_SIZE, "signature")
+    return keys, *join_messages(messages), packed, batch_seed(entropy), threads
 
 
 def verify_transfers(

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.base.time import NS, Now
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pychain.p2p.manager import Manager
     from pychain.p2p.messages import Fields, Headers
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.base.time": "NS Now",

@@ -27,22 +27,22 @@ from pychain.node.request_handlers import RequestHandlers
 from pychain.node.tables import Tables
 from pychain.p2p import limits
 from pychain.p2p.addresses import AddressManager
-from pychain.p2p.advertised_addresses import Whereabouts
+from pychain.p2p.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.compact import CompactBlocks
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.external import ExternalAddress
 from pychain.p2p.fees import FeeFilterManager
 from pychain.p2p.gossip import Gossip
-from pychain.p2p.handshake import LIBP2P_SERVICE, Handshake, OurSide
+from pychain.p2p.handshake import LIBP2P_SERVICE, Handshake, LocalHello
 from pychain.p2p.libp2p_peers import Guests
 from pychain.p2p.manager import Manager, Surroundings
 from pychain.p2p.messages import Codec
 from pychain.p2p.misbehaviour import Misbehaviour
-from pychain.p2p.network_warnings import Isolation
+from pychain.p2p.network_warnings import NetworkWarnings
 from pychain.p2p.own_transfers import OwnAnnouncer
 from pychain.p2p.peers import Peers
 from pychain.p2p.ping import PingManager
-from pychain.p2p.protocol import Dialects, PeerProtocol
+from pychain.p2p.protocol import ChannelSelector, PeerProtocol
 from pychain.p2p.relay import RelayManager
 from pychain.p2p.requests import RequestTracker
 from pychain.p2p.saved_addresses import KEY_BYTES
@@ -53,7 +53,7 @@ from pychain.p2p.tip_announcer import TipAnnouncer
 from pychain.p2p.transfer_announcer import TransferAnnouncer
 from pychain.p2p.transfer_gossip import TransferGossip
 from pychain.p2p.transfer_recovery import TransferRecovery, hello_value
-from pychain.p2p.upgrade_signalling import Adoption, said
+from pychain.p2p.upgrade_signalling import UpgradeSignalling, encode_upgrades
 
 
 class Parts:
@@ -64,7 +64,7 @@ class Parts:
         self._entropy = entropy
         self.ledger = Ledger(config.rulebook, store, entropy, config.mempool, config.read_transfers, config.verified)
         self.deadlines = self.ledger.deadlines
-        self.talk_deadlines = Deadlines()
+        self.message_deadlines = Deadlines()
         """The timers of managers whose `poll` only sends messages. They do not need a turn."""
         self.outbox = self.ledger.outbox
         self._make_peers()
@@ -94,8 +94,8 @@ class Parts:
         self.guests = Guests(peers, () if libp2p is None else libp2p.bootstrap + libp2p.relays)
         services = 0 if config.libp2p is None else LIBP2P_SERVICE
         # Behind a proxy no port is advertised, because peers would combine it with the proxy's address.
-        ours = OurSide(spec.genesis_hash, config.agent, 0 if config.proxied else config.listen_port, services)
-        ours.named = said(spec.upgrades)
+        ours = LocalHello(spec.genesis_hash, config.agent, 0 if config.proxied else config.listen_port, services)
+        ours.named = encode_upgrades(spec.upgrades)
         self.external = ExternalAddress(peers, ours, config.external, learns=not config.proxied)
         self.external.on_change = self._on_external_address
         self.announcer: Announcer | None = None
@@ -112,8 +112,8 @@ class Parts:
             max_blocks_only=config.max_blocks_only,
             feelers=config.defences.feelers,
         )
-        self.adoption = Adoption(self.ledger, peers)
-        self.isolation = Isolation(
+        self.adoption = UpgradeSignalling(self.ledger, peers)
+        self.isolation = NetworkWarnings(
             self.ledger,
             peers,
             self.slots,
@@ -149,7 +149,7 @@ class Parts:
         )
         self.tracker = RequestTracker(peers, self._random(), limits.TX_TIMEOUT_NS)
         self.own_announcer = OwnAnnouncer(peers, announcer, self._random(), hides_origins=hides)
-        self.recovery = TransferRecovery(peers, ledger, self.tracker.tracked)
+        self.recovery = TransferRecovery(peers, ledger, self.tracker.count_tracked)
         self.tracker.on_missed = self.recovery.on_missed
         self.handshake.ours.named |= hello_value()
         self.transfer_gossip = TransferGossip(
@@ -163,7 +163,7 @@ class Parts:
         self.tips = tips = TipAnnouncer(ledger, peers, self.relay)
         self.sync = SyncManager(peers, ledger, spec.spacing_s, spec.largest_block_bytes, tips.poll)
         self.compact = CompactBlocks(ledger, peers, self.misbehaviour, self.relay, self.sync, tips, self._entropy)
-        self.serving = Serving(ledger, peers, self.compact.compact, self.compact.pushed, self.transfer_announcer)
+        self.serving = Serving(ledger, peers, self.compact.compact, self.compact.pushed_block, self.transfer_announcer)
         self.gossip = Gossip(
             ledger, peers, self.misbehaviour, self.relay, self.sync, tips, self.compact, self.transfer_gossip
         )
@@ -173,7 +173,7 @@ class Parts:
         genesis_hash = self._config.rulebook.spec.genesis_hash
         keys = [key_of(name.encode()) for name in provided_names(genesis_hash)]
         peers, guests, outbox, entropy = self.peers, self.guests, self.outbox, self._entropy
-        whereabouts = config.whereabouts or Whereabouts(config.identity, config.addresses)
+        whereabouts = config.whereabouts or AdvertisedAddresses(config.identity, config.addresses)
         self.announcer = announcer = Announcer(whereabouts, self.external, peers)
         dht = Kademlia(config.identity.peer_id, self._random(), whereabouts.all, keys.__contains__)
         announcer.listeners.append(dht.moved)
@@ -181,10 +181,10 @@ class Parts:
 
         def on_verdict(reached: bool, now: Now) -> None:
             relays.need_relay(not reached)
-            self.external.found_reachable(reached, now)
+            self.external.set_reachable(reached, now)
 
         probe = ReachabilityProbe(config, self.handshake.ours, peers, guests, outbox, entropy, on_verdict)
-        self.external.on_new_line = probe.reopen
+        self.external.on_reachability_reset = probe.reset_verdict
         managers: list[Manager] = [
             announcer,
             DhtMember(dht, genesis_hash, guests, peers, self.addresses, announcer, asks=bool(config.bootstrap)),
@@ -247,10 +247,10 @@ class Parts:
         private = {number: message for manager in others for number, message in manager.messages.items()}
         peers.codec = Codec(private) if private else config.codec
         for manager in managers:
-            deadlines = self.talk_deadlines if manager.polls_to_talk else self.deadlines
+            deadlines = self.message_deadlines if manager.polls_to_talk else self.deadlines
             manager.wakes_by(deadlines.add(manager))
         self.protocol = PeerProtocol(
-            Dialects(config.channel, config.other_channel, self._entropy),
+            ChannelSelector(config.channel, config.other_channel, self._entropy),
             peers,
             self.misbehaviour,
             self.guests,

@@ -82,7 +82,7 @@ class BlockRequests:
     def _reply(self, request_id: int, answer: Answer) -> None:
         self._ledger.outbox.emit(Reply(request_id, answer))
 
-    def take_block(self, raw: bytes, request_id: int | None) -> None:
+    def process_block(self, raw: bytes, request_id: int | None) -> None:
         """Submit a block that was mined or submitted here to the ledger, or reject a malformed or duplicate one.
 
         request_id: the request to answer with a BIP 22 result, or None for a block of the node's own miner.
@@ -159,7 +159,7 @@ class BlockRequests:
         is_idle: bool | None = None
         for block_hash in list(self._submitted):
             entry = self._tree.get(block_hash)
-            if entry is None or not self._ledger.bodies.is_settled(entry) or not entry.has_body:
+            if entry is None or not self._ledger.bodies.is_stored_or_verifying(entry) or not entry.has_body:
                 continue
             if self._ledger.commits.durable.descends_from(entry):
                 answer = None
@@ -192,7 +192,7 @@ class BlockRequests:
     def submit(self, request_id: int, request: SubmitBlock, now: Now) -> None:
         """Handle `SubmitBlock`: process the block now, or hold a paced block until it is due."""
         if not (request.is_paced and self._hold(_Held(request_id, request.raw), now)):
-            self.take_block(request.raw, request_id)
+            self.process_block(request.raw, request_id)
 
     def _hold(self, block: _Held, now: Now) -> bool:
         """Hold a block that extends the tip but is not due yet. Returns False if it should be processed now.
@@ -214,7 +214,7 @@ class BlockRequests:
         """Process the block that was held."""
         if self._held is not None:
             held, self._held = self._held, None
-            self.take_block(held.raw, held.request_id)
+            self.process_block(held.raw, held.request_id)
 
     def poll(self, now: Now) -> None:
         """Process a held block that is due."""

@@ -15,7 +15,7 @@ from pychain.consensus.semantic import ReadTransfer, read_transfers
 from pychain.ledger.mempool import MempoolLimits
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.p2p.advertised_addresses import Whereabouts
+from pychain.p2p.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.channel import ChannelFactory, plain_channel
 from pychain.p2p.defences import ALL_DEFENCES, Defences
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
@@ -47,7 +47,7 @@ class Libp2pConfig(Struct, frozen=True):
     relays: tuple[Endpoint, ...] = ()
     serves_relay: bool = False
     connect: tuple[RelayedEndpoint, ...] = ()
-    whereabouts: Whereabouts | None = None
+    whereabouts: AdvertisedAddresses | None = None
 
 
 @dataclass(frozen=True, slots=True)

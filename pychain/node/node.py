@@ -79,7 +79,7 @@ class Node:
         self.queries = parts.queries
         # Every message needs these, so they are cached here to save an attribute lookup each.
         self._protocol, self._outbox = parts.protocol, parts.outbox
-        self._deadlines, self._talk_deadlines = parts.deadlines, parts.talk_deadlines
+        self._deadlines, self._talk_deadlines = parts.deadlines, parts.message_deadlines
         self._turn_ns: int | None = None
         """The time of the last turn, if it left work that can be done without waiting for a result."""
         self._stopping = False
@@ -97,14 +97,14 @@ class Node:
             NameResolved: self._on_name_resolved,
             PortMapped: self._on_port_mapped,
             Moved: self._on_moved,
-            PeerClosed: lambda i, now: parts.protocol.closed(i.peer, i.reason, now),
+            PeerClosed: lambda i, now: parts.protocol.on_closed(i.peer, i.reason, now),
             BlocksVerified: self._on_blocks_verified,
             TransfersVerified: self._ledger.take,
             BlocksRead: self._on_blocks_read,
             BodyDamaged: self._on_body_damaged,
             CommitDone: self._on_commit_done,
             CommitFailed: lambda i, now: self._fail(i.reason),
-            BlockMined: lambda i, now: parts.blocks.take_block(i.raw, None),
+            BlockMined: lambda i, now: parts.blocks.process_block(i.raw, None),
             Asked: self._on_asked,
             AskedTogether: self._on_asked_together,
         }
@@ -117,19 +117,19 @@ class Node:
             if isinstance(incoming, (Asked, AskedTogether)):
                 for asked in (incoming,) if isinstance(incoming, Asked) else incoming.asked:
                     self._parts.requests.refuse(asked.request_id)
-            return self._outbox.take()
+            return self._outbox.pop_effects()
         mono_ns = now.mono_ns
         try:
             if type(incoming) is BytesReceived:
                 # Many messages, such as a ping, do not affect the ledger, and need no turn.
-                needs_turn = self._protocol.received(incoming.peer, incoming.data, now)
+                needs_turn = self._protocol.on_bytes(incoming.peer, incoming.data, now)
             elif type(incoming) is Tick:
                 # A tick that is only for a timer that sends messages needs no turn. A tick with no timer due may mean
                 # that the wall clock was changed (setmocktime), so it gets a turn to retry early blocks.
                 needs_turn = self._turn_ns is not None or self._talk_deadlines.next > mono_ns
             elif type(incoming) is BytesDrained:
                 parts = self._parts
-                parts.peers.drained(incoming.peer, incoming.count, now)
+                parts.peers.on_drained(incoming.peer, incoming.count, now)
                 # Room in a send buffer matters only if this peer's requests were paused for lack of it.
                 if not parts.serving.waits_for(incoming.peer):
                     return []
@@ -144,7 +144,7 @@ class Node:
                 self._talk_deadlines.poll(now)
         except OSError as error:  # the disk could not read something that the node needs
             self._fail(str(error))
-        return self._outbox.take()
+        return self._outbox.pop_effects()
 
     def deadline(self) -> int | None:
         """Returns the monotonic time in ns at which the node needs a `Tick`, or None if it needs none.
@@ -170,7 +170,7 @@ class Node:
         if not self._stopping:
             checked = ledger.check_headers(now)
             if checked:
-                parts.gossip.take_bodies(checked, now)
+                parts.gossip.verify_attached_bodies(checked, now)
             ledger.work(now, moving=moving)
         # Submitted transfers are on the disk before their requests are answered and before they are announced.
         parts.tables.own.write_log()
@@ -179,8 +179,8 @@ class Node:
                 self._update_hello()
             parts.isolation.on_outcomes(outcomes, now)
             parts.adoption.on_outcomes(outcomes, now)
-            parts.gossip.react(outcomes, now)
-            parts.transfer_gossip.react(outcomes, now)
+            parts.gossip.on_outcomes(outcomes, now)
+            parts.transfer_gossip.on_outcomes(outcomes, now)
             if parts.bridge is not None:
                 parts.bridge.on_outcomes(outcomes, now)
             parts.mining.on_outcomes(outcomes, now)
@@ -210,7 +210,7 @@ class Node:
             parts.outbox.publish(Notice("warning", notice))
         self._update_hello()
         self._ledger.finality.check_best_header()
-        parts.sync.look()
+        parts.sync.schedule_requests()
         parts.fees.set_floor(config.mempool.relay_fee, now)
         parts.mining.start(now)
         parts.seeds.start(now)
@@ -256,19 +256,19 @@ class Node:
         endpoint, inbound, relays, called_back = opened.endpoint, opened.inbound, self._parts.relays, False
         # Hole punching can reverse the roles: a connection that looks inbound may be one that this node dialled.
         if inbound and relays is not None:
-            called_back = relays.punching.calls_back(endpoint.address)
-            met = relays.punching.met(endpoint.address, now)
+            called_back = relays.punching.pop_callback(endpoint.address)
+            met = relays.punching.punched_endpoint(endpoint.address, now)
             endpoint, inbound = met or endpoint, met is None
-        self._parts.protocol.opened(opened.peer, endpoint, inbound, now, called_back=called_back)
+        self._parts.protocol.on_opened(opened.peer, endpoint, inbound, now, called_back=called_back)
         if self._stopping:  # the connection was opened meanwhile
             self._disconnect_peers()
 
     def _on_dial_failed(self, failed: DialFailed, now: Now) -> None:
         """Report a failed dial to the part that made it, unless the dial was a callback or only to send a goodbye."""
         address, guests = failed.endpoint.address, self._parts.guests
-        if self._parts.relays is not None and self._parts.relays.punching.calls_back(address):
+        if self._parts.relays is not None and self._parts.relays.punching.pop_callback(address):
             return
-        if self._parts.isolation.is_farewell(address):
+        if self._parts.isolation.pop_goodbye_dial(address):
             return
         (guests if guests.is_dialling(address) else self._parts.slots).dial_failed(address, now)
 
@@ -277,7 +277,7 @@ class Node:
         if self._stopping:
             self._parts.requests.refuse(asked.request_id)
         else:
-            self._parts.requests.asked(asked.request_id, asked.request, now)
+            self._parts.requests.dispatch(asked.request_id, asked.request, now)
 
     def _on_asked_together(self, together: AskedTogether, now: Now) -> None:
         for asked in together.asked:
@@ -290,32 +290,32 @@ class Node:
     def _on_port_mapped(self, mapped: PortMapped, now: Now) -> None:
         """Record the external address that the router has mapped for this node, or that there is none."""
         address = NetAddress(mapped.host, mapped.port) if mapped.host else None
-        self._parts.external.mapped(address, mapped.port, now)
+        self._parts.external.on_port_mapped(address, mapped.port, now)
 
     def _on_moved(self, moved: Moved, now: Now) -> None:
         """Handle a change of this machine's network addresses, after which its reachability is unknown again."""
-        self._parts.external.new_line(now)
+        self._parts.external.reset_reachability(now)
         if self._parts.announcer is not None:
             self._parts.announcer.set_own(moved.addresses, now)
 
     def _on_blocks_verified(self, verified: BlocksVerified, now: Now) -> None:
         """Process verified blocks, and let sync request more now that the verifier has room."""
         self._ledger.take(verified, now)
-        self._parts.sync.look()
+        self._parts.sync.schedule_requests()
 
     def _on_blocks_read(self, read: BlocksRead, now: Now) -> None:
         """Pass blocks that were read from disk to the ledger, or to the peers' requests if the read was for those."""
         if not self._ledger.take(read, now):
-            self._parts.serving.read(read.job, read.blocks)
+            self._parts.serving.on_blocks_read(read.job, read.blocks)
 
     def _on_body_damaged(self, damaged: BodyDamaged, now: Now) -> None:
         """Fetch the body again, even if this node does not need it: other peers may request it later."""
         if self._ledger.repair(damaged.block_hash):
-            self._parts.sync.look()
+            self._parts.sync.schedule_requests()
 
     def _on_commit_done(self, done: CommitDone, now: Now) -> None:
         """Advance the durable tip after a commit, and let sync continue in case it was waiting for the disk."""
-        self._parts.sync.look()
+        self._parts.sync.schedule_requests()
         self._ledger.take(done, now)
         self._parts.tables.on_committed()
 

@@ -165,7 +165,7 @@ class OwnTable:
             if entry is not None and not self._ledger.tip.descends_from(entry):
                 with suppress(DamagedBlockError):
                     if raw := self._ledger.store.body(block_hash):
-                        self._own.read_back(decode_block(raw), now.wall_s)
+                        self._own.defer_disconnected(decode_block(raw), now.wall_s)
 
     def _replay(self, segment: bytes) -> Iterator[str]:
         """Apply the entries of a log segment. At the first damaged entry, yields a warning and stops."""
@@ -185,7 +185,7 @@ class OwnTable:
         if change.reason:
             self._own.drop(transfer, change.reason, change.time)
         else:
-            self._own.keep(transfer, change.time)
+            self._own.track(transfer, change.time)
             self._own.defer(transfer)
 
 

@@ -25,13 +25,13 @@ from pychain.ledger.store import Status, TransactionPlace
 from pychain.ledger.tree import Entry
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.node.libp2p.relays import Relays
-from pychain.p2p.address_table import Known
+from pychain.p2p.address_table import AddressInfo
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.external import ExternalAddress
 from pychain.p2p.misbehaviour import Ban, Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.network_warnings import Isolation
+from pychain.p2p.network_warnings import NetworkWarnings
 from pychain.p2p.peer import Peer, Traffic
 from pychain.p2p.peers import Peers
 from pychain.p2p.slots import SlotManager
@@ -73,7 +73,7 @@ class Queries:
     def __init__(
         self,
         ledger: Ledger,
-        isolation: Isolation,
+        isolation: NetworkWarnings,
         mining: Mining,
         sync: SyncManager,
         slots: SlotManager,
@@ -306,7 +306,7 @@ class Queries:
         """Returns the peers behind relays that the operator has asked to keep connected."""
         return () if self._relays is None else self._relays.wanted
 
-    def addresses(self) -> list[Known]:
+    def addresses(self) -> list[AddressInfo]:
         """The known addresses of nodes, in no meaningful order."""
         return list(self._addresses.known())
 

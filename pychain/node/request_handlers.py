@@ -104,7 +104,7 @@ class RequestHandlers:
             SetNetworking: self._set_networking,
         }
 
-    def asked(self, request_id: int, request: Request, now: Now) -> None:
+    def dispatch(self, request_id: int, request: Request, now: Now) -> None:
         """Dispatch a request to its handler, which answers it now or in a later turn."""
         self._handlers[type(request)](request_id, request, now)
 
@@ -117,7 +117,7 @@ class RequestHandlers:
         self._blocks.answer_checked(outcomes)
         for refusal in outcomes.refused:
             if refusal.request is not None:
-                self._reply(refusal.request, refused(refusal.error))
+                self._reply(refusal.request, to_refused(refusal.error))
         for accepted in outcomes.accepted:
             if accepted.request is not None:
                 self._reply(accepted.request, accepted.transfer.txid)
@@ -153,7 +153,7 @@ class RequestHandlers:
         try:
             self._reply(request_id, self._transfers.test(request.raw).txid)
         except (RuleError, PolicyError) as error:
-            self._reply(request_id, refused(error))
+            self._reply(request_id, to_refused(error))
 
     def _drop_transfers(self, request_id: int, request: DropTransfers, now: Now) -> None:
         self._transfers.drop(request.accounts)
@@ -166,7 +166,7 @@ class RequestHandlers:
     # --- mining
 
     def _get_template(self, request_id: int, request: GetTemplate, now: Now) -> None:
-        self._mining.ask(request_id)
+        self._mining.request_template(request_id)
 
     def _set_mining(self, request_id: int, request: SetMining, now: Now) -> None:
         self._mining.set_recipient(request.recipient)
@@ -258,7 +258,7 @@ class RequestHandlers:
         self._reply(request_id, None)
 
 
-def refused(error: RuleError | PolicyError) -> Refused:
+def to_refused(error: RuleError | PolicyError) -> Refused:
     """Convert a consensus or mempool error to the `Refused` answer for a request."""
     if isinstance(error, RuleError):
         return Refused(error.rule.code, error.detail or error.rule.meaning)

@@ -53,7 +53,7 @@ class PendingTable:
 
     def dump(self) -> bytes:
         pending = [pending.transfer.raw for queue in self._transfers.mempool.queues() for pending in queue]
-        return saved.dump(_MEMPOOL_MAGIC, [*pending, *self._transfers.unsettled()])
+        return saved.dump(_MEMPOOL_MAGIC, [*pending, *self._transfers.raws_in_transit()])
 
     def load(self, data: bytes) -> None:
         self._transfers.submit(saved.load(_MEMPOOL_MAGIC, data, _TRANSFERS), None)

@@ -23,7 +23,7 @@ from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.p2p.saved_addresses import SavedAddress, SavedAddress1, SavedTable
 
 
-class Known:
+class AddressInfo:
     """An entry of the address table. Times are Unix seconds, and 0 means never."""
 
     __slots__ = ("address", "buckets", "failures", "last_seen", "last_success", "last_try", "services")
@@ -74,7 +74,7 @@ class AddressTable:
         self._key = key
         self._defences = defences
         self._random = random
-        self._known: dict[NetAddress, Known] = {}
+        self._known: dict[NetAddress, AddressInfo] = {}
         self._new: _Buckets = {}
         self._tried: _Buckets = {}
 
@@ -84,10 +84,10 @@ class AddressTable:
     def __contains__(self, address: NetAddress) -> bool:
         return address in self._known
 
-    def get(self, address: NetAddress) -> Known | None:
+    def get(self, address: NetAddress) -> AddressInfo | None:
         return self._known.get(address)
 
-    def rows(self) -> Iterator[Known]:
+    def rows(self) -> Iterator[AddressInfo]:
         """Iterate over all entries, in no meaningful order."""
         return iter(self._known.values())
 
@@ -100,7 +100,9 @@ class AddressTable:
         """
         known = self._known.get(address)
         if known is None:
-            return self._insert_new(Known(address, services, last_seen), self._new_bucket(address, source), wall_s)
+            return self._insert_new(
+                AddressInfo(address, services, last_seen), self._new_bucket(address, source), wall_s
+            )
         if last_seen > known.last_seen + limits.ADDRESS_REFRESH_S:
             known.last_seen = last_seen
             known.services = services
@@ -110,7 +112,7 @@ class AddressTable:
             self._insert_new(known, self._new_bucket(address, source), wall_s)
         return False
 
-    def _insert_new(self, known: Known, number: int, wall_s: int) -> bool:
+    def _insert_new(self, known: AddressInfo, number: int, wall_s: int) -> bool:
         """Insert an address into the new bucket `number`. Returns False if it is already there or loses its slot.
 
         A full bucket evicts a stale address, or else its worst-ranked address if the new one ranks better.
@@ -132,14 +134,14 @@ class AddressTable:
         self._known[address] = known
         return True
 
-    def _remove_from_new(self, known: Known, number: int) -> None:
+    def _remove_from_new(self, known: AddressInfo, number: int) -> None:
         """Remove an address from the new bucket `number`, and from the table if that was its last bucket."""
         _remove(self._new, number, known.address)
         known.buckets = tuple([each for each in known.buckets if each != number])
         if not known.buckets:
             del self._known[known.address]
 
-    def answered(self, known: Known, wall_s: int) -> None:
+    def mark_tried(self, known: AddressInfo, wall_s: int) -> None:
         """Move an address to its tried bucket after a successful handshake.
 
         A full bucket moves its least recently successful address back to the new buckets. If even that address answered
@@ -174,7 +176,7 @@ class AddressTable:
 
     # --- drawing
 
-    def draw(self, *, tried: bool) -> Iterator[Known]:
+    def draw(self, *, tried: bool) -> Iterator[AddressInfo]:
         """Yield the tried or the new addresses in random order, without repeats, taking one from each bucket in
         turn.
         """
@@ -271,7 +273,7 @@ class AddressTable:
                 known.failures = known.last_try = 0  # the dials may have failed only because the peer upgraded first
             bucket = self._new_bucket(address, source or address.source_group)
             if address not in self._known and self._insert_new(known, bucket, wall_s) and known.last_success:
-                self.answered(known, wall_s)
+                self.mark_tried(known, wall_s)
 
     def _restore(self, buckets: _Buckets, number: int, address: NetAddress) -> bool:
         """Put a saved address back into its bucket.
@@ -285,8 +287,8 @@ class AddressTable:
         return True
 
 
-def _entry_from_row(row: SavedAddress | SavedAddress1, address: NetAddress) -> Known:
-    known = Known(address, row.services, row.last_seen)
+def _entry_from_row(row: SavedAddress | SavedAddress1, address: NetAddress) -> AddressInfo:
+    known = AddressInfo(address, row.services, row.last_seen)
     known.failures, known.last_try, known.last_success = row.failures, row.last_try, row.last_success
     return known
 

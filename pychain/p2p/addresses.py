@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 
 from pychain.base.deadlines import Wake
-from pychain.base.entropy import Random, spread
+from pychain.base.entropy import Random, jitter_duration
 from pychain.base.rate import TokenBucket
 from pychain.base.time import Now
 from pychain.p2p import limits
-from pychain.p2p.address_table import AddressTable, Known
+from pychain.p2p.address_table import AddressInfo, AddressTable
 from pychain.p2p.defences import ALL_DEFENCES, Defences
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import AddressEntry, Addrs, Fields, GetAddrs, GoodbyeCode
@@ -71,7 +71,7 @@ class AddressManager(Manager):
     def __contains__(self, address: NetAddress) -> bool:
         return address in self._table
 
-    def known(self) -> Iterator[Known]:
+    def known(self) -> Iterator[AddressInfo]:
         """Iterate over all entries of the table, in no meaningful order."""
         return self._table.rows()
 
@@ -92,7 +92,7 @@ class AddressManager(Manager):
         state = self._peer_states[peer.peer_id] = _PeerState(now.mono_ns)
         address = peer.listen_address
         if address is not None and self.add(address, now, services=peer.hello.services):
-            self._relay.pass_on(address, now.wall_s, peer.hello.services, peer, now)
+            self._relay.queue_address(address, now.wall_s, peer.hello.services, peer, now)
         if address is not None and not self._defences.own_dials:
             self._mark_good(address, now)
         if self._relays:
@@ -116,7 +116,7 @@ class AddressManager(Manager):
         elif peer.goodbye_sent is not None and peer.goodbye_sent.code == GoodbyeCode.OLD_PROTOCOL:
             known.failures = min(known.failures, limits.ADDRESS_STALE_FAILURES)  # keep it for when it upgrades
 
-    def tried(self, address: NetAddress, now: Now) -> None:
+    def record_attempt(self, address: NetAddress, now: Now) -> None:
         """Record that a dial of `address` has begun. It counts as a failure until the handshake completes.
 
         The address is dropped after `ADDRESS_MAX_FAILURES` failures in a row.
@@ -135,7 +135,7 @@ class AddressManager(Manager):
         if known is not None:
             known.failures = 0
             known.last_success = known.last_seen = now.wall_s
-            self._table.answered(known, now.wall_s)
+            self._table.mark_tried(known, now.wall_s)
 
     # --- exchange
 
@@ -156,7 +156,7 @@ class AddressManager(Manager):
             for known in self._random.shuffled(list(self._table.rows()))[:count]
             if known.address != peer.listen_address
             and not known.is_stale(now.wall_s)
-            and known.address.concerns(peer.address)
+            and known.address.is_in_scope_of(peer.address)
         ]
         self._wire.send(peer.peer_id, Addrs(tuple(entries)))
 
@@ -179,7 +179,7 @@ class AddressManager(Manager):
             except AddressError:
                 continue
             # Peers cannot add DNS names: an attacker could direct our lookups to any name server.
-            if address.ip is None or not address.is_usable or not address.concerns(peer.address):
+            if address.ip is None or not address.is_usable or not address.is_in_scope_of(peer.address):
                 continue
             if address.port < limits.LEAST_HEARSAY_PORT:
                 continue
@@ -189,7 +189,7 @@ class AddressManager(Manager):
             aged = max(last_seen - limits.ADDRESS_HEARSAY_S, 0)
             is_new = self.add(address, now, last_seen=aged, services=entry.services, source=source)
             if is_new and is_news and last_seen >= now.wall_s - limits.ADDRESS_RELAY_AGE_S:
-                self._relay.pass_on(address, last_seen, entry.services, peer, now)
+                self._relay.queue_address(address, last_seen, entry.services, peer, now)
 
     # --- time
 
@@ -282,7 +282,7 @@ class AddressRelay:
         self._waiting.pop(peer_id, None)
         self._timers.cancel(peer_id)
 
-    def pass_on(self, address: NetAddress, last_seen: int, services: int, source: Peer, now: Now) -> None:
+    def queue_address(self, address: NetAddress, last_seen: int, services: int, source: Peer, now: Now) -> None:
         """Queue an address that came from `source` for two other random peers.
 
         A peer whose queue is full is skipped.
@@ -290,7 +290,7 @@ class AddressRelay:
         for peer in self._choose_recipients(address, source):
             waiting = self._waiting.setdefault(peer.peer_id, [])
             if not waiting:
-                due_ns = now.mono_ns + spread(self._random, limits.ADDRESS_RELAY_DELAY_NS)
+                due_ns = now.mono_ns + jitter_duration(self._random, limits.ADDRESS_RELAY_DELAY_NS)
                 self._timers.set(peer.peer_id, due_ns)
                 self._wake(due_ns)
             if len(waiting) < limits.MAX_RELAYED_ADDRS:
@@ -301,7 +301,7 @@ class AddressRelay:
         left, count = list(self._peers.values()), 0
         while left and count < limits.ADDRESS_RELAY_PEERS:
             peer = left.pop(self._random.below(len(left)))
-            if peer is not source and peer.listen_address != address and address.concerns(peer.address):
+            if peer is not source and peer.listen_address != address and address.is_in_scope_of(peer.address):
                 yield peer
                 count += 1
 
@@ -315,7 +315,7 @@ class AddressRelay:
                 self._wire.send(peer_id, Addrs(tuple(waiting[:count])))
             if waiting[count:]:
                 self._waiting[peer_id] = waiting[count:]
-                self._timers.set(peer_id, now.mono_ns + spread(self._random, limits.ADDRESS_RELAY_DELAY_NS))
+                self._timers.set(peer_id, now.mono_ns + jitter_duration(self._random, limits.ADDRESS_RELAY_DELAY_NS))
 
     def deadline(self) -> int | None:
         return self._timers.deadline()

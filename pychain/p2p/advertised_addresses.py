@@ -9,11 +9,11 @@ from collections.abc import Iterable
 
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.records import sealed_record
+from pychain.libp2p.records import seal_record
 from pychain.p2p.netaddress import NetAddress
 
 
-class Whereabouts:
+class AdvertisedAddresses:
     """This node's current libp2p addresses. New connections read them, and the node updates them as it learns more."""
 
     def __init__(self, identity: Identity, direct: Iterable[Multiaddr] = (), sequence: int = 0) -> None:
@@ -33,7 +33,7 @@ class Whereabouts:
     def all(self) -> tuple[Multiaddr, ...]:
         return *self.direct, *self.relayed
 
-    def change(self, direct: tuple[Multiaddr, ...], relayed: tuple[Multiaddr, ...], wall_s: int) -> bool:
+    def replace(self, direct: tuple[Multiaddr, ...], relayed: tuple[Multiaddr, ...], wall_s: int) -> bool:
         """Replace the addresses. Returns True if they changed."""
         if (direct, relayed) == (self.direct, self.relayed):
             return False
@@ -43,27 +43,27 @@ class Whereabouts:
         self._records.clear()
         return True
 
-    def concerning(self, reader: NetAddress) -> tuple[Multiaddr, ...]:
+    def reachable_from(self, reader: NetAddress) -> tuple[Multiaddr, ...]:
         """Returns our addresses without the loopback and private ones that a peer at `reader` could not reach."""
-        return tuple([address for address in self.all if concerns(address, reader)])
+        return tuple([address for address in self.all if is_in_scope(address, reader)])
 
-    def towards(self, reader: NetAddress) -> tuple[Multiaddr, ...]:
+    def advertised_to(self, reader: NetAddress) -> tuple[Multiaddr, ...]:
         """Returns the addresses to advertise to a peer at `reader`, or none if all use the other IP version.
 
         The peer may lack that IP version, and what we advertise replaces the working address that it has dialled.
         """
-        found = self.concerning(reader)
+        found = self.reachable_from(reader)
         other = "ip6" if reader.ip is not None and reader.ip.version == 4 else "ip4"
         return () if all(address.parts[0][0] == other for address in found) else found
 
-    def record(self, addresses: tuple[Multiaddr, ...]) -> bytes:
+    def signed_record(self, addresses: tuple[Multiaddr, ...]) -> bytes:
         """Returns the signed peer record for `addresses`, or empty bytes if there are none. Records are cached."""
         if addresses and addresses not in self._records:
-            self._records[addresses] = sealed_record(self._identity, self._sequence, addresses)
+            self._records[addresses] = seal_record(self._identity, self._sequence, addresses)
         return self._records.get(addresses, b"")
 
 
-def concerns(address: Multiaddr, reader: NetAddress) -> bool:
+def is_in_scope(address: Multiaddr, reader: NetAddress) -> bool:
     """Whether a multiaddr is meaningful to a peer at `reader`. Loopback and private IPs are so only to local peers."""
     protocol, host = address.parts[0]
-    return protocol not in ("ip4", "ip6") or NetAddress(host, 0).concerns(reader)
+    return protocol not in ("ip4", "ip6") or NetAddress(host, 0).is_in_scope_of(reader)

@@ -104,13 +104,13 @@ class Holders:
     def __len__(self) -> int:
         return len(self._young) + len(self._old)
 
-    def join(self) -> int:
+    def allocate_bit(self) -> int:
         """Allocate the lowest free bit for a new peer, and return it as a mask."""
         bit = ~self._used & (self._used + 1)
         self._used |= bit
         return bit
 
-    def leave(self, bit: int) -> None:
+    def free_bit(self, bit: int) -> None:
         """Free the bit of a disconnected peer, and clear it in all entries so that it can be reused."""
         self._used &= ~bit
         for generation in (self._young, self._old):
@@ -143,16 +143,16 @@ class Holders:
             if self._young.pop(txid, None) is None:
                 self._old.pop(txid, None)
 
-    def of(self, txid: bytes) -> int:
+    def mask_of(self, txid: bytes) -> int:
         """Returns the mask of the peers that are known to have a transaction."""
         holders = self._young.get(txid)
         return self._old.get(txid, 0) if holders is None else holders
 
-    def of_all(self, txids: Iterable[bytes]) -> int:
+    def common_mask(self, txids: Iterable[bytes]) -> int:
         """Returns the mask of the peers that are known to have all of these transactions."""
         holders = self._used
         for txid in txids:
-            holders &= self._young.get(txid) or self.of(txid)
+            holders &= self._young.get(txid) or self.mask_of(txid)
             if not holders:
                 break
         return holders

@@ -64,7 +64,7 @@ class Channel(Protocol):
         """The number of sealed bytes that flow control holds back until the remote side can accept them."""
         ...
 
-    def opened(self, remote: Endpoint) -> None:
+    def on_opened(self, remote: Endpoint) -> None:
         """Notify the channel that the connection to `remote` is open. This is called before any other method."""
         ...
 
@@ -86,7 +86,7 @@ class Channel(Protocol):
         """
         ...
 
-    def settled(self) -> Channel:
+    def resolve(self) -> Channel:
         """Returns the channel to use from now on.
 
         That is `self`, unless this channel only detects the peer's protocol.
@@ -97,7 +97,7 @@ class Channel(Protocol):
         """Returns the bytes that close the channel, if it has any. `is_fault` means that the peer broke the rules."""
         ...
 
-    def take_overhead(self) -> int:
+    def pop_overhead(self) -> int:
         """Return and reset the count of control messages that the remote side has sent, for rate limiting."""
         ...
 
@@ -121,16 +121,16 @@ class ChannelBase:
     def held(self) -> int:
         return 0
 
-    def opened(self, remote: Endpoint) -> None:
+    def on_opened(self, remote: Endpoint) -> None:
         return
 
-    def settled(self) -> Channel:
+    def resolve(self) -> Channel:
         return cast(Channel, self)
 
     def leave(self, *, is_fault: bool) -> bytes:
         return b""
 
-    def take_overhead(self) -> int:
+    def pop_overhead(self) -> int:
         return 0
 
 

@@ -36,7 +36,7 @@ from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.header import Header, decode_header
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import check_body
-from pychain.consensus.structure import later_rule
+from pychain.consensus.structure import find_unknown_rule
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.outcomes import HeaderList
@@ -251,16 +251,16 @@ class CompactBlocks(Manager):
         partial = PartialBlock(message, self._tree.best_header.header)
         header = partial.header
         asked = peer.peer_id in self._pushing or self._sync.was_asked(header.hash, peer.peer_id)
-        if not asked and self._misbehaviour.floods(peer, "compact blocks that were not asked for", now):
+        if not asked and self._misbehaviour.charge_unrequested(peer, "compact blocks that were not asked for", now):
             return
-        self._relay.learned_blocks(peer.peer_id, (header.hash,))
+        self._relay.mark_known(peer.peer_id, (header.hash,))
         entry = self._tree.get(header.hash)
         if entry is None:
             self._ledger.headers.submit(HeaderList(peer.peer_id, (header,), attachment=partial))
         else:
             self._start_rebuild(entry, peer, partial, now)
 
-    def headers_checked(self, checked: Iterable[HeaderList], now: Now) -> None:
+    def on_headers_checked(self, checked: Iterable[HeaderList], now: Now) -> None:
         """Start to rebuild the compact blocks that were waiting for their headers, if those headers were accepted."""
         for headers in checked:
             if isinstance(headers.attachment, PartialBlock) and headers.peer is not None:
@@ -268,7 +268,7 @@ class CompactBlocks(Manager):
                 if peer is not None and entry is not None:
                     self._start_rebuild(entry, peer, headers.attachment, now)
 
-    def gossiped(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
+    def on_gossiped_block(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
         """Start to rebuild a compact block that arrived over gossipsub. Its header must be valid.
 
         peer: the peer to ask for missing transactions. It must support the peer protocol.
@@ -280,7 +280,7 @@ class CompactBlocks(Manager):
 
         Falls back to downloading the full block. Does nothing if the block is not needed.
         """
-        if self._ledger.bodies.is_settled(entry) or entry.invalid:
+        if self._ledger.bodies.is_stored_or_verifying(entry) or entry.invalid:
             return
         # Searching the mempool is expensive. An unrequested block is worth it only if it could become our tip right
         # away, which needs more work than the tip and the bodies of all its ancestors.
@@ -289,7 +289,7 @@ class CompactBlocks(Manager):
             return
         missing = partial.missing if partial.fill(self._mempool.packed_txids, self._mempool_bytes) else None
         if missing is None or len(missing) > limits.MAX_BLOCK_TXS:
-            self._sync.fetch_whole(entry.hash)
+            self._sync.fetch_full_block(entry.hash)
         elif not missing:
             self._finish_rebuild(entry, peer, partial, now)
         elif not self._has_request_slot(entry.hash, peer):
@@ -298,7 +298,7 @@ class CompactBlocks(Manager):
             # Another `get_block_txs` could exceed the peer's rate limit. Download the full block instead, unless some
             # peer has been asked already.
             if entry.hash not in self._incomplete:
-                self._sync.fetch_whole(entry.hash)
+                self._sync.fetch_full_block(entry.hash)
         else:
             self._incomplete.setdefault(entry.hash, {})[peer.peer_id] = partial
             # Keep sync from requesting the full block in the meantime.
@@ -334,7 +334,7 @@ class CompactBlocks(Manager):
         partial = self._incomplete.get(message.block, {}).get(peer.peer_id)
         # Another peer has probably completed the block first, so the message only counts against the rate limit.
         if entry is None or partial is None:
-            self._misbehaviour.floods(peer, "transactions of a block that were not asked for", now)
+            self._misbehaviour.charge_unrequested(peer, "transactions of a block that were not asked for", now)
             return
         partial.complete(message.transactions)
         self._finish_rebuild(entry, peer, partial, now)
@@ -345,14 +345,14 @@ class CompactBlocks(Manager):
         self._stop_waiting(entry.hash)
         if block is None:
             # This may be a short id collision, so the peer is not penalised.
-            self._sync.fetch_whole(entry.hash)
+            self._sync.fetch_full_block(entry.hash)
             return
         # Push before verifying, so that signature checks do not add a delay at every hop.
         self._push(entry, block, now)
         # `asked` exempts the peer from a penalty if the block is invalid, because it may have pushed the block
         # unverified too.
         self._ledger.bodies.verify(entry, block.raw, peer.peer_id, asked=True)
-        self._sync.block_arrived(entry.hash, len(block.raw), peer.peer_id)
+        self._sync.on_block_received(entry.hash, len(block.raw), peer.peer_id)
 
     def _stop_waiting(self, block_hash: bytes) -> None:
         """Stop waiting for the missing transactions of a block."""
@@ -364,7 +364,7 @@ class CompactBlocks(Manager):
         """Stop rebuilding a block and download it in full. The peers that did not respond count as stalled."""
         stalled = list(self._incomplete.get(block_hash, ()))
         self._stop_waiting(block_hash)
-        self._sync.fetch_whole(block_hash, stalled)
+        self._sync.fetch_full_block(block_hash, stalled)
 
     def poll(self, now: Now) -> None:
         """Download in full the blocks whose missing transactions have not arrived in time."""
@@ -382,7 +382,7 @@ class CompactBlocks(Manager):
         else:
             self._subscribers.pop(peer.peer_id, None)
 
-    def offer(self, entry: Entry, raw: bytes, now: Now) -> None:
+    def on_full_block(self, entry: Entry, raw: bytes, now: Now) -> None:
         """Handle a full block with a valid header, received or mined here.
 
         Stops rebuilding its compact form. Pushes the block if it could become our tip and its body matches its header.
@@ -406,7 +406,7 @@ class CompactBlocks(Manager):
         rules = rules_at(self._tree.rulebook.spec, entry.height)
         if not self._may_push(entry) or len(block.raw) > rules.max_block_bytes:
             return
-        if later_rule(rules, block) is not None:
+        if find_unknown_rule(rules, block) is not None:
             return  # peers of our version could not use the block, and older ones would penalise us
         if not self._pushes.take(1, now.mono_ns):
             return  # over the rate limit, so the block will be announced by its header instead
@@ -425,14 +425,14 @@ class CompactBlocks(Manager):
             has_parent = not peer.header_gap and (extends_announced or self._relay.knows(peer_id, entry.prev_hash))
             if has_parent and not self._relay.knows(peer_id, entry.hash):
                 self._peers.send(peer_id, message)
-                self._relay.learned_blocks(peer_id, (entry.hash,))
+                self._relay.mark_known(peer_id, (entry.hash,))
 
     def restart(self) -> None:
         """Forget the pushed blocks after the block tree has dropped headers, so that those heights are free again."""
         self._pushed.clear()
         self._pushed_height = self._tree.tip.height
 
-    def pushed(self, block_hash: bytes) -> Block | None:
+    def pushed_block(self, block_hash: bytes) -> Block | None:
         """Returns a recently pushed block, which may not be verified yet, or None."""
         return self._pushed.get(block_hash)
 
@@ -446,7 +446,7 @@ class CompactBlocks(Manager):
 
         Raises `DecodeError` if a position is out of range.
         """
-        block = self._pushed.get(request.block) or self._ledger.bodies.recent(request.block)
+        block = self._pushed.get(request.block) or self._ledger.bodies.get_cached(request.block)
         if block is None or self._peers.is_paused(peer):
             self._peers.send(peer.peer_id, Missing(Kind.BLOCK, (request.block,)))
             return
@@ -455,7 +455,7 @@ class CompactBlocks(Manager):
         raws = [block.raw[block.offsets[at] : block.offsets[at + 1]] for at in request.positions]
         self._peers.send(peer.peer_id, BlockTxs(request.block, tuple(raws)))
 
-    def brought_block(self, peer: Peer, now: Now) -> None:
+    def on_first_delivery(self, peer: Peer, now: Now) -> None:
         """Ask a peer that delivered a new block first to push future blocks to us.
 
         If that makes too many pushing peers, the one whose last delivery is the oldest is asked to stop.

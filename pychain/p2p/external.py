@@ -15,7 +15,7 @@ from msgspec import Struct
 from pychain.base.time import Now
 from pychain.libp2p.connection import Event, Identified
 from pychain.p2p import limits
-from pychain.p2p.handshake import OurSide
+from pychain.p2p.handshake import LocalHello
 from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import AddressEntry, Addrs, Fields, Observed
@@ -35,7 +35,7 @@ class _Observation(Struct, frozen=True):
 class ExternalAddress(Manager):
     """Exchanges observed addresses with peers, derives our public addresses from them, and advertises those."""
 
-    def __init__(self, wire: Wire, ours: OurSide, named: Sequence[NetAddress] = (), *, learns: bool = True) -> None:
+    def __init__(self, wire: Wire, ours: LocalHello, named: Sequence[NetAddress] = (), *, learns: bool = True) -> None:
         """Create the manager.
 
         ours: our hello, which has the listening port (0 if this node does not listen).
@@ -56,7 +56,7 @@ class ExternalAddress(Manager):
         """The public addresses at which other nodes can probably dial us."""
         self.on_change: Callable[[Now], None] = lambda now: None
         """Called when `addresses` has changed."""
-        self.on_new_line: Callable[[Now], None] = lambda now: None
+        self.on_reachability_reset: Callable[[Now], None] = lambda now: None
         """Called when our public address or port mapping has changed, which invalidates earlier reachability tests."""
         if learns:
             for address in reversed(self._named):
@@ -129,7 +129,7 @@ class ExternalAddress(Manager):
             self._observations[peer.peer_id] = _Observation(peer, address)
             self._update_addresses(now)
 
-    def mapped(self, address: NetAddress | None, port: int, now: Now) -> None:
+    def on_port_mapped(self, address: NetAddress | None, port: int, now: Now) -> None:
         """Record that a router forwards `port` to us. `address` is the router's external address, if known.
 
         This is ignored if the operator has configured the public addresses.
@@ -138,17 +138,17 @@ class ExternalAddress(Manager):
             self._ours.forwarded[4] = port
             is_public = address is not None and not address.is_local
             self._mapped = address if is_public else None
-            self.new_line(now)
+            self.reset_reachability(now)
 
-    def found_reachable(self, reached: bool, now: Now) -> None:
+    def set_reachable(self, reached: bool, now: Now) -> None:
         """Record whether other nodes could dial us. Learnt addresses are not advertised while we are unreachable."""
         self._is_reachable = reached
         self._update_addresses(now)
 
-    def new_line(self, now: Now) -> None:
+    def reset_reachability(self, now: Now) -> None:
         """Assume again that this node is reachable, because its network connection has changed."""
         self._is_reachable = True
-        self.on_new_line(now)
+        self.on_reachability_reset(now)
         self._update_addresses(now)
 
     # --- our public addresses
@@ -160,7 +160,7 @@ class ExternalAddress(Manager):
             self._tally_observations(version)
         if any(self._learnt.get(version) != host for version, host in before.items()):
             # The reset calls this method again, and that call finishes the update.
-            self.new_line(now)
+            self.reset_reachability(now)
             return
         found = self._named
         if self._learns and self._is_reachable and self._ours.listen_port:
@@ -196,7 +196,7 @@ class ExternalAddress(Manager):
         entries = [
             AddressEntry(str(address), now.wall_s, self._ours.services)
             for address in self.addresses
-            if address.ip is not None and address != known and address.concerns(peer.address)
+            if address.ip is not None and address != known and address.is_in_scope_of(peer.address)
         ]
         if entries and peer.peer_id in self._peers:
             self._wire.send(peer.peer_id, Addrs(tuple(entries)))

@@ -25,7 +25,7 @@ class FrameReader:
     with the claimed length, and each byte is copied at most twice.
     """
 
-    __slots__ = ("_body", "_failure", "_head", "_length", "is_between", "limit")
+    __slots__ = ("_body", "_failure", "_head", "_length", "at_frame_start", "limit")
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
@@ -34,7 +34,7 @@ class FrameReader:
         self._length: int | None = None
         self._body = bytearray()
         self._failure: str | None = None
-        self.is_between = True
+        self.at_frame_start = True
         """Whether the next byte begins a frame."""
 
     @property
@@ -51,7 +51,7 @@ class FrameReader:
         """
         if self._failure is not None:
             raise FrameError(self._failure)
-        self.is_between = False
+        self.at_frame_start = False
         position = 0
         with memoryview(data) as view:
             while position < len(view):
@@ -77,7 +77,7 @@ class FrameReader:
                 self._body = bytearray()
                 self._length = None
                 yield payload
-        self.is_between = self._length is None and not self._head
+        self.at_frame_start = self._length is None and not self._head
 
     def _checked_length(self) -> int:
         """Returns the length in the buffered prefix. Raises `FrameError` if it is zero or over the limit."""

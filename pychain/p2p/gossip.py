@@ -94,7 +94,7 @@ class Gossip(Manager):
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Announce our tip to a new peer, if the tip has changed since we sent our hello."""
         tip = self._tree.tip
-        if tip.work != peer.told_work:
+        if tip.work != peer.hello_work:
             self._peers.send(peer.peer_id, Headers((tip.header.raw,)))
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
@@ -106,7 +106,7 @@ class Gossip(Manager):
         """Handle an `inv`: request headers if it names an unknown block, or pass its txids to transfer gossip."""
         peer_id, hashes = peer.peer_id, inv.hashes
         if inv.kind is _BLOCK:
-            self._relay.learned_blocks(peer_id, hashes)
+            self._relay.mark_known(peer_id, hashes)
             if None in map(self._tree.get, hashes):
                 self._sync.ask_headers(peer_id, now)
         else:
@@ -115,7 +115,7 @@ class Gossip(Manager):
     def _on_missing(self, peer: Peer, missing: Missing, now: Now) -> None:
         """Handle a `missing` (Bitcoin's notfound), so that the blocks or transfers are requested from other peers."""
         if missing.kind is Kind.BLOCK:
-            self._sync.blocks_missing(peer.peer_id, missing.hashes)
+            self._sync.on_blocks_missing(peer.peer_id, missing.hashes)
         else:
             self._transfers.on_missing(peer, missing.hashes, now)
 
@@ -124,10 +124,10 @@ class Gossip(Manager):
         header = decode_header(block.raw[:HEADER_BYTES])
         # Read this first, because `on_block_received` below clears the request.
         asked = self._sync.was_asked(header.hash, peer.peer_id)
-        if not asked and self._misbehaviour.floods(peer, "blocks that were not asked for", now):
+        if not asked and self._misbehaviour.charge_unrequested(peer, "blocks that were not asked for", now):
             return
-        self._relay.learned_blocks(peer.peer_id, (header.hash,))
-        self._sync.block_arrived(header.hash, len(block.raw), peer.peer_id)
+        self._relay.mark_known(peer.peer_id, (header.hash,))
+        self._sync.on_block_received(header.hash, len(block.raw), peer.peer_id)
         entry = self._tree.get(header.hash)
         if entry is None:
             # The body waits with the header, and `verify_attached_bodies` picks it up if the header is valid.
@@ -135,39 +135,39 @@ class Gossip(Manager):
         elif asked or self._tree.outweighs_tip(entry):
             self._submit_body(entry, block.raw, peer.peer_id, asked, now)
         # A block that we already have is not an offence, because peers race to deliver a new block.
-        elif not self._ledger.bodies.is_settled(entry):
-            self._misbehaviour.offend(peer, Offence.UNASKED, f"block {hash_hex(header.hash)}", now)
+        elif not self._ledger.bodies.is_stored_or_verifying(entry):
+            self._misbehaviour.penalise(peer, Offence.UNASKED, f"block {hash_hex(header.hash)}", now)
 
     def _on_headers(self, peer: Peer, message: Headers, now: Now) -> None:
         """Handle `headers`, which is a response to `get_headers` or an announcement, and queue them for validation."""
         best = self._tree.best_header
         # Fast path: most announcements repeat our best header, which needs no decoding and no checks.
-        if message.headers == (best.header.raw,) and self._sync.best_announced(peer.peer_id):
-            self._relay.learned_blocks(peer.peer_id, (best.hash,))
-            peer.has_header_at(best.height)
+        if message.headers == (best.header.raw,) and self._sync.try_record_best_header(peer.peer_id):
+            self._relay.mark_known(peer.peer_id, (best.hash,))
+            peer.record_header_height(best.height)
             return
         headers = decode_headers(list(message.headers))
         if any(child.prev_hash != parent.hash for parent, child in pairwise(headers)):
-            self._misbehaviour.offend(peer, Offence.WRONG_ANSWER, "headers that are no chain", now)
-            self._finish_empty_response(peer, self._sync.headers_answered(peer.peer_id), now)
+            self._misbehaviour.penalise(peer, Offence.WRONG_ANSWER, "headers that are no chain", now)
+            self._finish_empty_response(peer, self._sync.on_headers_response(peer.peer_id), now)
             return
         # Responses and announcements have the same message type. A response starts at a block of our locator, so
         # headers that connect to nothing are an announcement, and our request stays pending.
         may_be_answer = not headers or self._ledger.headers.connects(peer.peer_id, headers[0])
-        answered = may_be_answer and self._sync.headers_answered(peer.peer_id)
+        answered = may_be_answer and self._sync.on_headers_response(peer.peer_id)
         if headers:
-            self._relay.learned_blocks(peer.peer_id, (headers[-1].hash,))
+            self._relay.mark_known(peer.peer_id, (headers[-1].hash,))
             claimed = int.from_bytes(peer.hello.tip_work, "big") if peer.hello is not None else 0
             is_full = len(headers) == MAX_HEADERS
             if self._ledger.headers.submit(HeaderList(peer.peer_id, headers, answered, claimed, is_full=is_full)):
                 return
-            self._misbehaviour.offend(peer, Offence.FLOODING, "headers", now)
+            self._misbehaviour.penalise(peer, Offence.FLOODING, "headers", now)
         self._finish_empty_response(peer, answered, now)
 
     def _finish_empty_response(self, peer: Peer, answered: bool, now: Now) -> None:
         """Finish the pending header request, if `answered`, after a response that left no headers to validate."""
         if answered:
-            self._sync.headers_checked(peer.peer_id, HeaderCheck(answered=True, ended=True), now)
+            self._sync.on_headers_checked(peer.peer_id, HeaderCheck(answered=True, ended=True), now)
 
     def _submit_body(self, entry: Entry, raw: bytes, peer: int | None, asked: bool, now: Now) -> None:
         """Queue a block's body for verification, and offer the block for compact relay.
@@ -176,21 +176,21 @@ class Gossip(Manager):
         """
         if entry.invalid or not (asked or (self._tree.outweighs_tip(entry) and not self._ledger.is_congested())):
             return
-        self._compact.offer(entry, raw, now)
+        self._compact.on_full_block(entry, raw, now)
         self._ledger.bodies.verify(entry, raw, peer, asked)
 
     # --- outcomes
 
-    def take_bodies(self, checked: Sequence[HeaderList], now: Now) -> None:
+    def verify_attached_bodies(self, checked: Sequence[HeaderList], now: Now) -> None:
         """Process the full and compact blocks that were waiting for the headers in `checked` to be validated."""
-        self._compact.headers_checked(checked, now)
-        for entry, raw, peer in self._ledger.came_along(checked):
+        self._compact.on_headers_checked(checked, now)
+        for entry, raw, peer in self._ledger.attached_bodies(checked):
             # A block without a peer was submitted locally, and counts as requested.
             self._submit_body(entry, raw, peer, peer is None, now)
 
-    def react(self, outcomes: Outcomes, now: Now) -> None:
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Act on the outcomes of a turn that concern peers."""
-        if outcomes.concern_blocks:
+        if outcomes.has_block_outcomes:
             self._on_block_outcomes(outcomes, now)
 
     def _on_block_outcomes(self, outcomes: Outcomes, now: Now) -> None:
@@ -220,7 +220,7 @@ class Gossip(Manager):
         # The peer has nothing more for us if its response was short, invalid or of no use, unless the ledger has asked
         # to resume a chain that it has not stored yet.
         ended = headers.answer and resume is None and (headers.has_failed or not headers.is_full or last is None)
-        self._sync.headers_checked(
+        self._sync.on_headers_checked(
             peer,
             HeaderCheck(
                 answered=headers.answer,
@@ -234,13 +234,13 @@ class Gossip(Manager):
         if last is not None:
             self._fetch_competing(last)
             if (sender := self._peers.get(peer)) is not None:
-                sender.has_header_at(last.height)
+                sender.record_header_height(last.height)
             if headers.is_retry:
                 self._sync.ask_headers(peer, now)
         if headers.error is not None:
             self._on_header_rejected(headers, headers.error, peer, now)
-        elif headers.lie is not None:
-            self._penalise(peer, Offence.WRONG_ANSWER, headers.lie, now)
+        elif headers.presync_error is not None:
+            self._penalise(peer, Offence.WRONG_ANSWER, headers.presync_error, now)
 
     def _on_header_rejected(self, headers: HeaderList, error: RuleError, peer: int, now: Now) -> None:
         """React to a rejected header: request its ancestors if they are unknown, and penalise the peer if it is to
@@ -268,11 +268,11 @@ class Gossip(Manager):
         lacking: list[bytes] = []
         entry: Entry | None = last
         while entry is not None and not entry.linked and len(lacking) <= COMPETING_DEPTH:
-            if not self._ledger.bodies.is_settled(entry):
+            if not self._ledger.bodies.is_stored_or_verifying(entry):
                 lacking.append(entry.hash)
             entry = entry.parent
         if len(lacking) <= COMPETING_DEPTH:
-            self._sync.fetch(reversed(lacking))
+            self._sync.fetch_competing(reversed(lacking))
 
     def _on_body_verified(self, verified: BodyVerified, now: Now) -> None:
         """Credit the sender of a valid body. If the body does not match its header, penalise it and ask others."""
@@ -291,10 +291,10 @@ class Gossip(Manager):
                 # Recent delivery of a block protects an inbound peer from eviction.
                 sender.last_block_ns = now.mono_ns
                 if not self._ledger.is_behind():
-                    self._compact.brought_block(sender, now)
+                    self._compact.on_first_delivery(sender, now)
         elif result.rule.blame is Blame.BODY:
             self._penalise(peer, Offence.WRONG_BODY, str(result), now)
-            self._sync.blocks_missing(peer, (entry.hash,))
+            self._sync.on_blocks_missing(peer, (entry.hash,))
 
     def _on_invalid_block(self, invalid: InvalidBlock, now: Now) -> None:
         """Replan the sync around an invalid block, and penalise the peer that sent it unrequested."""
@@ -308,4 +308,4 @@ class Gossip(Manager):
         """Penalise a peer for an offence, if it is still connected."""
         peer = None if peer_id is None else self._peers.get(peer_id)
         if peer is not None:
-            self._misbehaviour.offend(peer, offence, text, now)
+            self._misbehaviour.penalise(peer, offence, text, now)

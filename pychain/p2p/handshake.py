@@ -27,7 +27,7 @@ OUTDATED_AGENT: Final = "/pychain:0.1."
 _WORK_BYTES = 32
 
 
-class OurSide(Struct):
+class LocalHello(Struct):
     """The contents of our hello; the node keeps the tip and the port up to date."""
 
     genesis: bytes
@@ -53,7 +53,7 @@ class Handshake(Manager):
     the same nonce may lead to the same node, which `slots` decides.
     """
 
-    def __init__(self, wire: Wire, entropy: Entropy, ours: OurSide) -> None:
+    def __init__(self, wire: Wire, entropy: Entropy, ours: LocalHello) -> None:
         self._wire = wire
         self.ours = ours
         self.nonce = int.from_bytes(entropy.bytes(8), "big")
@@ -72,7 +72,7 @@ class Handshake(Manager):
         self._start_timer(peer, now.mono_ns + HELLO_TIMEOUT_NS)
         if peer.is_outdated:
             return
-        peer.told_work = self.ours.tip_work
+        peer.hello_work = self.ours.tip_work
         self._wire.send(peer.peer_id, self._hello(peer, now))
 
     def on_hello(self, peer: Peer, hello: Hello) -> bool:

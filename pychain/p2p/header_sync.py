@@ -141,7 +141,7 @@ class HeaderSync:
             if source.best is None and source.claimed_weight > 0 and source.headers is HeaderState.IDLE:
                 self.ask(source, now)
 
-    def answered(self, source: Source) -> bool:
+    def on_response(self, source: Source) -> bool:
         """Match a `headers` message to our pending request to that peer.
 
         Returns True if a request was pending. The caller must then call `on_checked`.
@@ -153,7 +153,7 @@ class HeaderSync:
         source.headers_due_ns = None
         return True
 
-    def checked(self, source: Source, result: HeaderCheck, now: Now) -> None:
+    def on_checked(self, source: Source, result: HeaderCheck, now: Now) -> None:
         """Update a peer's state after its headers were validated, and request the next headers if it has more."""
         ask_again = source.headers is HeaderState.CHECKING_ASK_AGAIN
         if result.answered:
@@ -199,7 +199,7 @@ class HeaderSync:
         named = self._view.locator(None)
         source.best = next((each for each in named if self._view.weight(each) == source.claimed_weight), None)
 
-    def overdue(self, source: Source, now: Now) -> None:
+    def expire_request(self, source: Source, now: Now) -> None:
         """If a peer's header request has timed out, abandon it and lower the peer's claim."""
         if source.headers_due_ns is not None and now.mono_ns >= source.headers_due_ns:
             source.headers = next_state(source.headers, HeaderEvent.OVERDUE)

@@ -16,7 +16,7 @@ from pychain.libp2p.keys import PeerId
 from pychain.libp2p.limits import KIB
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.yamux import Ended, GoAway, Received, Reset
-from pychain.p2p.advertised_addresses import Whereabouts
+from pychain.p2p.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.channel import ChannelBase, ChannelError
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import MAX_CHANNEL_HANDSHAKE
@@ -34,15 +34,20 @@ class Libp2pChannel(ChannelBase):
     transport = "libp2p"
 
     def __init__(
-        self, identity: Identity, dialled: bool, entropy: Entropy, ours: About, whereabouts: Whereabouts | None = None
+        self,
+        identity: Identity,
+        dialled: bool,
+        entropy: Entropy,
+        ours: About,
+        whereabouts: AdvertisedAddresses | None = None,
     ) -> None:
-        self.carries_peers = True
+        self.allows_peer_protocol = True
         """False if this connection is only for other libp2p protocols."""
         self.calls_back = False
         """Whether we dialled a peer that wanted to reach us. We then open the stream only if the peer advertises it."""
         self._dialled = dialled
         self.connection = Connection(identity, dialled, entropy, ours, window=WINDOW)
-        self.told = ours.addresses
+        self.advertised = ours.addresses
         """Our addresses as last advertised to the remote side."""
         self._advertised = whereabouts
         self._stream: int | None = None
@@ -69,25 +74,25 @@ class Libp2pChannel(ChannelBase):
     def held(self) -> int:
         return self.connection.unsent
 
-    def opened(self, remote: Endpoint) -> None:
+    def on_opened(self, remote: Endpoint) -> None:
         """Set up identify with the address at which we see `remote`, and with the addresses to advertise to it."""
         if remote.address.ip is not None:
             self.connection.observed = Multiaddr.parse(str(remote.address))
         if self._advertised is not None:
-            addresses = self._advertised.towards(remote.address)
-            self.tell(addresses, self._advertised.record(addresses))
+            addresses = self._advertised.advertised_to(remote.address)
+            self.advertise(addresses, self._advertised.signed_record(addresses))
 
-    def tell(self, addresses: tuple[Multiaddr, ...], record: bytes) -> None:
+    def advertise(self, addresses: tuple[Multiaddr, ...], record: bytes) -> None:
         """Set the addresses and signed record that identify advertises, and push them if it was asked before."""
-        self.told = addresses
+        self.advertised = addresses
         self.connection.announce(addresses, record)
 
-    def take_events(self) -> list[Event]:
+    def pop_events(self) -> list[Event]:
         """Remove and return the libp2p events of the last `receive` that do not belong to the peer protocol."""
         events, self._other_events = self._other_events, []
         return events
 
-    def take_overhead(self) -> int:
+    def pop_overhead(self) -> int:
         return self.connection.take_overhead()
 
     def output(self) -> bytes:
@@ -122,7 +127,7 @@ class Libp2pChannel(ChannelBase):
         if isinstance(event, Identified) and self.calls_back and self._stream is None and PROTOCOL in self.protocols:
             self._stream = self.connection.open(PROTOCOL)
         match event:
-            case Connected() if self._dialled and self.carries_peers and not self.calls_back:
+            case Connected() if self._dialled and self.allows_peer_protocol and not self.calls_back:
                 self._stream = self.connection.open(PROTOCOL)
             case StreamReady(stream, protocol, inbound) if protocol == PROTOCOL:
                 self._on_stream(stream, inbound)
@@ -137,7 +142,7 @@ class Libp2pChannel(ChannelBase):
 
     def _on_stream(self, stream: int, inbound: bool) -> None:
         """Adopt a newly negotiated `/pychain/1.0.0` stream, or reset it if it is not wanted."""
-        if self.carries_peers and (not inbound or self._stream is None):
+        if self.allows_peer_protocol and (not inbound or self._stream is None):
             self._stream, self._ready = stream, True
         else:  # a connection has at most one stream of the peer protocol
             self.connection.reset(stream)

@@ -12,7 +12,7 @@ from typing import Final
 from pychain.base.time import Now, earliest, seconds
 from pychain.libp2p.connection import Event
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.p2p.advertised_addresses import concerns
+from pychain.p2p.advertised_addresses import is_in_scope
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.limits import LEAST_HEARSAY_PORT
@@ -26,7 +26,7 @@ from pychain.p2p.timers import Timers
 
 MAX_GUESTS: Final = 32
 """The most inbound guests."""
-MAX_OF_GUEST: Final = 4
+MAX_CONNECTIONS_PER_GUEST: Final = 4
 """The most connections of one inbound guest.
 
 If it reconnects after losing its link, its oldest connection is closed.
@@ -37,7 +37,7 @@ REDIAL_NS: Final = seconds(30)
 """The time between two attempts to reach a configured guest."""
 VISIT_NS: Final = seconds(60)
 """How long a connection that was opened for a query is kept."""
-LOOK_NS: Final = seconds(10)
+LIVENESS_CHECK_NS: Final = seconds(10)
 """The time between two liveness checks of the guests."""
 
 
@@ -59,7 +59,7 @@ class Guests(Manager):
 
     # --- inbound guests
 
-    def welcome(self, peer: Peer, now: Now) -> None:
+    def admit(self, peer: Peer, now: Now) -> None:
         """Give a guest slot to a libp2p peer that uses another protocol and has not opened ours.
 
         The peer is disconnected if no slot is free. If it has too many connections, its oldest one is closed.
@@ -68,8 +68,10 @@ class Guests(Manager):
             return
         inbound = [guest for guest in self._guests.values() if guest.inbound and guest.state is PeerState.SECURING]
         older = [guest for guest in inbound if guest.identity == peer.identity]
-        if peer.inbound and len(older) >= MAX_OF_GUEST:
-            self._peers.hang_up(older[0].peer_id, GoodbyeCode.DUPLICATE, f"it has {MAX_OF_GUEST} newer connections")
+        if peer.inbound and len(older) >= MAX_CONNECTIONS_PER_GUEST:
+            self._peers.hang_up(
+                older[0].peer_id, GoodbyeCode.DUPLICATE, f"it has {MAX_CONNECTIONS_PER_GUEST} newer connections"
+            )
         elif peer.inbound and len(inbound) >= MAX_GUESTS:
             self._peers.hang_up(peer.peer_id, GoodbyeCode.TOO_MANY_PEERS, f"all {MAX_GUESTS} places are taken")
             return
@@ -80,7 +82,7 @@ class Guests(Manager):
         peer.is_guest = True
         self._guests[peer.peer_id] = peer
         if self._check_ns is None:
-            self._check_ns = now.mono_ns + LOOK_NS
+            self._check_ns = now.mono_ns + LIVENESS_CHECK_NS
             self.wake(self._check_ns)
 
     # --- outbound guests
@@ -102,7 +104,7 @@ class Guests(Manager):
         channel = peer.channel
         if not peer.inbound and peer.address in self._dialling and isinstance(channel, Libp2pChannel):
             del self._dialling[peer.address]
-            channel.carries_peers = False
+            channel.allows_peer_protocol = False
             peer.role = Role.GUEST
             self._register(peer, now)
 
@@ -144,7 +146,7 @@ class Guests(Manager):
                 self._dial_later(address, now)
         if self._check_ns is None or now.mono_ns < self._check_ns:
             return
-        self._check_ns = now.mono_ns + LOOK_NS if self._guests else None
+        self._check_ns = now.mono_ns + LIVENESS_CHECK_NS if self._guests else None
         for peer in list(self._guests.values()):
             channel = peer.channel
             if peer.state is not PeerState.SECURING or not isinstance(channel, Libp2pChannel):
@@ -158,9 +160,9 @@ class Guests(Manager):
                 self._peers.send_channel_output(peer)
 
 
-def concerning(peer: Peer) -> Callable[[Multiaddr], bool]:
+def scope_filter(peer: Peer) -> Callable[[Multiaddr], bool]:
     """Returns a predicate that tests whether a multiaddr is meaningful to this peer (see `is_in_scope`)."""
-    return lambda address: concerns(address, peer.address)
+    return lambda address: is_in_scope(address, peer.address)
 
 
 def network_of(peer: Peer) -> str:
@@ -168,7 +170,7 @@ def network_of(peer: Peer) -> str:
     return "" if peer.address.is_local else peer.address.netgroup
 
 
-def dialable(addresses: Iterable[Multiaddr]) -> list[NetAddress]:
+def dialable_addresses(addresses: Iterable[Multiaddr]) -> list[NetAddress]:
     """Returns the advertised multiaddrs that are safe to dial: TCP, a unicast IP address and an unprivileged port."""
     found = []
     for address in addresses:

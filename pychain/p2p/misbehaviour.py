@@ -117,7 +117,7 @@ class Misbehaviour(Manager):
         """Maps each discouraged host to the monotonic time at which that ends, oldest first."""
         self._bans: dict[IPNetwork, Ban] = {}
 
-    def offend(self, peer: Peer, offence: Offence, text: str, now: Now) -> None:
+    def penalise(self, peer: Peer, offence: Offence, text: str, now: Now) -> None:
         """Add an offence to a peer's score. At the threshold, disconnect the peer and discourage its host.
 
         text: one line that describes the offence. It is sent to the peer in the goodbye.
@@ -138,14 +138,14 @@ class Misbehaviour(Manager):
         code = GoodbyeCode.PROTOCOL_ERROR if broken_stream else GoodbyeCode.MISBEHAVIOUR
         self._wire.hang_up(peer.peer_id, code, f"{offence.value}: {text}")
 
-    def floods(self, peer: Peer, what: str, now: Now) -> bool:
+    def charge_unrequested(self, peer: Peer, what: str, now: Now) -> bool:
         """Charge an unrequested message to the peer's overall rate limit.
 
         Returns True, and penalises the peer for flooding with `what`, if the limit is exceeded.
         """
         if peer.buckets.allow(None, now.mono_ns):
             return False
-        self.offend(peer, Offence.FLOODING, what, now)
+        self.penalise(peer, Offence.FLOODING, what, now)
         return True
 
     def points(self, peer_id: int, now: Now) -> int:

@@ -136,7 +136,7 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
         """Whether the address can be dialled: it has a unicast IP or a name, and a port other than 0."""
         return self.port != 0 and _classify_host(self.host).is_unicast
 
-    def concerns(self, reader: NetAddress) -> bool:
+    def is_in_scope_of(self, reader: NetAddress) -> bool:
         """Whether this address is meaningful to a node at `reader`.
 
         A loopback address is meaningful only to a loopback reader, and a private address only to a local reader.

@@ -27,7 +27,7 @@ from pychain.p2p.peers import Peers
 from pychain.p2p.slots import SlotManager
 from pychain.p2p.states import Role
 from pychain.p2p.timers import Timers
-from pychain.p2p.upgrade_signalling import Adoption
+from pychain.p2p.upgrade_signalling import UpgradeSignalling
 
 MAX_OLDER: Final = 16
 """The most hosts with old versions that are remembered. A few suffice for a warning, and anyone can fake more."""
@@ -60,7 +60,7 @@ class _OldPeer(Struct, frozen=True):
     agent: str
 
 
-class Isolation(Manager):
+class NetworkWarnings(Manager):
     """Keeps the warnings and logs each one once. Also redials peers with old versions to send them a goodbye."""
 
     def __init__(
@@ -69,7 +69,7 @@ class Isolation(Manager):
         peers: Peers,
         slots: SlotManager,
         addresses: AddressManager,
-        adoption: Adoption,
+        adoption: UpgradeSignalling,
         mines: Callable[[Now], bool],
         *,
         has_seeds: bool,
@@ -97,7 +97,9 @@ class Isolation(Manager):
 
     def warnings(self) -> list[str]:
         """Returns one line for each current warning, including those about upgrades."""
-        lines = [] if self._tree.beyond is None else [_needs_update_warning(self._tree.beyond)]
+        lines = (
+            [] if self._tree.first_needing_newer is None else [_needs_update_warning(self._tree.first_needing_newer)]
+        )
         if self._older:
             lines.append(self._old_peers_warning())
         lines += self._adoption.warnings()
@@ -109,14 +111,14 @@ class Isolation(Manager):
         """Log a warning if the chain with the most work now needs a newer version. Each such block is reported once."""
         if not (outcomes.headers or outcomes.invalid or outcomes.tips):
             return
-        beyond = self._tree.beyond
+        beyond = self._tree.first_needing_newer
         if beyond is not None and beyond is not self._warned_block:
             self._warned_block = beyond
             self._outbox.publish(Notice("warning", _needs_update_warning(beyond)))
 
     # --- older peers
 
-    def refused(self, peer: Peer, hello: Hello, now: Now) -> None:
+    def on_hello_refused(self, peer: Peer, hello: Hello, now: Now) -> None:
         """Remember and warn about a peer whose hello was refused, if the reason was its old version."""
         if not _is_older(peer):
             return
@@ -135,7 +137,7 @@ class Isolation(Manager):
         named = ", ".join([f"{older.where} ({older.agent})" for older in self._older.values()])
         return f"peers run an older version, which cannot connect to this one: {named}. Update them"
 
-    def is_farewell(self, address: NetAddress) -> bool:
+    def pop_goodbye_dial(self, address: NetAddress) -> bool:
         """Returns True if `address` was dialled only to deliver a goodbye, and forgets that dial."""
         return self._farewells.pop(address, address) is None
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from pychain.base.entropy import Random, exponential, spread
+from pychain.base.entropy import Random, exponential, jitter_duration
 from pychain.base.time import NS, Now
 from pychain.p2p.manager import Manager
 from pychain.p2p.peers import Peers
@@ -76,7 +76,7 @@ class OwnAnnouncer(Manager):
             able = [peer.peer_id for peer in self._peers.all() if peer.role is Role.OUTBOUND and peer.hello is not None]
             able = [peer_id for peer_id in able if peer_id != self._first] or able
             self._first = able[self._random.below(len(able))] if able else None
-            self._first_until_ns = now.mono_ns + spread(self._random, FIRST_PEER_NS)
+            self._first_until_ns = now.mono_ns + jitter_duration(self._random, FIRST_PEER_NS)
         return self._first
 
     def poll(self, now: Now) -> None:

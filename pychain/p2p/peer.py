@@ -51,7 +51,7 @@ from pychain.p2p.messages import (
     type_name,
 )
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.states import MAY_COME, PeerEvent, PeerState, Role, next_state
+from pychain.p2p.states import ALLOWED_MESSAGES, PeerEvent, PeerState, Role, next_state
 
 FAULTS = (GoodbyeCode.PROTOCOL_ERROR, GoodbyeCode.MISBEHAVIOUR)
 """The goodbye codes that blame the peer."""
@@ -81,7 +81,7 @@ class RoundTrip(Struct):
     least_ns: int | None = None
     smoothed_ns: int | None = None
 
-    def measured(self, rtt_ns: int) -> None:
+    def add_sample(self, rtt_ns: int) -> None:
         """Record a round-trip time. The smoothed value gives it a weight of one eighth, as TCP does (RFC 6298)."""
         self.last_ns = rtt_ns
         self.least_ns = rtt_ns if self.least_ns is None else min(self.least_ns, rtt_ns)
@@ -113,6 +113,7 @@ class Peer:
         "goodbye_sent",
         "header_gap",
         "hello",
+        "hello_work",
         "inbound",
         "is_bare",
         "is_guest",
@@ -130,7 +131,6 @@ class Peer:
         "round_trip",
         "sent",
         "state",
-        "told_work",
         "unknown_messages",
     )
 
@@ -161,7 +161,7 @@ class Peer:
         """Whether the channel is established and passes bytes through unchanged, so that it can be bypassed."""
         self.role = Role.INBOUND if inbound else Role.OUTBOUND
         self.state = PeerState.SECURING
-        self._allowed_types = MAY_COME[self.state]
+        self._allowed_types = ALLOWED_MESSAGES[self.state]
         self.is_open = True
         """True until either side ends the connection."""
         self.can_be_sent_to = False
@@ -176,7 +176,7 @@ class Peer:
         """
         self.header_gap = 0
         """The height of a tip that we announced by hash only, or 0 once the peer is known to have that header."""
-        self.told_work = 0
+        self.hello_work = 0
         """The chain work that our hello reported to this peer."""
         self.hello: Hello | None = None
         """The peer's hello, once accepted."""
@@ -198,12 +198,12 @@ class Peer:
         self._codec = codec
         self._frame_limit = frame_limit
         self._handshake_bytes = 0
-        self._large_answers = LargeAnswers()
+        self._large_answers = LargeResponses()
         self.drained_bytes = 0
         """How many of the sent bytes the runtime has written to the network."""
         self._reader = FrameReader(FRAME_LIMIT_BEFORE_HELLO)
 
-    def has_header_at(self, height: int) -> None:
+    def record_header_height(self, height: int) -> None:
         """Record that the peer has the headers of our chain up to `height`, which may close its `header_gap`."""
         if height >= self.header_gap:
             self.header_gap = 0
@@ -238,7 +238,7 @@ class Peer:
         self.received.bytes += len(data)
         plaintext = self.channel.receive(data)
         if self.state is PeerState.SECURING:
-            self.channel = self.channel.settled()
+            self.channel = self.channel.resolve()
             self._handshake_bytes += len(data)
             limit = self.channel.handshake_limit
             # The read that completes the handshake may hold any number of bytes after it.
@@ -254,7 +254,7 @@ class Peer:
         self.sent.bytes += len(data)
         return data
 
-    def secured(self) -> None:
+    def on_secured(self) -> None:
         """Move to AWAITING_HELLO, because the channel is now established."""
         self.is_bare = self.channel.is_bare
         self._advance(PeerEvent.SECURED)
@@ -277,7 +277,7 @@ class Peer:
         """
         reader = self._reader
         # Fast path: most reads hold exactly one small frame, which can be decoded without the frame reader.
-        if reader.is_between and self.is_open and len(plaintext) <= reader.limit:
+        if reader.at_frame_start and self.is_open and len(plaintext) <= reader.limit:
             message = self._codec.unframe(plaintext)
             if message is not None:
                 kind, counts = plaintext[LENGTH_BYTES], self.received.messages
@@ -314,7 +314,7 @@ class Peer:
             raise MessageError(f"{type_name(kind)} may not come while {self.state.value}")
         self.received.count(kind)
         if self._large_answers.due:
-            self._large_answers.came(message)
+            self._large_answers.record_response(message)
             self._update_frame_limit()
         if type(message) is Goodbye:
             self.goodbye_received = message
@@ -334,7 +334,7 @@ class Peer:
     def pack(self, message: Fields) -> bytes:
         """Encode, frame and encrypt a message, count it as sent, and return the bytes to write to the stream."""
         # A request for a block raises the frame limit, so that the response fits.
-        if type(message) in REQUESTS and self._large_answers.asked(message):
+        if type(message) in REQUESTS and self._large_answers.record_request(message):
             self._update_frame_limit()
         data = self._codec.framers[type(message)](message)
         try:
@@ -346,7 +346,7 @@ class Peer:
         self.sent.bytes += len(data)
         return data
 
-    def drained(self, count: int) -> None:
+    def on_drained(self, count: int) -> None:
         """Record that the runtime has written `count` more bytes to the network."""
         assert 0 <= count <= self.sent.bytes - self.drained_bytes, "more bytes drained than were sent"
         self.drained_bytes += count
@@ -363,23 +363,23 @@ class Peer:
         goodbye = self.pack(self.goodbye_sent) if can_send_goodbye else b""
         return goodbye + self._count_sent(self.channel.leave(is_fault=code in FAULTS))
 
-    def goodbye_came(self) -> None:
+    def on_goodbye(self) -> None:
         """Move to CLOSING without sending a goodbye, for example because the peer has sent one."""
         self._advance(PeerEvent.HANG_UP)
 
-    def closed(self) -> None:
+    def on_closed(self) -> None:
         """Move to CLOSED, because the runtime has reported that the stream is closed."""
         self._advance(PeerEvent.CLOSED)
 
     def _advance(self, event: PeerEvent) -> None:
         """Apply an event to the connection's state, and refresh the flags that are cached from the state."""
         self.state = next_state(self.state, event)
-        self._allowed_types = MAY_COME[self.state]
+        self._allowed_types = ALLOWED_MESSAGES[self.state]
         self.is_open = self.state not in (PeerState.CLOSING, PeerState.CLOSED)
         self.can_be_sent_to = self.is_open and self.state is not PeerState.SECURING
 
     @property
-    def farewell(self) -> str | None:
+    def goodbye_reason(self) -> str | None:
         """The reason for the disconnection as one line for the log, or None if neither side sent a goodbye."""
         if self.goodbye_sent is not None:
             return f"{self.goodbye_sent.code}: {self.goodbye_sent.text}"
@@ -397,7 +397,7 @@ REQUESTS = frozenset((Want, GetBlockTxs))
 _TRANSACTION: Final = Kind.TRANSACTION
 
 
-class LargeAnswers:
+class LargeResponses:
     """Tracks the requests to one peer whose responses may be as large as a block.
 
     An entry has no timeout, so a late response is still accepted.
@@ -407,7 +407,7 @@ class LargeAnswers:
         self.due: dict[bytes, Kind] = {}
         """Maps a block hash to the form that was requested. A request for a block's transactions counts as BLOCK."""
 
-    def asked(self, message: Fields) -> bool:
+    def record_request(self, message: Fields) -> bool:
         """Record a `want` or `get_block_txs` that is sent to the peer. Returns True if its response may be large."""
         if isinstance(message, Want):
             if message.kind is _TRANSACTION:
@@ -420,7 +420,7 @@ class LargeAnswers:
             del self.due[next(iter(self.due))]
         return True
 
-    def came(self, message: Fields) -> None:
+    def record_response(self, message: Fields) -> None:
         """Remove the pending requests that a received message answers."""
         match message:
             case Block(raw):

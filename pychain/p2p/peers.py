@@ -50,7 +50,7 @@ class Peers:
 
     # --- opening and closing
 
-    def opened(self, peer_id: int, endpoint: Endpoint, inbound: bool, channel: Channel, now: Now) -> Peer:
+    def add_peer(self, peer_id: int, endpoint: Endpoint, inbound: bool, channel: Channel, now: Now) -> Peer:
         """Create the `Peer` for a new connection, add it to the table and return it."""
         limit = self._frame_limit
         peer = Peer(peer_id, endpoint, now, inbound=inbound, frame_limit=limit, channel=channel, codec=self.codec)
@@ -64,16 +64,16 @@ class Peers:
             self.outbox.emit(Send(peer.peer_id, output))
             self._check_unsent(peer)
 
-    def goodbye_came(self, peer: Peer) -> None:
+    def on_goodbye(self, peer: Peer) -> None:
         """Close the connection of a peer that has sent goodbye, without sending anything more."""
-        peer.goodbye_came()
-        self.outbox.emit(HangUp(peer.peer_id, peer.farewell or "peer said goodbye"))
+        peer.on_goodbye()
+        self.outbox.emit(HangUp(peer.peer_id, peer.goodbye_reason or "peer said goodbye"))
 
-    def closed(self, peer_id: int) -> Peer | None:
+    def remove_peer(self, peer_id: int) -> Peer | None:
         """Remove a closed connection and add its traffic to the totals. Returns the peer, or None if it is unknown."""
         peer = self.by_id.pop(peer_id, None)
         if peer is not None:
-            peer.closed()
+            peer.on_closed()
             self._received.add(peer.received)
             self._sent.add(peer.sent)
         return peer
@@ -82,11 +82,11 @@ class Peers:
         """Whether the peer's send queue is so long that its requests are not served for now."""
         return peer.unsent() >= limits.UNSENT_PAUSE
 
-    def drained(self, peer_id: int, count: int, now: Now) -> None:
+    def on_drained(self, peer_id: int, count: int, now: Now) -> None:
         """Record that the runtime has written `count` bytes to a peer's socket."""
         peer = self.by_id.get(peer_id)
         if peer is not None:
-            peer.drained(count)
+            peer.on_drained(count)
             peer.last_sent_ns = now.mono_ns
 
     # --- traffic since the start, over all connections
@@ -133,7 +133,7 @@ class Peers:
         """Close a connection immediately, without sending a goodbye."""
         peer = self.by_id.get(peer_id)
         if peer is not None and peer.is_open:
-            peer.goodbye_came()
+            peer.on_goodbye()
             self.outbox.emit(HangUp(peer_id, reason, at_once=True))
 
     def dial(self, endpoint: Endpoint, *, from_listener: bool = False, as_listener: bool = False) -> None:

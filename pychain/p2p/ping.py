@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from pychain.base.entropy import Entropy, Random, spread
+from pychain.base.entropy import Entropy, Random, jitter_duration
 from pychain.base.rate import TokenBucket
 from pychain.base.time import NS, Now, earliest
 from pychain.p2p.limits import PING_INTERVAL_NS, PING_PACE, PING_TIMEOUT_NS, PINGS_LEFT_OUT
@@ -92,7 +92,7 @@ class PingManager(Manager):
         state.nonce = None
         state.received_bytes = peer.received.bytes
         self._pending.pop(peer.peer_id, None)
-        peer.round_trip.measured(now.mono_ns - state.sent_ns)
+        peer.round_trip.add_sample(now.mono_ns - state.sent_ns)
 
     def poll(self, now: Now) -> None:
         """Disconnect peers whose pong is overdue, and ping peers that have been silent since the last check."""
@@ -132,5 +132,5 @@ class PingManager(Manager):
 
     def _schedule_check(self, now: Now) -> None:
         """Schedule the next check for silent peers, after a randomised interval."""
-        self._check_ns = now.mono_ns + spread(self._random, self._interval_ns)
+        self._check_ns = now.mono_ns + jitter_duration(self._random, self._interval_ns)
         self.wake(self._check_ns)

@@ -33,7 +33,7 @@ from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, Goodbye, GoodbyeCode, Hello, printable
 from pychain.p2p.misbehaviour import Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.network_warnings import Isolation
+from pychain.p2p.network_warnings import NetworkWarnings
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
 from pychain.p2p.slots import SlotManager
@@ -46,13 +46,13 @@ class PeerProtocol:
 
     def __init__(
         self,
-        dialects: Dialects,
+        dialects: ChannelSelector,
         peers: Peers,
         misbehaviour: Misbehaviour,
         guests: Guests,
         handshake: Handshake,
         slots: SlotManager,
-        isolation: Isolation,
+        isolation: NetworkWarnings,
         managers: Sequence[Manager],
     ) -> None:
         """Build the dispatch table. Raises `ConfigError` if two managers handle the same message type.
@@ -73,20 +73,22 @@ class PeerProtocol:
         self._handlers: dict[type, Handler] = {
             **dict.fromkeys((NoneType, *peers.codec.types), _ignore),
             Hello: self._on_hello,
-            Goodbye: lambda peer, message, now: self._peers.goodbye_came(peer),
+            Goodbye: lambda peer, message, now: self._peers.on_goodbye(peer),
             **_merge_handlers(manager.handlers() for manager in managers),
         }
         self._turnless_types = frozenset[type]((NoneType,)).union(*[manager.talks for manager in managers])
 
     # --- connections
 
-    def opened(self, peer_id: int, endpoint: Endpoint, inbound: bool, now: Now, *, called_back: bool = False) -> None:
+    def on_opened(
+        self, peer_id: int, endpoint: Endpoint, inbound: bool, now: Now, *, called_back: bool = False
+    ) -> None:
         """Set up a new connection: choose its channel and start the channel's handshake.
 
         called_back: the peer counts as inbound, but we dialled it because it could not dial us.
         """
         make = self._dialects.first if inbound else self._dialects.channel_for(endpoint.address)
-        is_farewell = not inbound and self._isolation.is_farewell(endpoint.address)
+        is_farewell = not inbound and self._isolation.pop_goodbye_dial(endpoint.address)
         # The listener runs a version without encryption, so it can only read our goodbye in plaintext.
         if is_farewell:
             make = outdated_channel
@@ -95,8 +97,8 @@ class PeerProtocol:
         channel = make(called_back or not inbound, self._dialects.entropy)
         if called_back and isinstance(channel, Libp2pChannel):
             channel.calls_back = True
-        channel.opened(endpoint)
-        peer = self._peers.opened(peer_id, endpoint, inbound, channel, now)
+        channel.on_opened(endpoint)
+        peer = self._peers.add_peer(peer_id, endpoint, inbound, channel, now)
         if is_farewell:
             peer.role = Role.GUEST
         self._guests.peer_opened(peer, now)
@@ -104,7 +106,7 @@ class PeerProtocol:
         self._handshake.peer_opened(peer, now)
         self._advance_channel(peer, now)
 
-    def received(self, peer_id: int, data: bytes, now: Now) -> bool:
+    def on_bytes(self, peer_id: int, data: bytes, now: Now) -> bool:
         """Process bytes from a peer: decrypt them, and pass each complete message to its handler.
 
         `data` may begin and end anywhere in a frame. A protocol error disconnects the peer.
@@ -132,7 +134,7 @@ class PeerProtocol:
                         needs_turn = True
                 else:
                     name = "messages of unknown types" if message is None else type(message).__name__.lower()
-                    self._misbehaviour.offend(peer, Offence.FLOODING, name, now)
+                    self._misbehaviour.penalise(peer, Offence.FLOODING, name, now)
             if peer.is_bare:
                 return needs_turn
             self._handle_channel_traffic(peer, now)
@@ -141,21 +143,21 @@ class PeerProtocol:
             # No penalty, because the bytes may come from someone other than the peer that we meant to reach.
             self._peers.hang_up(peer_id, GoodbyeCode.PROTOCOL_ERROR, str(error))
         except DecodeError as error:
-            self._misbehaviour.offend(peer, Offence.PROTOCOL_ERROR, str(error), now)
+            self._misbehaviour.penalise(peer, Offence.PROTOCOL_ERROR, str(error), now)
         return True
 
-    def closed(self, peer_id: int, reason: str, now: Now) -> None:
+    def on_closed(self, peer_id: int, reason: str, now: Now) -> None:
         """Remove a closed connection, notify all managers and publish `PeerDown`. Either side may have closed it."""
-        peer = self._peers.closed(peer_id)
+        peer = self._peers.remove_peer(peer_id)
         if peer is None:
             return
         # The listener may not support the kind of channel that we tried, so the next dial tries the other kind.
         if not (peer.inbound or peer.channel.established or peer.role is Role.GUEST):
-            self._dialects.failed(peer.address)
+            self._dialects.record_failure(peer.address)
         for manager in self._managers:
             manager.peer_closed(peer, now)
-        if peer.hello or peer.farewell or not peer.inbound:  # a silent inbound connection is not worth an event
-            self._peers.outbox.publish(PeerDown(peer_id, str(peer.multiaddr), peer.farewell or printable(reason)))
+        if peer.hello or peer.goodbye_reason or not peer.inbound:  # a silent inbound connection is not worth an event
+            self._peers.outbox.publish(PeerDown(peer_id, str(peer.multiaddr), peer.goodbye_reason or printable(reason)))
 
     def _advance_channel(self, peer: Peer, now: Now) -> None:
         """Send the channel's pending handshake bytes.
@@ -165,7 +167,7 @@ class PeerProtocol:
         self._peers.send_channel_output(peer)
         if not peer.is_open or not peer.channel.established:
             return
-        peer.secured()
+        peer.on_secured()
         if peer.is_impostor:
             text = f"{peer.identity} answered, {peer.endpoint.peer_id} was expected"
             self._peers.hang_up(peer.peer_id, GoodbyeCode.WRONG_IDENTITY, text)
@@ -175,12 +177,12 @@ class PeerProtocol:
 
     def _handle_channel_traffic(self, peer: Peer, now: Now) -> None:
         """Handle the channel's own traffic: rate-limit it, pass libp2p events to managers, send replies."""
-        overhead = peer.channel.take_overhead()
+        overhead = peer.channel.pop_overhead()
         if overhead and not peer.buckets.allow_overhead(overhead, now.mono_ns):
-            self._misbehaviour.offend(peer, Offence.FLOODING, "streams, pings or other small frames", now)
+            self._misbehaviour.penalise(peer, Offence.FLOODING, "streams, pings or other small frames", now)
         channel = peer.channel
         if peer.is_open and isinstance(channel, Libp2pChannel):
-            events = channel.take_events()
+            events = channel.pop_events()
             for manager in self._libp2p_managers:
                 # Any manager may disconnect the peer, so check before each call.
                 if peer.is_open:
@@ -194,9 +196,9 @@ class PeerProtocol:
         If it is accepted and the peer gets a slot, notify all managers and publish `PeerUp`.
         """
         if not self._handshake.on_hello(peer, hello):
-            self._isolation.refused(peer, hello, now)
+            self._isolation.on_hello_refused(peer, hello, now)
             return
-        if not self._slots.admits(peer, now):
+        if not self._slots.admit(peer, now):
             return
         for manager in self._managers:
             manager.peer_ready(peer, now)
@@ -224,7 +226,7 @@ MAX_REMEMBERED: Final = 256
 """The most addresses for which the second kind is remembered. This is several times a node's outbound connections."""
 
 
-class Dialects:
+class ChannelSelector:
     """Chooses the kind of channel for each dial. After each failed handshake, an address switches to the other kind."""
 
     def __init__(self, first: ChannelFactory, second: ChannelFactory | None, entropy: Entropy) -> None:
@@ -238,7 +240,7 @@ class Dialects:
         """Returns the factory of the channel to use for an outbound connection to `address`."""
         return self.second if self.second is not None and address in self._failed else self.first
 
-    def failed(self, address: NetAddress) -> None:
+    def record_failure(self, address: NetAddress) -> None:
         """Record that no channel could be established with `address`, so that the next dial uses the other kind."""
         if address in self._failed:
             del self._failed[address]

@@ -51,7 +51,7 @@ class RelayManager(Manager):
     def peer_closed(self, peer: Peer, now: Now) -> None:
         self._known.pop(peer.peer_id, None)
 
-    def learned_blocks(self, peer_id: int, hashes: Iterable[bytes]) -> None:
+    def mark_known(self, peer_id: int, hashes: Iterable[bytes]) -> None:
         """Record that a peer has these blocks, so that they are not announced to it."""
         known = self._known.get(peer_id)
         if known is not None:

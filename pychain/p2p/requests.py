@@ -123,7 +123,7 @@ class RequestTracker(Manager):
         announcer = self._announcers.get(peer_id)
         return 0 if announcer is None else announcer.in_flight
 
-    def tracked(self, peer_id: int) -> int:
+    def count_tracked(self, peer_id: int) -> int:
         """Returns how many transactions that a peer has announced are neither received nor given up."""
         announcer = self._announcers.get(peer_id)
         return 0 if announcer is None else len(announcer.announced)
@@ -151,7 +151,7 @@ class RequestTracker(Manager):
         self._assign(orphaned, now)
         self._drop_finished()
 
-    def announced(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
+    def on_announced(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
         """Record that a peer has announced transactions that we lack, and request those that are not in flight yet.
 
         Announcements beyond the limits are ignored, and reported through `on_missed`.
@@ -201,7 +201,7 @@ class RequestTracker(Manager):
         if is_full:
             self.on_missed(peer_id, now)
 
-    def received(self, txids: Iterable[bytes], now: Now) -> None:
+    def on_received(self, txids: Iterable[bytes], now: Now) -> None:
         """Stop tracking transactions that have arrived from any peer or are no longer wanted, and reuse their slots."""
         freed: dict[int, None] = {}
         for txid in txids:
@@ -222,7 +222,7 @@ class RequestTracker(Manager):
             self._refill(freed, now)
         self._drop_finished()
 
-    def missing(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
+    def on_missing(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
         """Request transactions from their next announcers, because this peer lacks them or sent something unusable."""
         announcer = self._announcers.get(peer_id)
         if announcer is None:

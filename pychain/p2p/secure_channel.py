@@ -9,10 +9,10 @@ from pychain.base.entropy import Entropy
 from pychain.libp2p.identify import About
 from pychain.libp2p.identity import Identity, IdentityError
 from pychain.libp2p.keys import PeerId
-from pychain.libp2p.multistream import HEADER, encoded
+from pychain.libp2p.multistream import HEADER, encode_line
 from pychain.libp2p.noise import KEY_BYTES, NoiseError
 from pychain.libp2p.secured import LENGTH_BYTES, SecuredStream
-from pychain.p2p.advertised_addresses import Whereabouts
+from pychain.p2p.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.channel import (
     Channel,
     ChannelBase,
@@ -31,7 +31,7 @@ SECURE_GREETING: Final = KEY_BYTES.to_bytes(LENGTH_BYTES, "big")
 """A secure stream begins with the length of the first Noise message, which is one key."""
 PLAIN_GREETING: Final = bytes(GREETING_BYTES)
 """A plain stream begins with the length of hello in four bytes."""
-LIBP2P_GREETING: Final = encoded(HEADER)[:GREETING_BYTES]
+LIBP2P_GREETING: Final = encode_line(HEADER)[:GREETING_BYTES]
 """A libp2p connection begins with the name of multistream-select."""
 
 
@@ -50,7 +50,7 @@ class SecureChannel(SecuredStream, ChannelBase):
             raise ChannelError(str(error)) from None
 
 
-class GreetedChannel(ChannelBase):
+class DetectingChannel(ChannelBase):
     """Detects the kind of channel from the first two bytes that the other side sends, and then delegates to it."""
 
     def __init__(self, kinds: Mapping[bytes, Callable[[], Channel]], begun: Channel | None = None) -> None:
@@ -73,10 +73,10 @@ class GreetedChannel(ChannelBase):
     def remote(self) -> PeerId | None:
         return None if self._chosen is None else self._chosen.remote
 
-    def opened(self, remote: Endpoint) -> None:
+    def on_opened(self, remote: Endpoint) -> None:
         self._remote_endpoint = remote
 
-    def settled(self) -> Channel:
+    def resolve(self) -> Channel:
         return self._chosen or self
 
     def output(self) -> bytes:
@@ -102,7 +102,7 @@ class GreetedChannel(ChannelBase):
             if self._chosen is None:
                 raise ChannelError("the other side did not begin a secure channel")
             if self._remote_endpoint is not None:
-                self._chosen.opened(self._remote_endpoint)
+                self._chosen.on_opened(self._remote_endpoint)
         return self._chosen.receive(data)
 
 
@@ -124,7 +124,7 @@ def channels(
         if dialled:
             if dials_plain:
                 return PlainChannel()
-            return GreetedChannel(
+            return DetectingChannel(
                 {} if accepts_plain else {PLAIN_GREETING: OutdatedChannel}, SecureChannel(identity, True, entropy)
             )
         kinds: dict[bytes, Callable[[], Channel]] = {
@@ -133,12 +133,12 @@ def channels(
         }
         if libp2p is not None:
             kinds[LIBP2P_GREETING] = lambda: libp2p(False, entropy)
-        return GreetedChannel(kinds)
+        return DetectingChannel(kinds)
 
     return make
 
 
-def libp2p_channels(identity: Identity, ours: About, whereabouts: Whereabouts | None = None) -> ChannelFactory:
+def libp2p_channels(identity: Identity, ours: About, whereabouts: AdvertisedAddresses | None = None) -> ChannelFactory:
     """Returns a factory of libp2p channels that carry the peer protocol.
 
     ours: the information that identify sends about this node.

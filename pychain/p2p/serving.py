@@ -117,7 +117,7 @@ class Serving(Manager):
             return
         # A peer requests a block only after it has the header, so this may close its header gap.
         if peer.header_gap and want.hashes and (last := self._tree.get(want.hashes[-1])) is not None:
-            peer.has_header_at(last.height)
+            peer.record_header_height(last.height)
         if want.kind is Kind.BLOCK:
             self._serve_blocks(peer.peer_id, tuple(dict.fromkeys(want.hashes)))
         else:
@@ -126,7 +126,7 @@ class Serving(Manager):
     def _serve_compact(self, peer: Peer, hashes: Sequence[bytes]) -> None:
         """Send the requested blocks in compact form if they are cached, and otherwise queue them as full blocks."""
         for block_hash in hashes:
-            block = self._bodies.recent(block_hash)
+            block = self._bodies.get_cached(block_hash)
             if block is None or self._peers.is_paused(peer):
                 self._serve_blocks(peer.peer_id, (block_hash,))
             else:
@@ -247,7 +247,7 @@ class Serving(Manager):
             return False
         return entry.has_body or self._pushed(block_hash) is not None
 
-    def read(self, job: int, blocks: Sequence[Block | bytes | None]) -> bool:
+    def on_blocks_read(self, job: int, blocks: Sequence[Block | bytes | None]) -> bool:
         """Send the blocks of a finished disk read to the peer that requested them, and continue serving.
 
         Blocks that could not be read are reported as `missing`. Returns False if this manager did not start `job`.

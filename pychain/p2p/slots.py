@@ -22,7 +22,7 @@ from typing import Annotated, Final
 from msgspec import Meta, msgpack
 
 from pychain.base.deadlines import Deadlines
-from pychain.base.entropy import Random, spread
+from pychain.base.entropy import Random, jitter_duration
 from pychain.base.time import NS, Now, earliest
 from pychain.ledger.outbox import Outbox
 from pychain.p2p import limits, saved
@@ -192,7 +192,7 @@ class SlotManager(Manager):
             return False
         return True
 
-    def admits(self, peer: Peer, now: Now) -> bool:
+    def admit(self, peer: Peer, now: Now) -> bool:
         """Give a slot to a peer whose hello was accepted. This may close a duplicate connection or evict another peer.
 
         Returns False if the new peer itself was disconnected, as a duplicate or because there is no slot.
@@ -217,7 +217,7 @@ class SlotManager(Manager):
         if manual is not None:
             manual.identity = peer.identity
         if peer.role is Role.BLOCKS_ONLY:
-            self.anchors.connected(peer.peer_id, peer.address)
+            self.anchors.add(peer.peer_id, peer.address)
         elif peer.role is Role.FEELER:
             self._wire.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "this was a test whether the address answers")
 
@@ -238,7 +238,7 @@ class SlotManager(Manager):
                 self.dial_failed(peer.address, now)
             return
         self._outbound.pop(peer.peer_id, None)
-        self.anchors.disconnected(peer.peer_id)
+        self.anchors.remove(peer.peer_id)
         if not peer.inbound and _has_goodbye_code(peer, GoodbyeCode.SELF_CONNECTION):
             self._remember_own(peer.address)
         released = [address for address, peer_id in self._duplicates.items() if peer_id == peer.peer_id]
@@ -290,7 +290,7 @@ class SlotManager(Manager):
         """Schedule the next dial of a manual peer, with randomised exponential backoff."""
         doublings = min(max(manual.failures - 1, 0), 16)
         wait = min(limits.REDIAL_BASE_NS << doublings, limits.REDIAL_MAX_NS)
-        self._redial_at(manual.endpoint.address, now.mono_ns + spread(self._random, wait))
+        self._redial_at(manual.endpoint.address, now.mono_ns + jitter_duration(self._random, wait))
 
     def _redial_at(self, address: NetAddress, at_ns: int) -> None:
         self._redials.set(address, at_ns)
@@ -319,7 +319,7 @@ class SlotManager(Manager):
         """
         roles = [*self._dialling.values(), *[peer.role for peer in self._outbound.values() if _holds_slot(peer)]]
         free = [role for role, most in self._most.items() if roles.count(role) < most]
-        return Role.BLOCKS_ONLY if self.anchors.left and Role.BLOCKS_ONLY in free else next(iter(free), None)
+        return Role.BLOCKS_ONLY if self.anchors.to_dial and Role.BLOCKS_ONLY in free else next(iter(free), None)
 
     def _next_dial_ns(self) -> int | None:
         """Returns when the next automatic dial is due, or None if there is nothing to dial.
@@ -328,25 +328,25 @@ class SlotManager(Manager):
         full it is the time of the next feeler.
         """
         has_addresses = len(self._addresses) > 0
-        if not (has_addresses or self.anchors.left):
+        if not (has_addresses or self.anchors.to_dial):
             return None
         if self._free_slot() is None:
             return self._feeler_ns if has_addresses else None
         if self._searched_ns is None:
             return 0
-        is_useless = self._found_none_at == self._addresses.additions and not self.anchors.left
+        is_useless = self._found_none_at == self._addresses.additions and not self.anchors.to_dial
         return self._searched_ns + (limits.DIAL_IDLE_NS if is_useless else limits.DIAL_SPACING_NS)
 
     def _dial_next(self, now: Now) -> None:
         """Make one automatic dial: an anchor or a table address for a free slot, or a feeler if all slots are full."""
         role = self._free_slot()
         if role is None:
-            self._feeler_ns = now.mono_ns + spread(self._random, limits.FEELER_INTERVAL_NS)
+            self._feeler_ns = now.mono_ns + jitter_duration(self._random, limits.FEELER_INTERVAL_NS)
             self._dial_from_table(Role.FEELER, now)
             return
         self._searched_ns = now.mono_ns
-        if self.anchors.left and role is Role.BLOCKS_ONLY:
-            anchor = self.anchors.left.pop()
+        if self.anchors.to_dial and role is Role.BLOCKS_ONLY:
+            anchor = self.anchors.to_dial.pop()
             if not self._is_in_use(anchor):
                 self._dial(Endpoint(anchor), role)
         else:
@@ -374,7 +374,7 @@ class SlotManager(Manager):
 
         chosen = self._addresses.select(now, refuse, only_new=role is Role.FEELER)
         if chosen is not None:
-            self._addresses.tried(chosen, now)
+            self._addresses.record_attempt(chosen, now)
             self._dial(Endpoint(chosen), role)
         return chosen is not None
 
@@ -625,24 +625,24 @@ class Anchors:
     """The anchors of the previous run that are still to be dialled, and the anchors that are connected now."""
 
     def __init__(self) -> None:
-        self.left: list[NetAddress] = []
+        self.to_dial: list[NetAddress] = []
         self._connected: dict[int, NetAddress] = {}
 
-    def connected(self, peer_id: int, address: NetAddress) -> None:
+    def add(self, peer_id: int, address: NetAddress) -> None:
         self._connected[peer_id] = address
 
-    def disconnected(self, peer_id: int) -> None:
+    def remove(self, peer_id: int) -> None:
         self._connected.pop(peer_id, None)
 
     def dump(self) -> bytes:
         """Serialise the connected anchors, and those that are still to be dialled, for storage."""
-        anchors = [*self._connected.values(), *self.left]
+        anchors = [*self._connected.values(), *self.to_dial]
         return saved.dump(_MAGIC, [str(address) for address in anchors[:MAX_BLOCKS_ONLY]])
 
     def load(self, data: bytes) -> None:
         """Queue the saved anchors for dialling. Raises `DecodeError`, and changes nothing, if the data is damaged."""
         anchors = [NetAddress.parse(text) for text in saved.load(_MAGIC, data, _DECODER)]
-        self.left = [*anchors, *self.left][-MAX_BLOCKS_ONLY:]
+        self.to_dial = [*anchors, *self.to_dial][-MAX_BLOCKS_ONLY:]
 
 
 # Seeds: asking the network's seeds for addresses of nodes, while there is no peer.

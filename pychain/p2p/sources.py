@@ -101,7 +101,7 @@ class Source:
         is_unproven = self.peer.inbound and not self.has_delivered
         return self.stalls, is_unproven, len(self.in_flight), self.peer.peer_id
 
-    def asked(self, block_hash: bytes, mono_ns: int) -> None:
+    def record_request(self, block_hash: bytes, mono_ns: int) -> None:
         """Record that a block was requested from the peer at `mono_ns`."""
         self.in_flight[block_hash] = mono_ns
         self._received = self.peer.received.bytes
@@ -111,7 +111,7 @@ class Source:
         before, self._received = self._received, self.peer.received.bytes
         return self._received - before >= SENDING_BYTES
 
-    def delivered(self) -> None:
+    def record_delivery(self) -> None:
         """Raise the peer's quota and reset its stall count, because it delivered a requested block in time."""
         self.has_delivered = True
         self.quota = min(self.quota + 1, limits.SYNC_BLOCKS_A_PEER)
@@ -122,7 +122,7 @@ class Source:
         """Whether the peer can be asked for a block: it is not known to lack it, and was not asked already."""
         return block_hash not in self.lacks and block_hash not in self.in_flight
 
-    def lacks_block(self, block_hash: bytes) -> None:
+    def mark_lacking(self, block_hash: bytes) -> None:
         """Record that the peer does not have a block, or sent a wrong body for it."""
         self.lacks[block_hash] = None
         if len(self.lacks) > limits.SYNC_BLOCKS_MAX:
@@ -132,7 +132,7 @@ class Source:
         """Returns when the oldest block request times out, or None if no block is in flight."""
         return next(iter(self.in_flight.values())) + timeout_ns if self.in_flight else None
 
-    def take_overdue(self, mono_ns: int, timeout_ns: int) -> list[bytes]:
+    def expire_overdue(self, mono_ns: int, timeout_ns: int) -> list[bytes]:
         """Return the overdue blocks, mark them as late, and halve the quota.
 
         The caller removes them from `in_flight`.
@@ -167,7 +167,7 @@ class Ranking:
     def __bool__(self) -> bool:
         return bool(self._heap)
 
-    def take(self, block_hash: bytes, height: int) -> Source | None:
+    def pop_best(self, block_hash: bytes, height: int) -> Source | None:
         """Remove and return the best source that can be asked for this block, or None.
 
         A source whose chain ends below `height` is dropped from the queue, because it has no later block either.
@@ -185,7 +185,7 @@ class Ranking:
             heappush(self._heap, entry)
         return found
 
-    def put(self, source: Source) -> None:
+    def put_back(self, source: Source) -> None:
         """Put the source that was just popped back at its new rank, if it can take more requests."""
         if source.has_room:
             heappush(self._heap, (source.rank, self._reach, source))

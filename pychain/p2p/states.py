@@ -86,7 +86,7 @@ TRANSITIONS: Final[dict[PeerState, dict[PeerEvent, PeerState]]] = {
     PeerState.CLOSED: {},
 }
 
-MAY_COME: Final[dict[PeerState, frozenset[int]]] = {
+ALLOWED_MESSAGES: Final[dict[PeerState, frozenset[int]]] = {
     PeerState.SECURING: frozenset(),
     PeerState.AWAITING_HELLO: frozenset(map(int, (MessageType.HELLO, MessageType.GOODBYE))),
     PeerState.READY: frozenset(map(int, MessageType)) - {MessageType.HELLO},

@@ -102,7 +102,7 @@ class SyncManager(Manager):
         claimed = self._view.claimed_weight(int.from_bytes(hello.tip_work, "big"), hello.tip_height)
         self._peers[peer.peer_id] = Source(peer, claimed)
         self._headers.reconsider()
-        self.look()
+        self.schedule_requests()
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """Remove a peer and release its block requests, so that the next poll sends them to other peers."""
@@ -117,7 +117,7 @@ class SyncManager(Manager):
                     self._earlier[block_hash].remove(gone)
             self.replan()
 
-    def look(self) -> None:
+    def schedule_requests(self) -> None:
         """Schedule a poll at the end of this turn, which sends the header and block requests that are needed."""
         self.wake(0)
 
@@ -128,9 +128,9 @@ class SyncManager(Manager):
         source = self._peers.get(peer_id)
         if source is not None:
             self._headers.ask(source, now)
-            self.look()
+            self.schedule_requests()
 
-    def best_announced(self, peer_id: int) -> bool:
+    def try_record_best_header(self, peer_id: int) -> bool:
         """Handle a peer's announcement of our own best header, if that cannot lead to any request.
 
         Returns True if the header was recorded as the peer's best. Returns False if the announcement has to take the
@@ -151,31 +151,31 @@ class SyncManager(Manager):
         missing = self._view.missing_blocks(2)
         return len(missing) < 2 and (not missing or missing[0] in self._asked) and not self._view.damaged_blocks()
 
-    def headers_answered(self, peer_id: int) -> bool:
+    def on_headers_response(self, peer_id: int) -> bool:
         """Match a `headers` message to our pending request to that peer.
 
         Returns True if a request was pending. The caller must then call `on_headers_checked`.
         """
         source = self._peers.get(peer_id)
-        return source is not None and self._headers.answered(source)
+        return source is not None and self._headers.on_response(source)
 
-    def headers_checked(self, peer_id: int, result: HeaderCheck, now: Now) -> None:
+    def on_headers_checked(self, peer_id: int, result: HeaderCheck, now: Now) -> None:
         """Continue header sync with a peer after its headers were validated, and replan the block downloads."""
         source = self._peers.get(peer_id)
         if source is None:
             return
-        self._headers.checked(source, result, now)
+        self._headers.on_checked(source, result, now)
         if result.last is not None:
             # The peer's chain has changed, so it may now have the blocks that it reported as missing.
             source.lacks.clear()
             self.replan()
-        self.look()
+        self.schedule_requests()
 
     # --- blocks
 
-    def fetch(self, hashes: Iterable[bytes]) -> None:
+    def fetch_competing(self, hashes: Iterable[bytes]) -> None:
         """Schedule the download of blocks on a competing branch, which does not lead to the best header."""
-        self.look()
+        self.schedule_requests()
         for block_hash in hashes:
             self._competing[block_hash] = None
             if len(self._competing) > limits.SYNC_BLOCKS_A_PEER:
@@ -186,19 +186,19 @@ class SyncManager(Manager):
         source = self._peers.get(peer_id)
         return source is not None and (block_hash in source.in_flight or block_hash in source.late)
 
-    def block_arrived(self, block_hash: bytes, size: int, peer_id: int) -> None:
+    def on_block_received(self, block_hash: bytes, size: int, peer_id: int) -> None:
         """Record that a block of `size` bytes has arrived from a peer, and cancel all pending requests for it."""
         source = self._peers.get(peer_id)
         # Only requested blocks count, so a peer cannot raise its quota or skew the average size with unrequested ones.
         if source is not None and block_hash in source.in_flight:
             self._average_size += (size - self._average_size) // 8
-            source.delivered()
+            source.record_delivery()
         elif source is not None:
             source.late.pop(block_hash, None)
         self._release(block_hash)
-        self.look()
+        self.schedule_requests()
 
-    def fetch_whole(self, block_hash: bytes, stalled: Iterable[int] = ()) -> None:
+    def fetch_full_block(self, block_hash: bytes, stalled: Iterable[int] = ()) -> None:
         """Schedule the download of a full block, because its compact form could not be rebuilt.
 
         stalled: the peers that did not send the missing transactions. They are ranked behind other peers.
@@ -211,7 +211,7 @@ class SyncManager(Manager):
         self._release(block_hash)
         self.replan()
 
-    def blocks_missing(self, peer_id: int, hashes: Iterable[bytes]) -> None:
+    def on_blocks_missing(self, peer_id: int, hashes: Iterable[bytes]) -> None:
         """Request these blocks from other peers, because this peer does not have them or sent a wrong body."""
         source = self._peers.get(peer_id)
         if source is None:
@@ -219,7 +219,7 @@ class SyncManager(Manager):
         for block_hash in hashes:
             # Other hashes are ignored, so that a peer cannot fill the table with invented ones.
             if block_hash in source.in_flight or self._view.is_missing(block_hash):
-                source.lacks_block(block_hash)
+                source.mark_lacking(block_hash)
                 self._lacking[peer_id] = source
             if block_hash in source.in_flight:
                 self._release(block_hash)
@@ -245,7 +245,7 @@ class SyncManager(Manager):
         self._plan_is_stale = True
         self._targets.reconsider()
         self._headers.reconsider()
-        self.look()
+        self.schedule_requests()
 
     # --- time
 
@@ -329,8 +329,8 @@ class SyncManager(Manager):
 
     def _check_overdue(self, source: Source, now: Now) -> None:
         """Expire a peer's overdue header and block requests, and disconnect the peer if it has stalled too often."""
-        self._headers.overdue(source, now)
-        overdue = source.take_overdue(now.mono_ns, self._timeout_ns)
+        self._headers.expire_request(source, now)
+        overdue = source.expire_overdue(now.mono_ns, self._timeout_ns)
         if overdue:
             # The retry asks for full blocks, which need no second round trip.
             self._full_only.update(overdue)
@@ -379,7 +379,9 @@ class SyncManager(Manager):
         """Send each peer one `want` for its batch of blocks."""
         for peer_id, hashes in batches.items():
             # Only a single block that extends our tip is likely to have its transactions in our mempool.
-            is_compact = len(hashes) == 1 and hashes[0] not in self._full_only and self._view.is_next(hashes[0])
+            is_compact = (
+                len(hashes) == 1 and hashes[0] not in self._full_only and self._view.is_compact_candidate(hashes[0])
+            )
             self._wire.send(peer_id, Want(Kind.COMPACT_BLOCK if is_compact else Kind.BLOCK, tuple(hashes)))
 
     def _request_unplanned(self, hashes: Iterable[bytes], batches: dict[int, list[bytes]], now: Now) -> None:
@@ -400,12 +402,12 @@ class SyncManager(Manager):
         for block_hash in self._pop_planned():
             if ranked is None:
                 ranked = Ranking(self._available_sources(self._view.height(block_hash)))
-            source = ranked.take(block_hash, self._view.height(block_hash))
+            source = ranked.pop_best(block_hash, self._view.height(block_hash))
             if source is None:
                 skipped.append(block_hash)
             else:
                 self._assign(source, block_hash, batches, now)
-                ranked.put(source)
+                ranked.put_back(source)
                 room -= 1
             if room == 0 or not ranked or len(skipped) == _MAX_SKIPPED:
                 break
@@ -423,7 +425,7 @@ class SyncManager(Manager):
             reach = 0
             for tip in source.tips:
                 if tip not in reaches:
-                    reaches[tip] = self._view.reach(tip, self._targets.target)
+                    reaches[tip] = self._view.common_height(tip, self._targets.target)
                 reach = max(reach, reaches[tip])
             if reach >= height and source.has_room and not (source.in_flight and self._allowed_ns is not None):
                 candidates.append((source, reach))
@@ -465,7 +467,7 @@ class SyncManager(Manager):
 
     def _assign(self, source: Source, block_hash: bytes, batches: dict[int, list[bytes]], now: Now) -> None:
         """Record a block as in flight from `source`, and add it to that peer's batch in `batches`."""
-        source.asked(block_hash, now.mono_ns)
+        source.record_request(block_hash, now.mono_ns)
         self._busy[source.peer.peer_id] = source
         self._asked[block_hash] = source.peer.peer_id
         batches.setdefault(source.peer.peer_id, []).append(block_hash)

@@ -138,7 +138,7 @@ class TransferAnnouncer(Manager):
         delay_ns = round(delay_ns * self._trickle) if self._hides_origins else limits.TRICKLE_DEV_NS
         if peer.role.relays:
             window = InvWindow(peer, self._ping, now)
-            receiver = _Receiver(peer, window, delay_ns, self._holders.join(), self._log.end)
+            receiver = _Receiver(peer, window, delay_ns, self._holders.allocate_bit(), self._log.end)
             self._receivers[peer.peer_id] = receiver
             if peer.inbound:
                 self._inbound[peer.peer_id] = receiver
@@ -148,7 +148,7 @@ class TransferAnnouncer(Manager):
         receiver = self._receivers.pop(peer.peer_id, None)
         if receiver is not None:
             self._inbound.pop(peer.peer_id, None)
-            self._holders.leave(receiver.bit)
+            self._holders.free_bit(receiver.bit)
             self._release_ns.pop(peer.peer_id, None)
             self._send_ns.pop(peer.peer_id, None)
 
@@ -199,7 +199,7 @@ class TransferAnnouncer(Manager):
             return
         before = self._log.end
         self._log.add(txids)
-        end, have_all = self._log.end, self._holders.of_all(txids)
+        end, have_all = self._log.end, self._holders.common_mask(txids)
         for receiver in self._receivers.values():
             # The peer has all of them and nothing else is queued, so it skips them without starting a timer.
             if receiver.bit & have_all and receiver.position == before:

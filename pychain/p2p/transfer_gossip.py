@@ -81,19 +81,19 @@ class TransferGossip(Manager):
         if self._own.held:
             self._own.on_inv(peer_id, txids, now)
         # When transfers arrive one by one, most announcements name a single transfer that is pending already.
-        unknown = () if len(txids) == 1 and txids[0] in self._pending else self._ledger.transfers.unknown(txids)
+        unknown = () if len(txids) == 1 and txids[0] in self._pending else self._ledger.transfers.filter_unknown(txids)
         if unknown and peer.role.relays:
             # Transfers cannot be validated against an outdated state. Ask for this peer's mempool after the sync.
             if self._ledger.is_behind():
                 self._recovery.on_missed(peer_id, now)
             else:
-                self._requests.announced(peer_id, unknown, now)
+                self._requests.on_announced(peer_id, unknown, now)
         # This comes last, because an announcement may be acknowledged only when it is no longer tracked as a request.
         self._recovery.on_announced(peer_id, len(txids))
 
     def on_missing(self, peer: Peer, txids: Sequence[bytes], now: Now) -> None:
         """Request transfers from other peers, because this peer does not have them."""
-        self._requests.missing(peer.peer_id, txids, now)
+        self._requests.on_missing(peer.peer_id, txids, now)
         self._recovery.acknowledge()
 
     def _on_txs(self, peer: Peer, txs: Txs, now: Now) -> None:
@@ -108,7 +108,7 @@ class TransferGossip(Manager):
 
     # --- outcomes
 
-    def react(self, outcomes: Outcomes, now: Now) -> None:
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Update the requests, penalise senders and announce accepted transfers, after the ledger's work in a turn."""
         # A transfer that has left the mempool may come back, and by then peers may have dropped it too.
         if outcomes.removed:
@@ -121,7 +121,7 @@ class TransferGossip(Manager):
                 self._schedule_overlooked_check(connected[-1], now)
         for arrival in outcomes.arrivals:
             self._announcer.mark_known(arrival.peer, arrival.txids)
-            self._requests.received(arrival.txids, now)
+            self._requests.on_received(arrival.txids, now)
         if outcomes.arrivals:
             self._recovery.acknowledge()
         for peer_id in outcomes.missed:
@@ -137,7 +137,7 @@ class TransferGossip(Manager):
         if peer is None:
             return
         if refusal.is_offence:
-            self._misbehaviour.offend(peer, Offence.INVALID_TRANSACTION, str(refusal.error), now)
+            self._misbehaviour.penalise(peer, Offence.INVALID_TRANSACTION, str(refusal.error), now)
         elif isinstance(refusal.error, PolicyError) and refusal.error.policy is Policy.SEQUENCE_GAP:
             self._recovery.on_gap(peer.peer_id, now)
 

@@ -15,7 +15,7 @@ from typing import Annotated, Final
 import msgspec
 
 from pychain.base.time import NS, Now
-from pychain.chain.upgrades import MAX_UPGRADES, Adopted, Upgrades, parting
+from pychain.chain.upgrades import MAX_UPGRADES, UpgradeDigest, Upgrades, first_differing_height
 from pychain.ledger.events import Notice
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.outcomes import Outcomes
@@ -48,16 +48,16 @@ _Lines = Annotated[list[tuple[int, _Digest]], msgspec.Meta(max_length=MAX_UPGRAD
 _decoder = msgspec.msgpack.Decoder(_Lines)
 
 
-def said(upgrades: Upgrades) -> dict[str, msgspec.Raw]:
+def encode_upgrades(upgrades: Upgrades) -> dict[str, msgspec.Raw]:
     """Encode our upgrades as named values for hello. Empty values are left out."""
     values = {NAME: [tuple(line) for line in upgrades.adopted], MARK_NAME: upgrades.shared_accounts_mark}
     return {name: msgspec.Raw(msgspec.msgpack.encode(value)) for name, value in values.items() if value}
 
 
-def heard(hello: Hello) -> tuple[Adopted, ...]:
+def decode_upgrades(hello: Hello) -> tuple[UpgradeDigest, ...]:
     """Returns the upgrades that a peer's hello lists, or an empty tuple if the list is missing or malformed."""
     try:
-        return tuple([Adopted(*line) for line in _decoder.decode(hello.named.get(NAME, b"\x90"))])
+        return tuple([UpgradeDigest(*line) for line in _decoder.decode(hello.named.get(NAME, b"\x90"))])
     except msgspec.MsgspecError:
         return ()
 
@@ -101,7 +101,7 @@ class _DivergentPeer(msgspec.Struct, frozen=True):
         return same_address and (self.listen_port != 0 or not has_keys)
 
 
-class Adoption(Manager):
+class UpgradeSignalling(Manager):
     """Compares each peer's upgrades with ours, warns about differences, and disconnects peers at a hard fork."""
 
     def __init__(self, ledger: Ledger, peers: Peers) -> None:
@@ -157,11 +157,11 @@ class Adoption(Manager):
 
     def _compare(self, hello: Hello) -> _Difference | None:
         """Returns how a peer's rules differ from ours, or None if they are the same."""
-        upgrades, theirs = self._upgrades, heard(hello)
+        upgrades, theirs = self._upgrades, decode_upgrades(hello)
         mark = [line for line in upgrades.adopted if line.height == upgrades.shared_accounts_mark]
         has_mark = bool(mark) and mark[0] in theirs
         ours = [line for line in upgrades.adopted if line.height != upgrades.optional_mark or has_mark]
-        height = parting(ours, theirs)
+        height = first_differing_height(ours, theirs)
         is_strict, lacks_mark = has_mark and MARK_NAME not in hello.named, bool(mark) and not has_mark
         if height is None and not is_strict and not lacks_mark:
             return None

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.base.registry import Plugin
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from pychain.sim.topologies import Topology
     from pychain.sim.world import World
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.base.registry": "Plugin",

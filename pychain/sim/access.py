@@ -40,7 +40,7 @@ class Uplink:
         """The connections with data to send, in round-robin order."""
         self._is_scheduled = False
 
-    def ready(self, stream: SharedStream) -> None:
+    def enqueue(self, stream: SharedStream) -> None:
         """Add a connection that has data to send to the round-robin queue."""
         self._ready[stream] = None
         if not self._is_scheduled:
@@ -96,7 +96,7 @@ class AccessLinks:
         """Make all new connections of the network use these access links."""
         self.network.new_stream = lambda source, target: SharedStream(self, source, target)
 
-    def of(self, host: str) -> tuple[Uplink, Downlink]:
+    def links_of(self, host: str) -> tuple[Uplink, Downlink]:
         """Return the uplink and the downlink of a host, creating them on first use."""
         links = self._links.get(host)
         if links is None:
@@ -112,7 +112,7 @@ class SharedStream(Stream):
     def __init__(self, links: AccessLinks, source: str, target: str) -> None:
         super().__init__(links.network, source, target)
         self._loss = links.loss
-        self._uplink, self._downlink = links.of(source)[0], links.of(target)[1]
+        self._uplink, self._downlink = links.links_of(source)[0], links.links_of(target)[1]
         self._unsent: deque[Piece] = deque()
         self._last_ns = 0
         """The time at which the last byte sent so far reaches the downlink."""
@@ -128,7 +128,7 @@ class SharedStream(Stream):
     def release(self) -> None:
         """Resume sending after a partition has healed."""
         if self._unsent:
-            self._uplink.ready(self)
+            self._uplink.enqueue(self)
 
     def next_size(self) -> int | None:
         """Return the size of the next piece. During a partition, hold the stream and return None."""
@@ -156,7 +156,7 @@ class SharedStream(Stream):
         """Queue a piece on the uplink. `arrived(piece)` is called when it reaches the other host."""
         self._unsent.append((arrived, piece, size))
         if len(self._unsent) == 1:
-            self._uplink.ready(self)
+            self._uplink.enqueue(self)
 
 
 def stall_ns(random: Random, loss: float, size: int, round_trip_ns: int) -> int:

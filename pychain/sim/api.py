@@ -197,7 +197,7 @@ class HostApi:
         Raises HostDownError if the host is down.
         """
         heap = self._world.heap
-        self._world.trace.note(heap.now_ns, self._host.name, "Request", b" ".join(_traced_parts(request)))
+        self._world.trace.record(heap.now_ns, self._host.name, "Request", b" ".join(_traced_parts(request)))
         if not self._host.is_running:
             raise HostDownError(f"{self._host.name} is not running")
         if self._server is None:

@@ -170,7 +170,7 @@ class HostBackend:
     def read_body(self, block_hash: bytes) -> bytes | None:
         return self._host.body(block_hash)
 
-    def aside(self, work: Callable[[], T]) -> Future[T]:
+    def run_in_thread(self, work: Callable[[], T]) -> Future[T]:
         """Simulate running `work` in a thread: it runs after a fixed span of virtual time."""
         return self._after(ASIDE_NS, work)
 

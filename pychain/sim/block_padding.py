@@ -37,7 +37,7 @@ _KIND = LENGTH_BYTES
 """The offset of the message type in a frame."""
 
 
-class Bulk:
+class BlockPadding:
     """Computes the padding and the extra CPU time that make the blocks of a run behave like blocks of `block_bytes`."""
 
     def __init__(self, seed: int, block_bytes: int, missing: float) -> None:
@@ -55,7 +55,7 @@ class Bulk:
             MessageType.BLOCK_TXS: block_bytes * MISSING_PERCENT // 100,
         }
 
-    def load(self, data: bytes, source: Host, target: Host) -> tuple[bytes, int]:
+    def pad_frames(self, data: bytes, source: Host, target: Host) -> tuple[bytes, int]:
         """Return the bytes to send in place of these frames, and the number of padding bytes to send before them."""
         kinds, start = list[int](), 0
         while start + _KIND < len(data):

@@ -18,7 +18,7 @@ from pychain.base.errors import ConfigError
 from pychain.base.time import NS, seconds
 from pychain.p2p.limits import MAX_MANUAL
 from pychain.sim.access import AccessLinks, Bandwidth
-from pychain.sim.block_padding import Bulk
+from pychain.sim.block_padding import BlockPadding
 from pychain.sim.hashrate_profiles import HASH_TRACES
 from pychain.sim.host import Host
 from pychain.sim.pools import POOLS
@@ -72,7 +72,7 @@ def set_conditions(stage: Stage, conditions: Conditions) -> None:
     world = stage.world
     world.keeps_alive = bool(conditions.pings)
     if conditions.block_bytes or conditions.missing:
-        world.bulk = Bulk(world.seed, conditions.block_bytes, conditions.missing)
+        world.bulk = BlockPadding(world.seed, conditions.block_bytes, conditions.missing)
     regions = REGIONS.named(conditions.regions, stage.plugins)
     bandwidth = _bandwidth(world, conditions, regions)
     if bandwidth is not None:

@@ -26,7 +26,7 @@ from pychain.p2p.limits import frame_limit
 from pychain.p2p.messages import Fields, decode, encode
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.host import Host
-from pychain.sim.participants.announcements import Questions, told_of
+from pychain.sim.participants.announcements import PeerRequests, announced_block
 from pychain.sim.participants.participant import Delayed, Participant, Work
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ class DrivenHost(Host):
         self._work: Work | None = None
         self._send = self._intercept
         participant.host = self
-        self._peer_requests = Questions()
+        self._peer_requests = PeerRequests()
         self.is_answering = False
         """True while the message passed to `Participant.outgoing` is a response to a request of the peer."""
         self._announced: dict[bytes, None] = {}
@@ -142,7 +142,7 @@ class DrivenHost(Host):
     def start(self) -> None:
         """Reset the state of the previous run, start the node, and notify the participant."""
         self._connections.clear()
-        self._peer_requests = Questions()
+        self._peer_requests = PeerRequests()
         self._announced.clear()
         self._awaited.clear()
         self._offered = None
@@ -160,9 +160,9 @@ class DrivenHost(Host):
             case BytesReceived() if (connection := self._connections.get(incoming.peer)) is not None:
                 for message in map(decode, _payloads(connection.received, incoming.data)):
                     if message is not None:
-                        self._peer_requests.received(connection.name, message)
+                        self._peer_requests.record_request(connection.name, message)
                         self.participant.received(connection.name, message)
-                        self._report_announced(told_of(message))
+                        self._report_announced(announced_block(message))
         super().feed(incoming)
         if self._awaited and isinstance(incoming, CommitDone) and self.is_running:
             for block_hash in list(self._awaited):
@@ -210,9 +210,9 @@ class DrivenHost(Host):
         message = decode(payload)
         if message is None:
             return None, None
-        self.is_answering = self._peer_requests.are_answered(peer, message)
+        self.is_answering = self._peer_requests.match_response(peer, message)
         decision = self.participant.outgoing(peer, message)
-        block_hash = None if self.is_answering or decision is not message else told_of(message)
+        block_hash = None if self.is_answering or decision is not message else announced_block(message)
         entry = None if block_hash is None else self.node.queries.entry(block_hash)
         if entry is None:
             return message, decision
@@ -238,7 +238,7 @@ class DrivenHost(Host):
                 template = replace(template, time=time)
             super()._start_mining(StartMining(template, self._work.recipient))
 
-    def _take_template(self, answer: Answer) -> None:
+    def _on_template(self, answer: Answer) -> None:
         if self._offered is not None and isinstance(answer, BlockTemplate):
             self._start_mining(StartMining(answer, self._offered.recipient))
 
@@ -252,11 +252,11 @@ class DrivenHost(Host):
             return super()._coinbase(effect)
         return effect.template.coinbase(effect.recipient, self._work.extra)
 
-    def _hand_in(self, block: Block) -> None:
+    def _submit_mined(self, block: Block) -> None:
         """Submit a mined block unless the participant withholds it, and make sure that mining continues."""
         offered = self._offered
         if self.participant.found(block):
-            super()._hand_in(block)
+            super()._submit_mined(block)
             if offered is not None and block.header.prev_hash == offered.template.prev_hash:
                 return  # the node sends a new template when the next height is reached
         self.mine()

@@ -163,26 +163,26 @@ class Trace:
     @property
     def marks(self) -> list[Mark]:
         """The checkpoints, oldest first."""
-        self.take_in()
+        self.flush()
         return self._marks
 
     @property
     def kept(self) -> dict[int, tuple[int, str, str, object]]:
         """The events in `wanted`, by number."""
-        self.take_in()
+        self.flush()
         return self._kept
 
-    def note(self, now_ns: int, host: str, what: str, data: object = None) -> None:
+    def record(self, now_ns: int, host: str, what: str, data: object = None) -> None:
         """Add an event to the trace. `data` must be encodable as MessagePack, and must not be mutated afterwards."""
         self.log += (now_ns, host, what, data)
         if len(self.log) > FULL_LOG:
-            self.take_in()
+            self.flush()
 
     def hexdigest(self) -> str:
-        self.take_in()
+        self.flush()
         return self._sha256.hexdigest()
 
-    def take_in(self) -> None:
+    def flush(self) -> None:
         """Hash and empty the log. The digest and the checkpoints do not depend on when this is called."""
         log, start = self.log, 0
         while start < len(log):

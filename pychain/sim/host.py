@@ -76,7 +76,7 @@ from pychain.sim.disk import Disk
 from pychain.sim.entropy import SeededEntropy
 from pychain.sim.events import FULL_LOG
 from pychain.sim.processor import Processor
-from pychain.sim.send_acks import Drains
+from pychain.sim.send_acks import SendAcks
 
 if TYPE_CHECKING:
     from pychain.sim.api import HostApi
@@ -215,7 +215,7 @@ class Host:
         """The time of the next scheduled tick."""
         self._deadline: int | None = None
         """The node's next deadline, as of its last input."""
-        self.drains = Drains(self.later, lambda peer, count: self.feed(BytesDrained(peer, count)))
+        self.drains = SendAcks(self.later, lambda peer, count: self.feed(BytesDrained(peer, count)))
         """Batches the acknowledgements (`BytesDrained`) of bytes that the node has sent."""
         self._deferred: list[Callable[[], None]] | None = None
         """The actions that are deferred while the host is paused, or None if it is not paused."""
@@ -462,7 +462,7 @@ class Host:
                 self._tick_ns = tick_ns = deadline if deadline > now_ns else now_ns
                 world.heap.call_at(tick_ns, Host._tick, self)  # `_tick` ignores a tick that was scheduled for later
         if len(log) > FULL_LOG:
-            world.trace.take_in()
+            world.trace.flush()
 
     def _tick(self) -> None:
         """Feed a `Tick` if the node's deadline has come, and reschedule the tick if the deadline has moved."""
@@ -561,7 +561,7 @@ class Host:
         if self._mining is None or self.template is None:
             return None
         self._search = None
-        self.ask(GetTemplate(), self._take_template)
+        self.ask(GetTemplate(), self._on_template)
         return self._solve(self._mining)
 
     def _start_mining(self, effect: StartMining) -> None:
@@ -588,9 +588,9 @@ class Host:
         This runs up to `REFRESH_NS` before the block, so the template is as old as it would be in a daemon.
         """
         if search is self._search:
-            self.ask(GetTemplate(), self._take_template)
+            self.ask(GetTemplate(), self._on_template)
 
-    def _take_template(self, answer: Answer) -> None:
+    def _on_template(self, answer: Answer) -> None:
         """Switch the running search to the template in an answer to `GetTemplate`."""
         if self._mining is not None and isinstance(answer, BlockTemplate):
             self._start_mining(StartMining(answer, self._mining.recipient))
@@ -611,7 +611,7 @@ class Host:
         self.mined += 1
         block = template.block(coinbase, time, nonce)
         self._world.found(self, block)
-        self._hand_in(block)
+        self._submit_mined(block)
         return block
 
     def _coinbase(self, effect: StartMining) -> Coinbase:
@@ -619,7 +619,7 @@ class Host:
         extra = self.mined.to_bytes(8, "little") + native.sha256d(self.name.encode())[: EXTRA_BYTES - 8]
         return effect.template.coinbase(effect.recipient, extra)
 
-    def _hand_in(self, block: Block) -> None:
+    def _submit_mined(self, block: Block) -> None:
         self.feed(BlockMined(block.raw))
 
     def _stop_mining(self, _: StopMining) -> None:

@@ -14,7 +14,7 @@ from operator import call
 from typing import Any
 
 from pychain.base.entropy import Random
-from pychain.base.links import slowed_ns
+from pychain.base.links import link_delay_ns
 from pychain.base.time import NS
 from pychain.sim.events import EventHeap
 
@@ -57,7 +57,7 @@ class LinkModel:
         # This has the distribution of `base.entropy.spread` to within 2^-64, at half the cost.
         delay_ns = (self.latency_ns >> 1) + (random.u64() * (self.latency_ns + 1) >> 64)
         if self.lag_ns or self.jitter_ns or self.loss:
-            delay_ns += slowed_ns(size, self.lag_ns, self.jitter_ns, self.loss, random.below)
+            delay_ns += link_delay_ns(size, self.lag_ns, self.jitter_ns, self.loss, random.below)
         return delay_ns
 
 
@@ -126,7 +126,7 @@ class Stream:
             self._pass(*piece)
 
 
-class Nowhere(Stream):
+class BlackHoleStream(Stream):
     """A stream that silently discards everything sent on it."""
 
     def _pass(self, arrived: Callable[[Any], None], piece: object, size: int) -> None:
@@ -164,11 +164,11 @@ class Network:
         """Set the link between two hosts in both directions. It applies to bytes sent from now on."""
         self.links[one, other] = self.links[other, one] = link
 
-    def set_way(self, source: str, target: str, link: LinkModel) -> None:
+    def set_one_way_link(self, source: str, target: str, link: LinkModel) -> None:
         """Set the link from `source` to `target` only. It applies to bytes sent from now on."""
         self.links[source, target] = link
 
-    def forget_links(self) -> None:
+    def reset_links(self) -> None:
         """Remove all link overrides."""
         self.links.clear()
 

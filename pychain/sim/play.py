@@ -97,7 +97,7 @@ def play(
     except Exception as error:  # finding bugs of nodes is the simulator's purpose: report them with the seed
         if stage.is_open:
             stage.examine()  # a violated invariant is the likely cause, so it is listed first
-        stage.fail(told(error))
+        stage.fail(describe_error(error))
     virtual_ns, trace = (stage.world.heap.now_ns, stage.world.trace) if stage.is_open else (0, Trace())
     return Run(
         Report(
@@ -137,7 +137,7 @@ def values(parameters: Parameters) -> dict[str, Value]:
     return {name: getattr(parameters, name) for name in parameters.names()}
 
 
-def told(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     """Describe an exception in one line: the host that raised it (if any), its type, file and line, and its message."""
     if isinstance(error, ImpureError):
         return str(error)

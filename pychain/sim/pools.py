@@ -19,7 +19,7 @@ class Pools:
         self.shares = shares
 
 
-def listed(name: str, rows: Sequence[Sequence[float]]) -> Pools:
+def pools_from_table(name: str, rows: Sequence[Sequence[float]]) -> Pools:
     """Build a distribution from a table with one row per miner. Raises ConfigError unless all shares are positive."""
     given = [share for (share,) in rows]
     if not given or min(given) <= 0:
@@ -43,5 +43,5 @@ POOLS: Registry[Pools] = Registry(
         Pools("equal", lambda count: [1] * count),
         Pools("zipf", lambda count: [1 / rank for rank in range(1, count + 1)]),
     ),
-    table=Table(Pools.columns, listed, percent={"hash_share": 100}),
+    table=Table(Pools.columns, pools_from_table, percent={"hash_share": 100}),
 )

@@ -88,7 +88,7 @@ def decode_record(raw: bytes) -> Record:
     return Record(head=head, marks=marks)
 
 
-def difference(record: Record, again: Record) -> str | None:
+def describe_divergence(record: Record, again: Record) -> str | None:
     """Describe when two runs first diverged, in virtual time and event numbers. Returns None if they are identical."""
     agreed, apart = _find_divergence(record.marks, again.marks)
     if apart is not None:
@@ -96,7 +96,7 @@ def difference(record: Record, again: Record) -> str | None:
     return _difference_of_ends(record.marks[-1], again.marks[-1], agreed)
 
 
-def parting(marks: Sequence[Mark], others: Sequence[Mark]) -> range | None:
+def find_divergent_events(marks: Sequence[Mark], others: Sequence[Mark]) -> range | None:
     """Return a range of event numbers (from 1) that contains the first difference of two runs, or None."""
     agreed, apart = _find_divergence(marks, others)
     if apart is None and marks[-1] == others[-1]:

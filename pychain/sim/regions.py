@@ -47,7 +47,7 @@ COLUMNS = ("share", "up_mbit", "down_mbit")
 ROUND_TRIP = "ms_to_"
 
 
-def listed(name: str, rows: Sequence[Sequence[float]]) -> Regions:
+def regions_from_table(name: str, rows: Sequence[Sequence[float]]) -> Regions:
     """Build regions from a table. Each row has a region's share of nodes, bandwidths, and round trips.
 
     Raises ConfigError if the table is incomplete, asymmetric or has values out of range.
@@ -75,7 +75,7 @@ def listed(name: str, rows: Sequence[Sequence[float]]) -> Regions:
     )
 
 
-NOWHERE = Regions(name="none", names=(), share=(), round_trip_ms=(), up_mbit=(), down_mbit=())
+NO_REGIONS = Regions(name="none", names=(), share=(), round_trip_ms=(), up_mbit=(), down_mbit=())
 """No regions: all links are alike."""
 INTERNET_2019 = Regions(
     name="internet-2019",
@@ -106,8 +106,8 @@ REGIONS: Registry[Regions] = Registry(
     "regions",
     "pychain.regions",
     Regions,
-    (NOWHERE, INTERNET_2019, BITCOIN_2021),
-    table=Table(COLUMNS, listed, ROUND_TRIP, percent={"share": 100}),
+    (NO_REGIONS, INTERNET_2019, BITCOIN_2021),
+    table=Table(COLUMNS, regions_from_table, ROUND_TRIP, percent={"share": 100}),
 )
 
 

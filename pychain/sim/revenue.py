@@ -67,7 +67,7 @@ def outcomes(state: State, action: Action, alpha: float, gamma: float) -> list[O
     ]
 
 
-def possible(state: State) -> list[Action]:
+def allowed_actions(state: State) -> list[Action]:
     """Return the actions that the attacker may take in a state."""
     own, public, fork = state
     last = [Action.OVERRIDE] if own > public else [Action.ADOPT]
@@ -84,11 +84,11 @@ def revenue(strategy: Strategy, alpha: float, gamma: float) -> float:
     """
 
     def chosen(state: State) -> list[Action]:
-        options = possible(state)
+        options = allowed_actions(state)
         return options if len(options) == 1 else [strategy(*state)]
 
     race = _Race(chosen, alpha, gamma)
-    own, honest = race.play(1, 0), race.play(0, 1)
+    own, honest = race.solve(1, 0), race.solve(0, 1)
     return own / (own + honest)
 
 
@@ -98,14 +98,14 @@ def best_strategy(alpha: float, gamma: float) -> tuple[Strategy, float]:
     alpha: the attacker's share of the hash rate.
     gamma: the share of the honest hash rate that mines on the attacker's branch in a tie.
     """
-    race = _Race(possible, alpha, gamma)
+    race = _Race(allowed_actions, alpha, gamma)
     before, share = alpha / (1 - alpha), alpha  # an upper and a lower bound on the optimal revenue
-    gain_before, gain = race.play(1 - before, -before), race.play(1 - share, -share)
+    gain_before, gain = race.solve(1 - before, -before), race.solve(1 - share, -share)
     while abs(gain) > 10 * PRECISION and share != before:  # the secant method
         following = share - gain * (share - before) / (gain - gain_before)
         before, gain_before = share, gain
         share = max(alpha, following)
-        gain = race.play(1 - share, -share)
+        gain = race.solve(1 - share, -share)
     return race.best(1 - share, -share), share
 
 
@@ -143,7 +143,7 @@ class _Race:
             [(each.probability, self._numbers[each.state] if each.state else -1) for each in several],
         )
 
-    def play(self, own: float, honest: float) -> float:
+    def solve(self, own: float, honest: float) -> float:
         """Return the expected value of a race under the best actions, computed by value iteration.
 
         own, honest: the reward for each final block of the attacker and of the honest miners.

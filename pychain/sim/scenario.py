@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from pychain.base.errors import ConfigError
-from pychain.base.input import expected
+from pychain.base.input import explain_value_error
 from pychain.base.registry import Plugin, Registry
 from pychain.base.text import did_you_mean
 from pychain.consensus.fork_choice import FORK_CHOICE_RULES
@@ -115,7 +115,9 @@ class Scenario(Generic[P]):
                 f"{name}={given[name]} is invalid for scenario" if name in given else "invalid parameters for scenario"
             )
             types = {field.name: field.type for field in msgspec.structs.fields(self.parameters)}
-            raise ConfigError(f"{what} '{self.name}': {expected(ValueError(line), types.get(name))}") from None
+            raise ConfigError(
+                f"{what} '{self.name}': {explain_value_error(ValueError(line), types.get(name))}"
+            ) from None
         for name, registry in self.registries().items():
             registry.named(getattr(parameters, name), plugins)
         return parameters
@@ -132,10 +134,10 @@ class Scenario(Generic[P]):
 
     def described(self) -> list[Parameter]:
         """Return the name, default and description of each parameter."""
-        return described(self.parameters)
+        return describe_parameters(self.parameters)
 
 
-def described(parameters: type[Parameters]) -> list[Parameter]:
+def describe_parameters(parameters: type[Parameters]) -> list[Parameter]:
     """Return the name, default and description of each field of a parameter class."""
     fields = {field.name: field for field in msgspec.structs.fields(parameters)}
     return [

@@ -16,7 +16,7 @@ REPORTED_NS = 300 * NS
 """The maximum delay before smaller amounts are acknowledged."""
 
 
-class Drain:
+class SendCounter:
     """Counts the unacknowledged bytes of one connection.
 
     Whoever increases `count` must call `SendAcks.schedule_ack` if it is then at least `limit`.
@@ -29,16 +29,16 @@ class Drain:
         self.count = self.limit = 0
 
 
-class Drains:
+class SendAcks:
     """Decides when the sent bytes of a node's connections are acknowledged."""
 
     def __init__(self, later: Callable[[int, Callable[[], None]], None], report: Callable[[int, int], None]) -> None:
         """`later(delay_ns, action)` schedules an action, and `report(peer, count)` acknowledges bytes to the node."""
         self._later = later
         self._report = report
-        self._waiting: dict[Drain, None] = {}
+        self._waiting: dict[SendCounter, None] = {}
 
-    def look(self, drain: Drain) -> None:
+    def schedule_ack(self, drain: SendCounter) -> None:
         """Acknowledge a connection's bytes now if there are at least `REPORTED_BYTES`, and otherwise later."""
         if not self._waiting:
             self._later(REPORTED_NS, self._report_all)
@@ -60,7 +60,7 @@ class Drains:
         for drain in waiting:
             self._acknowledge(drain)
 
-    def _acknowledge(self, drain: Drain) -> None:
+    def _acknowledge(self, drain: SendCounter) -> None:
         """Acknowledge a connection's bytes to the node, and reset its counter."""
         count, drain.count, drain.limit = drain.count, 0, 0
         self._report(drain.peer, count)

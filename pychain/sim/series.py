@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from pychain.base.time import NS
-from pychain.chain.block import Block, named_height
+from pychain.chain.block import Block, read_coinbase_height
 from pychain.chain.hashes import hash_hex
 from pychain.chain.target import work_from_bits
 from pychain.node.events import Event, NewTip
@@ -112,7 +112,7 @@ class SeriesRecorder:
             blocks=[
                 Found(
                     time_s=found_ns / NS,
-                    height=named_height(block.raw),
+                    height=read_coinbase_height(block.raw),
                     hash=hash_hex(block.hash),
                     parent=hash_hex(block.header.prev_hash),
                     finder=host.name,

@@ -21,7 +21,7 @@ T = TypeVar("T")
 class Operator:
     """The client of all simulated requests: the node's operator."""
 
-    def waits(self, waiting: bool) -> None:
+    def set_waiting(self, waiting: bool) -> None:
         """Does nothing: the operator stays connected until it cancels its call."""
 
 
@@ -39,7 +39,7 @@ class Server:
         self._routes.mount(files)
         self._context.start()
         for event in past:
-            self._context.events.note(event)
+            self._context.events.on_event(event)
 
     def serve(self, request: Request, shape: Callable[[Response], T]) -> tuple[Future[T], Callable[[], None]]:
         """Serve a request. Returns a future of `shape(response)`, and a function that cancels the request.
@@ -79,12 +79,12 @@ class Server:
     def connect(self, stream: EventStream, sink: Sink) -> None:
         """Start sending a stream's events to `sink`."""
         self.connections[sink] = stream
-        stream.opened(sink)
+        stream.on_open(sink)
 
     def disconnect(self, sink: Sink) -> None:
         """Send no more events to the sink."""
         if stream := self.connections.pop(sink, None):
-            stream.gone()
+            stream.on_close()
 
     def end(self) -> None:
         """Fail the pending calls and close all streams, because the node has stopped."""

@@ -8,9 +8,9 @@ from pychain.base.rolling import RollingSet
 from pychain.chain.block import Block
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import Transfer
-from pychain.chain.upgrades import Adopted
+from pychain.chain.upgrades import UpgradeDigest
 from pychain.consensus.rules import RuleError
-from pychain.consensus.semantic import ReadTransfer, check_strictly, read_transfers, verify_blocks
+from pychain.consensus.semantic import ReadTransfer, check_strict_signatures, read_transfers, verify_blocks
 from pychain.p2p.messages import Codec
 
 MAX_SHARED_FRAMES = 1024
@@ -25,7 +25,7 @@ class SharedResults:
 
     def __init__(self, spec: ChainSpec) -> None:
         self._spec = spec
-        self._blocks: dict[tuple[bytes, tuple[Adopted, ...]], Block | RuleError] = {}
+        self._blocks: dict[tuple[bytes, tuple[UpgradeDigest, ...]], Block | RuleError] = {}
         """Verification results by raw block and adopted upgrades, because hosts may have different rules."""
         self.read_transfers = _shared_reader()
         """A cached version of `semantic.read_transfers`."""
@@ -48,7 +48,7 @@ class SharedResults:
         """Return True if a transfer passes the strict signature check. Valid results are cached."""
         if transfer.txid in self.verified:
             return True
-        (is_valid,) = check_strictly(self._spec, (transfer,))
+        (is_valid,) = check_strict_signatures(self._spec, (transfer,))
         if is_valid:
             self.verified.update((transfer.txid,))
         return is_valid

@@ -13,7 +13,7 @@ from pychain.chain.spec import ChainSpec, packaged_spec
 from pychain.chain.target import work_from_bits
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.requests import SetMining, SubmitTransfer
-from pychain.sim.checkers import DISTANCE_S, Inspector, alive, convergence
+from pychain.sim.checkers import DISTANCE_S, Inspector, check_running, convergence
 from pychain.sim.chronicle import MS, Chronicle, Figures, Progress
 from pychain.sim.host import Host
 from pychain.sim.network import LinkModel
@@ -215,13 +215,13 @@ class Stage:
         Violations are added to `failures`. Call `settle` first.
         """
         self.examine(hosts)
-        for line in (*alive(hosts), *convergence([host for host in hosts if host.is_running])):
+        for line in (*check_running(hosts), *convergence([host for host in hosts if host.is_running])):
             self.fail(line)
         return self.chronicle.figures(hosts[0])
 
     def examine(self, hosts: Sequence[Host] | None = None) -> None:
         """Run the final invariant checks on these hosts (by default all), and add all violations to `failures`."""
-        self.inspector.examine(self.world.hosts.values() if hosts is None else hosts)
+        self.inspector.run_final_checks(self.world.hosts.values() if hosts is None else hosts)
         self.failures += [violation.line for violation in self.inspector.violations]
 
 

@@ -28,7 +28,7 @@ class Topology(ABC):
         """Return, for each of `count` nodes, the indexes of the nodes that it dials. The graph must be connected."""
 
 
-class Shaped(Topology):
+class RegularTopology(Topology):
     """A regular topology that devnets also offer, such as a ring or a star."""
 
     def __init__(self, name: str) -> None:
@@ -72,7 +72,7 @@ def _outbound(random: Random) -> int:
     return number + 1
 
 
-class Listed(Topology):
+class TableTopology(Topology):
     """A topology from a table, in which each row has the index of a dialling node and of the node that it dials."""
 
     columns = ("dials", "dialled")
@@ -121,6 +121,13 @@ TOPOLOGIES: Registry[Topology] = Registry(
     "topology",
     "pychain.topologies",
     Topology,
-    (Shaped("ring"), Shaped("full"), Shaped("line"), Shaped("star"), Scattered(), Bitcoin()),
-    table=Table(Listed.columns, Listed),
+    (
+        RegularTopology("ring"),
+        RegularTopology("full"),
+        RegularTopology("line"),
+        RegularTopology("star"),
+        Scattered(),
+        Bitcoin(),
+    ),
+    table=Table(TableTopology.columns, TableTopology),
 )

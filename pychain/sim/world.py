@@ -19,7 +19,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
-from pychain.base.entropy import Random, spread
+from pychain.base.entropy import Random, jitter_duration
 from pychain.base.time import seconds
 from pychain.chain.block import Block
 from pychain.consensus.rulebook import Rulebook
@@ -29,16 +29,16 @@ from pychain.node.events import Event
 from pychain.node.inputs import BytesReceived, DialFailed, Input, NameResolved, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from pychain.sim.block_padding import Bulk
+from pychain.sim.block_padding import BlockPadding
 from pychain.sim.directory import Directory
 from pychain.sim.driven import DrivenHost
 from pychain.sim.errors import NotReachedError
 from pychain.sim.events import EventHeap, Trace
 from pychain.sim.host import Host
 from pychain.sim.memory import tuned_memory
-from pychain.sim.network import DIAL_TIMEOUT_NS, RESOLVE_NS, RESOLVE_TIMEOUT_NS, LinkModel, Network, Nowhere
+from pychain.sim.network import DIAL_TIMEOUT_NS, RESOLVE_NS, RESOLVE_TIMEOUT_NS, BlackHoleStream, LinkModel, Network
 from pychain.sim.participants.participant import Participant
-from pychain.sim.send_acks import Drain
+from pychain.sim.send_acks import SendCounter
 from pychain.sim.shared import SharedResults
 
 PORT = 30700
@@ -113,7 +113,7 @@ class Guest(Host):
         self._on_input(incoming)
 
 
-class _Connection(Drain):
+class _Connection(SendCounter):
     """One end of a connection, with the stream to the other end."""
 
     __slots__ = ("_world", "host", "open", "other", "other_peer", "stream")
@@ -136,7 +136,7 @@ class _Connection(Drain):
         if counted:
             self.count += len(data)
             if self.count >= self.limit:
-                self.host.drains.look(self)
+                self.host.drains.schedule_ack(self)
         world, peer = self._world, self.other_peer
         if peer in world._connections:
             if world.tap is not None:
@@ -185,13 +185,13 @@ class World:
         """A hook that `add` calls with each new host, for example to set its clock offset."""
         self.keeps_alive = True
         """Whether hosts added from now on ping idle peers. Without pings they do not detect a dead connection."""
-        self.bulk: Bulk | None = None
+        self.bulk: BlockPadding | None = None
         """If set, blocks are padded to simulate a larger block size."""
         self._directory = Directory(PORT)
         self._by_address: dict[NetAddress, Host] = {}
         self._connections: dict[int, _Connection] = {}
         """The open ends of all connections, by end number."""
-        self._nowhere = Nowhere(self.network, "", "")
+        self._nowhere = BlackHoleStream(self.network, "", "")
         self._next_peer = 1
         self.shared = SharedResults(rulebook.spec)
         """Caches of verification and decoding results, which all hosts share."""
@@ -357,7 +357,7 @@ class World:
     def resolve(self, host: Host, name: str, port: int) -> None:
         """Start a DNS lookup. The host's node later gets `NameResolved`, with no addresses if the lookup failed."""
         found = self._directory.resolve(name, port)
-        delay_ns = RESOLVE_TIMEOUT_NS if found is None else spread(self.network.random, RESOLVE_NS)
+        delay_ns = RESOLVE_TIMEOUT_NS if found is None else jitter_duration(self.network.random, RESOLVE_NS)
         host.later(delay_ns, lambda: host.feed(NameResolved(name, found or ())))
 
     def send(self, peer: int, data: bytes, *, counted: bool = True) -> None:
@@ -375,12 +375,12 @@ class World:
             if counted:
                 connection.stream.send(data, connection.arrived)
             else:  # injected bytes have no `Send` effect, so the trace does not have them yet
-                self.trace.note(self.heap.now_ns, connection.host.name, "Send", Send(peer, data))
+                self.trace.record(self.heap.now_ns, connection.host.name, "Send", Send(peer, data))
                 connection.stream.send(data, partial(connection.arrived, counted=False))
 
-    def _send_padding(self, bulk: Bulk, connection: _Connection, data: bytes, *, counted: bool) -> bytes:
+    def _send_padding(self, bulk: BlockPadding, connection: _Connection, data: bytes, *, counted: bool) -> bytes:
         """Send the block padding that precedes `data`, and return the bytes to send in place of `data`."""
-        rewritten, padding = bulk.load(data, connection.host, connection.other)
+        rewritten, padding = bulk.pad_frames(data, connection.host, connection.other)
         if padding:
             connection.stream.fill(padding, partial(connection.other.came, connection.other_peer))
             if self.tap is not None:
@@ -388,7 +388,7 @@ class World:
         # The node expects an acknowledgement for every byte that it wrote, including those that were removed.
         if counted and len(rewritten) < len(data):
             connection.count += len(data) - len(rewritten)
-            connection.host.drains.look(connection)
+            connection.host.drains.schedule_ack(connection)
         return rewritten
 
     def other_end(self, host: Host, peer: int) -> str:

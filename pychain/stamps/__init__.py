@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.stamps.branch import branch_of
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from pychain.stamps.memo import Kind, Stamp, encode_memo
     from pychain.stamps.proof import Proof, decode_proof, encode_proof
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.stamps.branch": "branch_of",

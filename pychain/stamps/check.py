@@ -16,10 +16,10 @@ from pychain.consensus.semantic import check_bounds
 from pychain.consensus.structure import parse_transfer
 from pychain.stamps.branch import fold_branch, max_depth
 from pychain.stamps.errors import StampError
-from pychain.stamps.headers import Placed, place_block
+from pychain.stamps.headers import Placed, verify_header_chain
 from pychain.stamps.memo import Kind, Stamp, decode_memo
 from pychain.stamps.proof import Proof
-from pychain.stamps.tree import fold
+from pychain.stamps.tree import fold_path
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,11 +31,11 @@ class Stamped:
     height: int
 
 
-def stamp_of(proof: Proof) -> Stamp:
+def expected_stamp(proof: Proof) -> Stamp:
     """Return the stamp that the transfer's memo must hold: the proof's digest, or the root that its path leads to."""
     if proof.path is None:
         return Stamp(Kind.FILE, proof.digest)
-    return Stamp(Kind.TREE, fold(proof.digest, proof.path))
+    return Stamp(Kind.TREE, fold_path(proof.digest, proof.path))
 
 
 def check_content(spec: ChainSpec, proof: Proof, digest: bytes) -> Stamped:
@@ -52,7 +52,7 @@ def check_content(spec: ChainSpec, proof: Proof, digest: bytes) -> Stamped:
             f"the proof is of another file: its SHA-256 is {proof.digest.hex()}, this one's {digest.hex()}"
         )
     transfer = _verify_transfer(spec, proof.transaction)
-    if decode_memo(transfer.memo) != stamp_of(proof):
+    if decode_memo(transfer.memo) != expected_stamp(proof):
         raise StampError(
             "the stamp in the transfer's memo does not match this file; a stamp of several files needs the same files "
             "in the same order"
@@ -84,7 +84,7 @@ def check_offline(
         raise StampError("the proof carries no headers: check it against a node")
     if proof.headers[(proof.height - 1) * HEADER_BYTES : proof.height * HEADER_BYTES] != proof.header:
         raise StampError(f"the block's header is not the one at height {proof.height} of the proof's headers")
-    return stamped, place_block(rulebook, proof.headers, proof.height, wall_s, progress)
+    return stamped, verify_header_chain(rulebook, proof.headers, proof.height, wall_s, progress)
 
 
 def _verify_transfer(spec: ChainSpec, raw: bytes) -> Transfer:

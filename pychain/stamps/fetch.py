@@ -79,15 +79,15 @@ def headers_file(spec: ChainSpec, proof_file: Path) -> Path:
     return proof_file.with_name(f"{spec.name}.headers")
 
 
-def digest_of(file: Path) -> bytes:
+def hash_file(file: Path) -> bytes:
     """The SHA-256 of a file's content."""
     with file.open("rb") as opened:
         return file_digest(opened, "sha256").digest()
 
 
-def subjects_of(files: Sequence[Path]) -> tuple[Stamp, list[Subject]]:
+def hash_files(files: Sequence[Path]) -> tuple[Stamp, list[Subject]]:
     """Hash files and return their stamp, with a `Subject` for each file. Several files are combined in a hash tree."""
-    digests = [digest_of(file) for file in files]
+    digests = [hash_file(file) for file in files]
     if len(digests) == 1:
         return Stamp(Kind.FILE, digests[0]), [Subject(files[0], digests[0], None)]
     root, paths = root_and_paths(digests)
@@ -112,7 +112,7 @@ async def wait_until_mined(node: Client, txid: str, confirmations: int) -> Locat
         await node.call("waitfornewblock", _WAIT_MS, tip, timeout_s=None)
 
 
-async def anchor_of(node: Client, found: Located, *, headers: bool) -> Anchor:
+async def fetch_anchor(node: Client, found: Located, *, headers: bool) -> Anchor:
     """Fetch the merkle branch and block header of a mined transaction. Raises StampError if it is not in a block.
 
     headers: also fetch all headers from height 1 to the tip. They are left out if there are more than `MAX_HEADERS`.

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from pychain.chain.header import HEADER_BYTES, Header, decode_header, decode_headers
 from pychain.chain.target import work_from_bits
-from pychain.consensus.branch import median_time_past, times_of_last
+from pychain.consensus.branch import median_time_past, read_last_times
 from pychain.consensus.contextual import check_header_in_context, check_not_too_new
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.rules import RuleError
@@ -68,10 +68,10 @@ class _Chain:
 
     @property
     def last_times(self) -> Sequence[int]:
-        return times_of_last(self)
+        return read_last_times(self)
 
 
-def place_block(
+def verify_header_chain(
     rulebook: Rulebook, raw: bytes, height: int, wall_s: int, progress: Callable[[int], None] = lambda _: None
 ) -> Placed:
     """Validate a chain of headers, and return the confirmations and work of the block at `height`.

@@ -44,7 +44,7 @@ def decode_memo(memo: bytes) -> Stamp:
         raise StampError("the transfer's memo is not a stamp")
     try:
         reader = Reader(memo, len(TAG))
-        stamp = Stamp(Kind(reader.u8()), reader.take(DIGEST_BYTES))
+        stamp = Stamp(Kind(reader.u8()), reader.read_bytes(DIGEST_BYTES))
         reader.finish()
     except (DecodeError, ValueError):
         raise StampError("the transfer's memo is a stamp of an unknown kind") from None

@@ -53,7 +53,7 @@ def root_and_paths(digests: Sequence[bytes]) -> tuple[bytes, list[tuple[Step, ..
     return root, [tuple(path) for path in paths]
 
 
-def fold(digest: bytes, path: Sequence[Step]) -> bytes:
+def fold_path(digest: bytes, path: Sequence[Step]) -> bytes:
     """Return the tree root that a file's digest and its path hash to."""
     node = leaf_hash(digest)
     for step in path:

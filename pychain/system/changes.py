@@ -23,7 +23,7 @@ _CHANGED: ContextVar[list[Path] | None] = ContextVar("changed", default=None)
 
 
 @contextmanager
-def told() -> Iterator[None]:
+def uninterruptible() -> Iterator[None]:
     """Wrap a command that changes files, so that termination signals are ignored once it has replaced one.
 
     They stay ignored after the block, until the process exits or an enclosing `restore_signals_after` block ends. If
@@ -42,7 +42,7 @@ def told() -> Iterator[None]:
 
 
 @contextmanager
-def signals_kept() -> Iterator[None]:
+def restore_signals_after() -> Iterator[None]:
     """Restore the handlers of SIGINT, SIGTERM and SIGHUP when the block ends."""
     before = {number: signal.getsignal(number) for number in _ENDING}
     try:
@@ -53,7 +53,7 @@ def signals_kept() -> Iterator[None]:
                 signal.signal(number, handler)
 
 
-def put_in_place(part: Path, path: Path) -> None:
+def commit_rename(part: Path, path: Path) -> None:
     """Atomically rename the complete, synced file `part` to `path`.
 
     Inside `uninterruptible`, this first starts ignoring termination signals, and records the change.

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from pychain.base.text import printable
-from pychain.system.changes import put_in_place
+from pychain.system.changes import commit_rename
 from pychain.system.irreplaceable import refuse_irreplaceable
 
 STANDARD = Path("-")
@@ -49,7 +49,7 @@ PostgreSQL ignores the same ones.
 
 
 @contextmanager
-def written(path: Path, *, private: bool = False, update: bool = False) -> Iterator[BinaryIO]:
+def open_output(path: Path, *, private: bool = False, update: bool = False) -> Iterator[BinaryIO]:
     """Open a user-chosen path for writing. A regular file is replaced atomically when the block ends without an error.
 
     A symlink is kept, and its target is replaced. These are written directly and not atomically: a device, a pipe, a
@@ -79,12 +79,12 @@ def _open_destination(path: Path, private: bool, update: bool) -> AbstractContex
     if not update:
         refuse_irreplaceable(target)
     if before is None or (stat.S_ISREG(before.st_mode) and os.access(target.parent, os.W_OK)):
-        return replaced(target, private=private, mode=None if before is None else stat.S_IMODE(before.st_mode))
+        return atomic_replace(target, private=private, mode=None if before is None else stat.S_IMODE(before.st_mode))
     return target.open("wb")
 
 
 @contextmanager
-def replaced(path: Path, *, private: bool = True, mode: int | None = None) -> Iterator[BinaryIO]:
+def atomic_replace(path: Path, *, private: bool = True, mode: int | None = None) -> Iterator[BinaryIO]:
     """Open a temporary file that atomically and durably replaces `path` when the block ends without an error.
 
     private: only the owner may read the file.
@@ -106,7 +106,7 @@ def replaced(path: Path, *, private: bool = True, mode: int | None = None) -> It
                 # Another writer may have deleted our part file and started its own, which must not be renamed.
                 if not _is_at(descriptor, part):
                     raise OSError(errno.EBUSY, "another process writes this file too", str(path))
-            put_in_place(part, path)
+            commit_rename(part, path)
         except FileExistsError:  # the part file belongs to another process, so do not delete it
             raise
         except BaseException:
@@ -125,7 +125,7 @@ def replaced(path: Path, *, private: bool = True, mode: int | None = None) -> It
 
 def write_whole(path: Path, data: bytes, *, private: bool = True, update: bool = False) -> None:
     """Write `data` to a user-chosen path, atomically if it is a regular file. See `open_output` for the options."""
-    with written(path, private=private, update=update) as out:
+    with open_output(path, private=private, update=update) as out:
         out.write(data)
 
 
@@ -135,7 +135,7 @@ def open_input(path: Path, buffer_bytes: int = -1) -> BinaryIO:
     return open(path if descriptor is None else os.dup(descriptor), "rb", buffer_bytes)
 
 
-def open_own(path: Path, flags: int) -> int:
+def open_internal(path: Path, flags: int) -> int:
     """Open one of the program's own files, creating it with mode 0600 if needed, and return its descriptor.
 
     Raises OSError if the path is a symlink or not a regular file.

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from pychain.base.errors import ConfigError, DecodeError, PychainError
-from pychain.base.input import text_of
+from pychain.base.input import decode_utf8
 
 
 class NoFileError(ConfigError):
@@ -29,7 +29,7 @@ def user_directory(name: str, option: str) -> Path:
         ) from None
 
 
-def found(path: Path) -> Path:
+def expand_home(path: Path) -> Path:
     """Expand a leading `~` in a path, unless the path exists as written. Shells do not expand `--option=~/file`."""
     if str(path).startswith("~") and not path.exists():
         with suppress(RuntimeError):  # unknown user, or no home directory
@@ -43,7 +43,7 @@ def read_bytes(path: str | Path, max_bytes: int) -> bytes:
     Raises NoFileError if it is missing, and ConfigError if it is unreadable or over `max_bytes`.
     """
     try:
-        with found(Path(path)).open("rb") as file:
+        with expand_home(Path(path)).open("rb") as file:
             content = file.read(max_bytes + 1)
     except (FileNotFoundError, NotADirectoryError):
         raise NoFileError(f"there is no file {path}") from None
@@ -60,13 +60,13 @@ def read_text(path: str | Path, max_bytes: int) -> str:
     """Read a whole text file. Raises ConfigError if it is missing, unreadable, over `max_bytes`, or not valid text."""
     content = read_bytes(path, max_bytes)
     try:
-        return text_of(content)
+        return decode_utf8(content)
     except DecodeError as error:
         raise ConfigError(f"{path}: {error}") from None
 
 
 @contextmanager
-def naming(path: str | Path) -> Iterator[None]:
+def prefix_errors(path: str | Path) -> Iterator[None]:
     """Prefix the message of any PychainError raised in the block with `path`."""
     try:
         yield

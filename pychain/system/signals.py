@@ -15,7 +15,7 @@ ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """Ctrl-C, `kill`, and a terminal that was closed."""
 
 
-def heeded(numbers: Iterable[signal.Signals] = ENDING) -> list[signal.Signals]:
+def unignored_signals(numbers: Iterable[signal.Signals] = ENDING) -> list[signal.Signals]:
     """Return the signals among `numbers` that are not currently ignored.
 
     SIGTERM is always included, because service managers and `stop_on_eof` rely on it.
@@ -32,13 +32,13 @@ def restore_default(number: signal.Signals) -> None:
     signal.signal(number, (lambda *_: os._exit(128 + number)) if os.getpid() == 1 else signal.SIG_DFL)
 
 
-def on_first(stop: Callable[[], object], numbers: Iterable[signal.Signals] = ENDING) -> None:
+def on_first_signal(stop: Callable[[], object], numbers: Iterable[signal.Signals] = ENDING) -> None:
     """Call `stop` on the running event loop when the first of these signals arrives.
 
     A second signal gets the default action, so that it kills a program whose shutdown hangs.
     """
     loop = asyncio.get_running_loop()
-    caught = heeded(numbers)
+    caught = unignored_signals(numbers)
 
     def first() -> None:
         for number in caught:

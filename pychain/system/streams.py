@@ -13,11 +13,11 @@ from typing import TextIO
 
 MAX_WAITING = 10_000
 """The most queued writes, which is a few megabytes. Further writes are dropped."""
-PATIENCE_S = 1.0
+DRAIN_TIMEOUT_S = 1.0
 """Seconds to wait for queued output to be written, for example before exiting."""
 
 
-def occupy_closed() -> None:
+def reserve_standard_descriptors() -> None:
     """Open /dev/null on any of the descriptors 0, 1 and 2 that is closed.
 
     Otherwise the next file or socket would get that number, and anything that a library prints would be written to it.
@@ -36,7 +36,7 @@ def is_terminal(stream: TextIO | None) -> bool:
     return stream is not None and stream.isatty()
 
 
-def let_go() -> None:
+def flush_before_exit() -> None:
     """Flush stdout and stderr before exiting, and redirect a stream to /dev/null if that fails.
 
     Otherwise the interpreter would retry the flush at exit, and report an error.
@@ -49,14 +49,14 @@ def let_go() -> None:
                 os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
-def say(stream: TextIO | None, text: str) -> None:
+def write_without_blocking(stream: TextIO | None, text: str) -> None:
     """Write text to a standard stream, waiting at most `DRAIN_TIMEOUT_S` and ignoring errors."""
-    outlet = Outlet(stream)
+    outlet = NonBlockingWriter(stream)
     outlet.write(text)
     outlet.finish()
 
 
-class Outlet(io.TextIOBase):
+class NonBlockingWriter(io.TextIOBase):
     """Writes to a standard stream from a background thread, so that `write` never blocks or raises.
 
     This protects the caller from a paused terminal (Ctrl-S), a pipe that nobody reads, and a full disk. If the stream
@@ -92,7 +92,7 @@ class Outlet(io.TextIOBase):
             is_written = threading.Event()
             with suppress(Full):
                 self._texts.put_nowait(is_written)
-                is_written.wait(PATIENCE_S)
+                is_written.wait(DRAIN_TIMEOUT_S)
 
     def finish(self) -> None:
         """Drain the queue and stop the writer thread. Nothing may be written afterwards."""

@@ -13,7 +13,7 @@ NAME_BYTES = 15
 """The longest thread name that Linux stores."""
 
 
-def show_name() -> None:
+def set_os_thread_name() -> None:
     """Show the calling thread's Python name in `top -H` and debuggers, as Python itself does from 3.14 on."""
     with suppress(OSError):  # not Linux
         name = threading.current_thread().name.encode()[:NAME_BYTES]

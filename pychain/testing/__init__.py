@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.testing.consumer import Consumer
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from pychain.testing.session import network, run_schedule
     from pychain.testing.wallet import Wallet
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.testing.consumer": "Consumer",

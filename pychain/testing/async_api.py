@@ -25,7 +25,7 @@ NON_BLOCKING = {"address", "index", "network", "nodes", "rpc", "seed", "spec", "
 """The attributes that need no call to a node. They are used without `await`."""
 
 
-class Waiting:
+class WorkerThread:
     """Runs blocking functions in order, on one worker thread."""
 
     def __init__(self) -> None:
@@ -54,7 +54,7 @@ class Events:
     ...`.
     """
 
-    def __init__(self, waiting: Waiting, make: Callable[[], Listener]) -> None:
+    def __init__(self, waiting: WorkerThread, make: Callable[[], Listener]) -> None:
         self._worker = waiting
         self._make = make
         self._listener: Listener | None = None
@@ -84,7 +84,7 @@ class Events:
 class AsyncProxy:
     """Makes an object of the test kit usable from asyncio: `await net[0].mine(2)`, `await net[0].tip`."""
 
-    def __init__(self, waiting: Waiting, plain: Any) -> None:
+    def __init__(self, waiting: WorkerThread, plain: Any) -> None:
         self._worker = waiting
         self._plain = plain
 

@@ -24,7 +24,7 @@ from msgspec import Meta
 
 from pychain.api.http.guard import BasicAuth, HostGuard, credential
 from pychain.api.http.limiter import RateLimiter
-from pychain.api.http.message import JSON, Handler, Request, Response, RouteDef, line
+from pychain.api.http.message import JSON, Handler, Request, Response, RouteDef, text_response
 from pychain.api.http.router import Router
 from pychain.api.http.server import HttpServer
 from pychain.base.errors import PychainError
@@ -154,7 +154,7 @@ class ControlSite:
                 given = msgspec.json.decode(request.body or b"{}", type=shape)
                 await asyncio.to_thread(act, given)
             except (msgspec.MsgspecError, PychainError, WaitError, IndexError) as error:
-                return line(HTTPStatus.BAD_REQUEST, str(error).partition("\n")[0])
+                return text_response(HTTPStatus.BAD_REQUEST, str(error).partition("\n")[0])
             return await self._serve_state(request)
 
         return serve

@@ -11,11 +11,11 @@ from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.header import HEADER_BYTES, decode_header
 from pychain.chain.spec import ChainSpec
 from pychain.daemon.chain_file import read_chain, write_chain
-from pychain.devnet.links import Quality, check_index, complete
-from pychain.system.files import open_input, written
+from pychain.devnet.links import Quality, check_index, complete_groups
+from pychain.system.files import open_input, open_output
 from pychain.testing.errors import RpcError, UnansweredError, WaitError
+from pychain.testing.fork_tree import collect_tree, render_svg
 from pychain.testing.node import Node
-from pychain.testing.picture import svg, tree_of
 from pychain.testing.runtime import WAIT_S, Runtime, World
 from pychain.testing.wallet import FEE
 from pychain.wallet.keys import DEV_KEYS
@@ -118,7 +118,7 @@ class Network:
         Each group is a list of node indexes. Nodes that are in no group form one more group. The call replaces any
         earlier partition, and `heal` undoes it.
         """
-        self._runtime.partition(complete(groups, len(self)))
+        self._runtime.partition(complete_groups(groups, len(self)))
 
     def heal(self) -> None:
         """Remove all partitions and lag. Killed and paused nodes stay killed and paused."""
@@ -241,7 +241,7 @@ class Network:
         """
         node = self._first_awake
         hashes = (node.call("getblockhash", height) for height in range(1, node.tip.height + 1))
-        with written(Path(path)) as out:
+        with open_output(Path(path)) as out:
             write_chain(out, self.spec.genesis_hash, (bytes.fromhex(node.call("getblock", each, 0)) for each in hashes))
 
     def start_from(self, path: str | os.PathLike[str]) -> None:
@@ -323,7 +323,7 @@ class Network:
 
     def _repr_html_(self) -> str:
         """Return the fork tree as SVG, which notebooks display."""
-        return svg(tree_of(self.awake))
+        return render_svg(collect_tree(self.awake))
 
     def describe(self, log_lines: int = 3) -> str:
         """Return a text with each node's tip, peer count and last `log_lines` log lines, for a test's failure

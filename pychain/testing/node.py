@@ -17,8 +17,8 @@ from pychain.wallet.keys import DEV_KEYS
 
 if TYPE_CHECKING:
     from pychain.api.dev.faults import Fate
-    from pychain.testing.lines import Hear, Line
     from pychain.testing.networks import Network, Reorg, Snapshot
+    from pychain.testing.peer_connections import Hear, Line
 
 EVENTS_S = 10.0
 """The default idle time after which an event iterator ends."""

@@ -130,7 +130,7 @@ def pychain_shared_network(
     Use `with pychain_shared_network(3) as net:` in your fixture. The world and the seed come from the command line or
     the environment, and markers are ignored.
     """
-    from pychain.testing.runtime import world_named
+    from pychain.testing.runtime import resolve_world
 
     networks = request.config.stash[NETWORKS] = []
 
@@ -138,7 +138,7 @@ def pychain_shared_network(
         count: int, topology: Any = "mesh", spec: str | os.PathLike[str] = "dev", seed: int | None = None
     ) -> Network:
         chosen = request.config.getoption("--pychain-seed") or 0 if seed is None else seed
-        net = _pychain_session.network(count, world=world_named(None), topology=topology, spec=spec, seed=chosen)
+        net = _pychain_session.network(count, world=resolve_world(None), topology=topology, spec=spec, seed=chosen)
         networks.append(net)
         return net
 

@@ -16,7 +16,7 @@ from pychain.testing.loop import LoopThread
 from pychain.testing.runtime import CALL_TIMEOUT_S, Runtime, Tip
 
 if TYPE_CHECKING:
-    from pychain.testing.lines import Hear, Line
+    from pychain.testing.peer_connections import Hear, Line
 
 FIRST_POLL_S, MAX_POLL_S = 0.001, 0.05
 """The first and the longest interval when polling a condition. The interval doubles each time."""
@@ -72,9 +72,9 @@ class RealNetwork(Runtime):
         return listen(self.url(node), kinds, timeout_s)
 
     def dial(self, node: int, hear: Hear) -> Line:
-        from pychain.testing.lines import RealLine  # imported late to speed up test start
+        from pychain.testing.peer_connections import SocketConnection  # imported late to speed up test start
 
-        return RealLine(self._devnet.nodes[node].p2p, hear)
+        return SocketConnection(self._devnet.nodes[node].p2p, hear)
 
     def log(self, node: int, lines: int) -> list[str]:
         return self._devnet.nodes[node].process.log.last_lines(lines)

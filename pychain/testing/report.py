@@ -10,7 +10,7 @@ from pychain.devnet.load import Latency
 from pychain.testing.runtime import World
 
 
-class Happening(msgspec.Struct, frozen=True):
+class TimelineEntry(msgspec.Struct, frozen=True):
     """One action in the report's timeline, with its time in seconds after the start."""
 
     at_s: float
@@ -61,7 +61,7 @@ class Report(msgspec.Struct, frozen=True):
     converged_s: float | None
     supply_exact: bool
     failures: list[str]
-    happenings: list[Happening]
+    happenings: list[TimelineEntry]
     missed: list[str] = []
 
     def __str__(self) -> str:

@@ -68,7 +68,7 @@ class Rpc:
 @cache
 def _methods() -> dict[str, Method]:
     """Return all API methods by name, including those of development networks."""
-    from pychain.api.method import table  # imported late: the methods are a third of all imports
+    from pychain.api.method import method_table  # imported late: the methods are a third of all imports
     from pychain.api.methods.control import GROUPS
 
-    return table(GROUPS, dev=True)
+    return method_table(GROUPS, dev=True)

@@ -23,11 +23,11 @@ from typing import NamedTuple
 from pychain.base.errors import ConfigError
 from pychain.base.time import parse_duration
 from pychain.devnet.load import Latency
-from pychain.sim.play import told
+from pychain.sim.play import describe_error
 from pychain.testing.errors import RpcError, UnansweredError, WaitError
 from pychain.testing.networks import Network
 from pychain.testing.node import Node
-from pychain.testing.report import Happening, Miner, Report
+from pychain.testing.report import Miner, Report, TimelineEntry
 from pychain.testing.runtime import Tip
 from pychain.testing.schedule import quality_of
 from pychain.testing.steps import TAIL_S, Reorg, Schedule, Step, end_s, last_timed_s
@@ -95,7 +95,7 @@ class Run:
         self._killed: set[int] = set()
         self._height, self._grown_s = 0, 0.0
         """The greatest height so far, and when it was reached."""
-        self._happenings: list[Happening] = []
+        self._happenings: list[TimelineEntry] = []
         self._failures: list[str] = []
         self._poll_s = look_s
         self._progress = progress
@@ -120,7 +120,7 @@ class Run:
         except Exception as error:
             if self._net.simulation is None:
                 raise
-            self._failures.append(told(error))
+            self._failures.append(describe_error(error))
             return self._aborted_report()
 
     def _play(self) -> Report:
@@ -138,7 +138,7 @@ class Run:
         lost = self._confirm_remaining()
         return self._report(converged_s, lost)
 
-    def pass_for(self, seconds: float) -> None:
+    def run_for(self, seconds: float) -> None:
         """Advance the run by `seconds`, executing whatever is due. Use it after `begin`, instead of `play`."""
         until_s = self._now_s + seconds
         self._execute_due(until_s)
@@ -361,13 +361,13 @@ class Run:
         self._tips[node.index] = tip
         if tip.hash in self._mined:
             self._arrived_s.append(self._now_s - self._mined[tip.hash].at_s)
-        self._payments.follow(node, tip.hash, self._now_s)
-        if before is not None and (depth := disconnected(node, before.hash)):
+        self._payments.record_confirmations(node, tip.hash, self._now_s)
+        if before is not None and (depth := reorg_depth(node, before.hash)):
             self._depths.append(depth)
 
     def _add_to_timeline(self, what: str) -> None:
         """Add an entry to the report's timeline at the current time."""
-        self._happenings.append(Happening(round(self._now_s, 3), what))
+        self._happenings.append(TimelineEntry(round(self._now_s, 3), what))
 
     # --- the end
 
@@ -401,7 +401,7 @@ class Run:
         waiting = 0
         for _ in range(MAX_CLEARING):
             node = self._net.awake[0]
-            waiting = self._payments.send_again(node)
+            waiting = self._payments.resend_unconfirmed(node)
             if not waiting:
                 break
             self._mine_on(node)
@@ -474,7 +474,7 @@ class Run:
         )
 
 
-def disconnected(node: Node, block_hash: str) -> int:
+def reorg_depth(node: Node, block_hash: str) -> int:
     """Return the depth of the reorganisation that removed the former tip `block_hash`, or 0 if it is still on the
     node's active chain.
     """

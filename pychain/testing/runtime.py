@@ -19,12 +19,12 @@ from pychain.testing.errors import UnansweredError
 
 if TYPE_CHECKING:
     from pychain.sim.world import World as Simulation
-    from pychain.testing.lines import Hear, Line
+    from pychain.testing.peer_connections import Hear, Line
 
 World = Literal["real", "virtual"]
 
 
-def world_named(name: str | None) -> World:
+def resolve_world(name: str | None) -> World:
     """Validate a world's name and return it. Raises ValueError if it is neither `real` nor `virtual`.
 
     Without a name, the world is PYCHAIN_WORLD (which pytest's `--pychain-world` sets), or else `real`.

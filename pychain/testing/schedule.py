@@ -15,13 +15,13 @@ from typing import Any
 import msgspec
 
 from pychain.base.errors import ConfigError, DecodeError
-from pychain.base.input import toml_of
+from pychain.base.input import parse_toml
 from pychain.base.registry import Plugin
 from pychain.base.time import parse_duration
 from pychain.devnet.links import Quality, check_quality
 from pychain.devnet.topology import Links, links_of
 from pychain.sim.participants import PARTICIPANTS, Participant
-from pychain.system.reading import naming, read_text
+from pychain.system.reading import prefix_errors, read_text
 from pychain.testing.feasibility import impossible_steps
 from pychain.testing.runtime import World
 from pychain.testing.steps import MAX_STEPS, Duration, Expect, Index, Lag, NodePlan, Reorg, Schedule, Share, Step
@@ -64,7 +64,7 @@ def read_schedule(path: Path, *runtimes: World, plugins: Sequence[Plugin] = (), 
     Raises ConfigError, naming the file, line and key, if the schedule is invalid.
     """
     text = read_text(path, MAX_SCHEDULE_BYTES)
-    with naming(path):
+    with prefix_errors(path):
         return parse_schedule(text, *runtimes, plugins=plugins, is_endless=is_endless)
 
 
@@ -74,7 +74,7 @@ def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = (), 
     Raises ConfigError, naming the line and key, if it is invalid.
     """
     try:
-        document = toml_of(text)
+        document = parse_toml(text)
     except DecodeError as error:
         raise ConfigError(str(error)) from None
     try:

@@ -18,19 +18,19 @@ from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec
 from pychain.daemon.settings import load_spec
 from pychain.devnet.network import Plan
 from pychain.devnet.pooled import PooledDevnet
-from pychain.devnet.programs import PLAIN, examine, write_plain_spec
+from pychain.devnet.programs import PLAIN, detect_features, write_plain_spec
 from pychain.devnet.stores import remove_stores
 from pychain.devnet.topology import Topology, links_of
 from pychain.system.files import make_directory
 from pychain.testing.loop import LoopThread
 from pychain.testing.networks import Network
 from pychain.testing.real import RealNetwork
-from pychain.testing.runtime import World, world_named
+from pychain.testing.runtime import World, resolve_world
 
 if TYPE_CHECKING:
     from pychain.base.registry import Plugin
     from pychain.sim.participants import Participant
-    from pychain.testing.async_api import Waiting
+    from pychain.testing.async_api import WorkerThread
     from pychain.testing.netview.recording import Recording
     from pychain.testing.report import Report
     from pychain.testing.schedule import Schedule
@@ -73,7 +73,7 @@ class Session:
 
         Raises ValueError if the world or topology is invalid, or if the spec is not a development network.
         """
-        world, spec = world_named(world), os.fspath(spec)
+        world, spec = resolve_world(world), os.fspath(spec)
         if spec not in PACKAGED_NETWORKS and os.path.exists(spec):
             spec = os.path.abspath(spec)  # a test may change the working directory
         rules = self._rules.get(spec)
@@ -85,7 +85,7 @@ class Session:
         if world == "virtual":
             from pychain.testing.virtual import VirtualNetwork  # real networks do not need the simulator
 
-            return Network(VirtualNetwork.connected(rules, count, links, seed, participants))
+            return Network(VirtualNetwork.create(rules, count, links, seed, participants))
         if self._loop is None:
             self._loop = LoopThread()
         # A devnet with other programs bypasses the pool, because later tests expect nodes of this version.
@@ -135,7 +135,9 @@ def _with_programs(plan: Plan, programs: Mapping[int, str]) -> Plan:
 
     If any of them lacks encryption, all nodes use plaintext.
     """
-    examined = {index: examine(shutil.which(program) or program, plan.network) for index, program in programs.items()}
+    examined = {
+        index: detect_features(shutil.which(program) or program, plan.network) for index, program in programs.items()
+    }
     if not any(program.is_plain for program in examined.values()):
         return replace(plan, programs=examined)
     make_directory(plan.directory)
@@ -163,7 +165,7 @@ class NetworkContext:
     def __init__(self, make: Callable[[Session], Network]) -> None:
         self._make = make
         self._session: Session | None = None
-        self._worker: Waiting | None = None
+        self._worker: WorkerThread | None = None
 
     def __enter__(self) -> Network:
         self._session = Session()
@@ -179,9 +181,9 @@ class NetworkContext:
 
     async def __aenter__(self) -> Any:
         """Start the network and return a proxy whose methods and properties are awaited."""
-        from pychain.testing.async_api import Waiting
+        from pychain.testing.async_api import WorkerThread
 
-        self._worker = Waiting()
+        self._worker = WorkerThread()
         return self._worker.wrap(await self._worker.run(self.__enter__))
 
     async def __aexit__(self, *_: object) -> None:
@@ -211,7 +213,7 @@ def network(
     spec: `dev`, or the path of a development network's chain spec.
     seed: seeds a random topology, `Node.misbehave`, and all randomness of a virtual network.
     """
-    chosen = world_named(world)
+    chosen = resolve_world(world)
     return NetworkContext(lambda session: session.network(count, world=chosen, topology=topology, spec=spec, seed=seed))
 
 

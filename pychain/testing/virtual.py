@@ -21,7 +21,7 @@ from pychain.client import Event
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.log import describe
 from pychain.devnet.keys import node_key
-from pychain.devnet.links import Quality, check_quality, complete
+from pychain.devnet.links import Quality, check_quality, complete_groups
 from pychain.devnet.topology import Links
 from pychain.ledger.mempool import MempoolLimits
 from pychain.node.config import NodeConfig
@@ -38,11 +38,11 @@ from pychain.testing.errors import RpcError, UnansweredError
 from pychain.testing.loop import LoopThread
 from pychain.testing.runtime import CALL_TIMEOUT_S, Runtime, Tip
 from pychain.testing.sim_server.hosts import HostSite
-from pychain.testing.sim_server.turns import Turns
+from pychain.testing.sim_server.world_lock import WorldLock
 from pychain.wallet.keys import DEV_KEYS
 
 if TYPE_CHECKING:
-    from pychain.testing.lines import Hear, Line
+    from pychain.testing.peer_connections import Hear, Line
 
 LATENCY_NS = 1_000_000
 """The latency of a link, roughly that between two processes on one machine."""
@@ -109,7 +109,7 @@ class VirtualNetwork(Runtime):
         }
         self.password = secrets.token_hex(PASSWORD_BYTES)
         """The API password for programs that use the nodes over real connections."""
-        self._lock = Turns()
+        self._lock = WorldLock()
         self._loop: LoopThread | None = None
         self._sites: dict[int, HostSite] = {}
         """The HTTP servers of the nodes that are served on real ports, by node index."""
@@ -117,7 +117,7 @@ class VirtualNetwork(Runtime):
 
     @classmethod
     @_gc_disabled()
-    def connected(
+    def create(
         cls, spec: ChainSpec, count: int, links: Links, seed: int, participants: Mapping[int, Participant] | None = None
     ) -> VirtualNetwork:
         """Create a simulation of `count` nodes and run it until all `links` are connected.
@@ -160,7 +160,7 @@ class VirtualNetwork(Runtime):
             return api.call(method, **params) if isinstance(params, dict) else api.call(method, *params)
 
         try:
-            return self._lock.take(ask)
+            return self._lock.run(ask)
         except ApiError as error:
             raise RpcError(error.code, error.message) from None
         except (HostDownError, SimulatedSilence) as error:
@@ -170,7 +170,7 @@ class VirtualNetwork(Runtime):
         host = self._hosts[node]
         if not isinstance(host, DrivenHost):
             return [*self.call(node, "generatetoaddress", [1, address], CALL_TIMEOUT_S)]
-        found = self._lock.take(host.find_block)
+        found = self._lock.run(host.find_block)
         return [] if found is None else [hash_hex(found.hash)]
 
     def tip(self, node: int) -> Tip:
@@ -192,7 +192,7 @@ class VirtualNetwork(Runtime):
     @property
     def digest(self) -> str:
         """A hash of the simulation's history. The same seed and the same calls give the same digest."""
-        return self._lock.take(self.simulation.trace.hexdigest)
+        return self._lock.run(self.simulation.trace.hexdigest)
 
     def _site(self, node: int, port: int = 0) -> HostSite:
         """Return a node's HTTP server, starting it on `port` if it is not running yet."""
@@ -213,19 +213,19 @@ class VirtualNetwork(Runtime):
         self.check_awake(node)
         api = self._hosts[node].api
         try:
-            listening = self._lock.take(lambda: api.events(*kinds, timeout_s=timeout_s))
+            listening = self._lock.run(lambda: api.events(*kinds, timeout_s=timeout_s))
         except ApiError as error:
             raise RpcError(error.code, error.message) from None
         with listening as source:
-            events_seen = iter(partial(self._lock.take, lambda: next(source, None)), None)
+            events_seen = iter(partial(self._lock.run, lambda: next(source, None)), None)
             yield (Event(event.kind, event.data) for event in events_seen)
 
     def dial(self, node: int, hear: Hear) -> Line:
-        from pychain.testing.lines import VirtualLine
+        from pychain.testing.peer_connections import SimulatedConnection
 
         if not self._hosts[node].is_running:
             raise UnansweredError(f"node {node} does not run")
-        return VirtualLine(self.simulation, self._lock, self._hosts[node], hear)
+        return SimulatedConnection(self.simulation, self._lock, self._hosts[node], hear)
 
     def log(self, node: int, lines: int) -> list[str]:
         """Return the node's last published events as log lines, each with its virtual time."""
@@ -257,7 +257,7 @@ class VirtualNetwork(Runtime):
 
     def _run_for(self, seconds: float) -> None:
         """Advance virtual time by `seconds` while holding the simulation's lock."""
-        self._lock.take(lambda: self._move(seconds))
+        self._lock.run(lambda: self._move(seconds))
 
     def advance(self, seconds: int) -> None:
         self._run_for(seconds)
@@ -265,15 +265,15 @@ class VirtualNetwork(Runtime):
     # --- faults
 
     def partition(self, groups: Iterable[Iterable[int]]) -> None:
-        named = [[self._hosts[index].name for index in group] for group in complete(groups, self.count)]
-        self._lock.take(lambda: self.simulation.network.partition(named))
+        named = [[self._hosts[index].name for index in group] for group in complete_groups(groups, self.count)]
+        self._lock.run(lambda: self.simulation.network.partition(named))
 
     def heal(self) -> None:
-        self._lock.take(self._heal)
+        self._lock.run(self._heal)
 
     def _heal(self) -> None:
         self.simulation.heal()
-        self.simulation.network.forget_links()
+        self.simulation.network.reset_links()
         self._dial_now()
 
     def _dial_now(self) -> None:
@@ -293,13 +293,13 @@ class VirtualNetwork(Runtime):
             loss=quality.loss,
         )
         for source, target in permutations(range(self.count), 2) if pairs is None else pairs:
-            self.simulation.network.set_way(self._hosts[source].name, self._hosts[target].name, model)
+            self.simulation.network.set_one_way_link(self._hosts[source].name, self._hosts[target].name, model)
 
     def kill(self, node: int) -> None:
-        self._lock.take(self._hosts[node].crash)
+        self._lock.run(self._hosts[node].crash)
 
     def restart(self, node: int) -> None:
-        self._lock.take(lambda: self._start_again(self._hosts[node]))
+        self._lock.run(lambda: self._start_again(self._hosts[node]))
 
     def _start_again(self, host: Host) -> None:
         """Start a host, after resuming it and stopping it cleanly if it is still running."""
@@ -311,10 +311,10 @@ class VirtualNetwork(Runtime):
         self._dial_now()
 
     def pause(self, node: int) -> None:
-        self._lock.take(self._hosts[node].pause)
+        self._lock.run(self._hosts[node].pause)
 
     def resume(self, node: int) -> None:
-        self._lock.take(self._hosts[node].resume)
+        self._lock.run(self._hosts[node].resume)
 
     def close(self) -> None:
         """Stop the nodes' HTTP servers, if any were started."""

@@ -52,7 +52,7 @@ class Wallet:
 
     def signed(self, draft: Draft) -> Draft:
         """Return `draft`, a payment from a multisig account, with this wallet's signature added."""
-        return draft.signed(self._key, self._node.spec.genesis_hash)
+        return draft.with_signature(self._key, self._node.spec.genesis_hash)
 
     def balance(self) -> int:
         """Return the confirmed balance in base units. Transfers in the mempool are not counted."""

@@ -54,7 +54,7 @@ class Payments:
         self._sent[hash_hex(transfer.txid)] = _Sent(transfer.raw.hex(), now_s)
         _try_send(node, transfer.raw.hex())
 
-    def follow(self, node: Node, tip: str, now_s: float) -> None:
+    def record_confirmations(self, node: Node, tip: str, now_s: float) -> None:
         """Record the confirmation time of our transfers in the blocks from `tip` back to the first block already
         searched.
         """
@@ -69,7 +69,7 @@ class Payments:
                     self.confirmed_s[txid] = now_s - self._sent[txid].at_s
             block_hash = block.get("previousblockhash")
 
-    def send_again(self, node: Node) -> int:
+    def resend_unconfirmed(self, node: Node) -> int:
         """Resend every transfer that is not on the node's active chain, as a wallet would. Returns their number."""
         waiting = [txid for txid in self._sent if not _is_mined(node, txid)]
         for txid in waiting:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pychain import door
+from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.wallet.derivation import account_key
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from pychain.wallet.mnemonic import new_mnemonic, parse_mnemonic, seed_of
     from pychain.wallet.payment import Payment, fee_for, sign_transfer
 else:
-    __getattr__, __dir__ = door(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "pychain.wallet.derivation": "account_key",

@@ -109,7 +109,7 @@ class Spend:
         return shared_transfer_bytes(self.condition, self.number)
 
     @property
-    def lacks(self) -> int:
+    def missing_signatures(self) -> int:
         """The number of signatures that are still needed. It is negative if there are more than enough."""
         return self.way.needed - len(self.signatures)
 
@@ -132,7 +132,7 @@ class Draft:
     @property
     def is_signed(self) -> bool:
         """True if the draft has all the signatures that it needs. They are not verified here."""
-        return self.signature is not None if self.spend is None else self.spend.lacks <= 0
+        return self.signature is not None if self.spend is None else self.spend.missing_signatures <= 0
 
     def is_copy_of(self, other: Draft) -> bool:
         """Whether both are the same transfer, apart from their signatures."""
@@ -140,7 +140,7 @@ class Draft:
         fields = [(each.sender, each.sequence, replace(each.payment, frame_bytes=0)) for each in (self, other)]
         return ways[0] == ways[1] and fields[0] == fields[1]
 
-    def merged(self, copy: Draft) -> Draft:
+    def with_signatures_from(self, copy: Draft) -> Draft:
         """Returns this draft with the signatures of `copy` added. The caller must have checked `is_copy_of`."""
         if self.spend is None or copy.spend is None:
             return replace(self, signature=self.signature or copy.signature)
@@ -148,7 +148,7 @@ class Draft:
         preimage = self.spend.preimage or copy.spend.preimage
         return replace(self, spend=replace(self.spend, signatures=signatures, preimage=preimage))
 
-    def signed(self, key: Signer, genesis_hash: bytes) -> Draft:
+    def with_signature(self, key: Signer, genesis_hash: bytes) -> Draft:
         """Returns this draft with a signature by `key` added.
 
         Raises WalletError if the key may not sign it, or if a multisig draft already has enough signatures.
@@ -163,7 +163,7 @@ class Draft:
         """Returns `spend` with one more member's signature. Raises WalletError if it is not allowed or needed."""
         if key.public_key not in spend.way.keys:
             raise WalletError("this key is not in the chosen spending path")
-        if spend.lacks <= 0:
+        if spend.missing_signatures <= 0:
             raise WalletError("enough members have signed already, so the payment can be sent")
         signature = key.sign(shared_signing_message(genesis_hash, self._body(spend)))
         return replace(spend, signatures={**spend.signatures, key.public_key: signature})
@@ -190,9 +190,9 @@ class Draft:
     def _build_shared_transfer(self, spend: Spend, genesis_hash: bytes) -> Transfer:
         """Builds the final multisig transfer. Raises WalletError if a signature or the preimage is missing or wrong."""
         self.check_signatures(genesis_hash)
-        if spend.lacks > 0:
+        if spend.missing_signatures > 0:
             raise WalletError(
-                f"{spend.lacks} more of {len(spend.way.keys)} must sign with `pychain wallet sign`. "
+                f"{spend.missing_signatures} more of {len(spend.way.keys)} must sign with `pychain wallet sign`. "
                 "If members signed separate copies, name all of the files"
             )
         # Merged copies may have more signatures than a transfer is allowed to carry.
@@ -235,7 +235,7 @@ def sign_shared_transfer(
     """
     draft = Draft(condition.account, sequence, payment, None, Spend(condition, way, {}, secret))
     for signer in signers:
-        draft = draft.signed(signer, genesis_hash)
+        draft = draft.with_signature(signer, genesis_hash)
     return draft.transfer(genesis_hash)
 
 

@@ -12,7 +12,7 @@ from itertools import islice, zip_longest
 from mnemonic import Mnemonic
 
 from pychain.base.entropy import Entropy
-from pychain.base.input import visible
+from pychain.base.input import strip_invisible
 from pychain.wallet.errors import WalletError
 
 WORD_COUNTS = (12, 15, 18, 21, 24)
@@ -53,7 +53,7 @@ def parse_mnemonic(text: str) -> str:
     """
     if len(text) > MAX_MNEMONIC_CHARACTERS:
         raise WalletError(f"a mnemonic has at most {WORD_COUNTS[-1]} words")
-    text = visible(text).lower()
+    text = strip_invisible(text).lower()
     english = Mnemonic(_LANGUAGE)
     whole = {word[:_ABBREVIATED]: word for word in english.wordlist}
     words = [whole.get(word, word) if len(word) == _ABBREVIATED else word for word in _order_words(_PART.findall(text))]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pychain import native
 from pychain.base.codec import U64_MAX
 from pychain.base.errors import DecodeError
-from pychain.chain.condition import signed_way
+from pychain.chain.condition import read_spending_path
 from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.transaction import (
     KEY_BYTES,
@@ -108,7 +108,7 @@ def is_transfer_message(message: bytes, signer: bytes) -> bool:
     shared, own = shared_signing_message(b"", b""), signing_message(b"", b"")
     try:
         if message.startswith(shared):
-            return signer in signed_way(message[len(shared) + HASH_BYTES :]).keys
+            return signer in read_spending_path(message[len(shared) + HASH_BYTES :]).keys
         transfer = new_transfer(message[len(own) + HASH_BYTES :], bytes(SIGNATURE_BYTES))
     except DecodeError:
         return False

@@ -51,7 +51,7 @@ class SharedAccount:
         """The keys of the members that have not confirmed yet."""
         return [key for key in self.condition.keys if key not in self.confirmed]
 
-    def merged(self, copy: SharedAccount | None) -> SharedAccount:
+    def with_confirmations_from(self, copy: SharedAccount | None) -> SharedAccount:
         """Returns this account with the confirmations of `copy` added."""
         if copy is None:
             return self

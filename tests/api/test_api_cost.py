@@ -49,7 +49,7 @@ def test_choosing_the_next_block_costs_nothing_for_stale_ones(hosts: tuple[Host,
         tree = host.node.queries._tree
         tip = tree.tip
         tree.activate(tree.genesis)
-        tree.recount()
+        tree.recompute_best()
         assert tree.best_candidate() is tip
         operations = operations_of(tree.best_candidate)
         tree.activate(tip)

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 
 from pychain.api import names
-from pychain.api.method import Method, table
+from pychain.api.method import Method, method_table
 from pychain.api.methods.control import GROUPS
 from pychain.api.reference.describe import method_text, page
 
-METHODS = table(GROUPS, dev=True)
+METHODS = method_table(GROUPS, dev=True)
 PROMISED = [
     "getblockchaininfo",
     "getbestblockhash",

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import pytest
 
 from pychain.api.services import search as search_service
-from pychain.base.input import pasted
+from pychain.base.input import clean_pasted
 from pychain.sim.host import Host
 from pychain.wallet.keys import dev_key
 from tests.api.node import address
@@ -100,11 +100,11 @@ def test_a_part_of_many_names_lists_some(known: Known, monkeypatch: pytest.Monke
 
 
 def test_all_headers_are_searched_in_slices(known: Known, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(search_service, "HEADERS_A_SLICE", 7)
+    monkeypatch.setattr(search_service, "HEADERS_PER_SLICE", 7)
     for height in (1, 700, BLOCKS - 1):
         block = known.host.api.call("getblockhash", height)
         assert search(known, block[:12])["hash"] == block
 
 
 def test_pasted_text_is_cleaned() -> None:
-    assert pasted(" \u2068'3f 9a\u00a007c2'\ufeff\n") == "3f9a07c2"
+    assert clean_pasted(" \u2068'3f 9a\u00a007c2'\ufeff\n") == "3f9a07c2"

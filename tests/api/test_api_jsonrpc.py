@@ -16,7 +16,7 @@ from pychain.api.errors import Code, RpcError
 from pychain.api.http.message import Request, Response
 from pychain.api.jsonrpc import MAX_BATCH_CALLS, MAX_REFUSED_CALLS, JsonRpc
 from pychain.api.meters import CallMeter
-from pychain.api.method import Group, table
+from pychain.api.method import Group, method_table
 from pychain.base.errors import DecodeError
 from pychain.daemon.clock import Clock
 
@@ -81,12 +81,12 @@ class Caller:
     def __init__(self) -> None:
         self.told: list[bool] = []
 
-    def waits(self, waiting: bool) -> None:
+    def set_waiting(self, waiting: bool) -> None:
         self.told.append(waiting)
 
 
 def rpc_of(groups: list[Group], context: Context, *, dev: bool = False) -> JsonRpc:
-    return JsonRpc(table(groups, dev=dev), context, CallMeter(), Clock())
+    return JsonRpc(method_table(groups, dev=dev), context, CallMeter(), Clock())
 
 
 def served_by(rpc: JsonRpc, body: bytes, caller: Caller) -> asyncio.Future[Response]:
@@ -279,7 +279,9 @@ def test_a_batch_without_calls_is_no_request() -> None:
 
 
 def test_clients_of_core_get_its_answers_to_odd_calls() -> None:
-    rpc = JsonRpc(table([group], dev=False), Context(), CallMeter(), Clock(), core_help=lambda name: f"help for {name}")
+    rpc = JsonRpc(
+        method_table([group], dev=False), Context(), CallMeter(), Clock(), core_help=lambda name: f"help for {name}"
+    )
 
     async def ask(body: object) -> Any:
         return json.loads((await served_by(rpc, json.dumps(body).encode(), Caller())).body)
@@ -296,7 +298,7 @@ def test_clients_of_core_get_its_answers_to_odd_calls() -> None:
 def test_the_server_knows_which_answers_may_take_for_ever() -> None:
     async def run() -> None:
         context, caller, meter = Context(), Caller(), CallMeter()
-        rpc = JsonRpc(table([group], dev=False), context, meter, Clock())
+        rpc = JsonRpc(method_table([group], dev=False), context, meter, Clock())
         serving = served_by(rpc, json.dumps([call("add", [1]), call("echo", ["a"]), call("wait")]).encode(), caller)
         for _ in range(5):  # turns, of which the calls before it take one
             await asyncio.sleep(0)

@@ -27,7 +27,7 @@ def test_the_list_follows_the_tip() -> None:
     pay(host, 3, amount=RICH)
     mine(host)
     assert read(host, "/accounts") == before, "a scan is followed by a pause"
-    host.api.run_for(lambda: False, 2 * richest.MIN_REST_NS / NS)
+    host.api.run_for(lambda: False, 2 * richest.MIN_COOLDOWN_NS / NS)
     after = read(host, "/accounts?limit=1")
     assert after["richest"] == [{"address": address(dev_key(4)), "balance": SPEC.allocations[4][1] + RICH}]
 

@@ -25,7 +25,7 @@ from pychain.api.http.router import Router
 from pychain.api.http.server import HttpServer
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.meters import CallMeter
-from pychain.api.method import Group, table
+from pychain.api.method import Group, method_table
 from pychain.daemon.clock import Clock
 from tests.support.turns import turn_until
 
@@ -108,7 +108,7 @@ Connect = Callable[[], Coroutine[Any, Any, Caller]]
 
 def _router() -> Router:
     """The test's methods at both of their paths, for one user."""
-    rpc = JsonRpc(table([group], dev=False), None, CallMeter(), Clock())
+    rpc = JsonRpc(method_table([group], dev=False), None, CallMeter(), Clock())
     router = Router(HostGuard(), BasicAuth({"zoe": credential("secret")}), RateLimiter(0), open_reads=True)
     router.mount(RouteDef("POST", path, rpc.serve, locked=True, body_limit=MAX_BODY) for path in ("/", "/rpc"))
     return router

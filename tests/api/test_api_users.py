@@ -23,8 +23,8 @@ def test_a_user_is_made_on_the_command_line(capsys: pytest.CaptureFixture[str]) 
     shell = Shell(capsys)
     made = shell.ok("rpc-auth", "alice", "--json").json
     user = load_settings({"api_users": [made["api_users"]]}, {}).api_users["alice"]
-    assert user.fits(made["password"].encode())
-    assert not user.fits(b"")
+    assert user.matches(made["password"].encode())
+    assert not user.matches(b"")
     assert made["password"] not in made["api_users"]
     assert shell.ok("rpc-auth", "alice", "--json").json != made
     line = tomllib.loads(shell.ok("rpc-auth", "bob").out)["api_users"]
@@ -36,7 +36,7 @@ def test_a_chosen_password_is_not_printed(capsys: pytest.CaptureFixture[str], tm
     file.write_text("correct horse\n")
     out = Shell(capsys).ok("rpc-auth", "alice", "--password-file", str(file)).out
     (line,) = tomllib.loads(out)["api_users"]
-    assert load_settings({"api_users": [line]}, {}).api_users["alice"].fits(b"correct horse")
+    assert load_settings({"api_users": [line]}, {}).api_users["alice"].matches(b"correct horse")
     assert "correct" not in out
     assert Shell(capsys)("rpc-auth", "a:b").code == 2
 

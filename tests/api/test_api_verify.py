@@ -67,7 +67,7 @@ class World:
             store=self.lone.store,
             machine=SimpleNamespace(prune_height=lambda: None),
             body=body,
-            aside=asyncio.to_thread,
+            run_in_thread=asyncio.to_thread,
             clock=Clock(),
         )
         return asyncio.run(check_chain(cast(Backend, backend), level, blocks))

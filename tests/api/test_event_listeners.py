@@ -42,7 +42,7 @@ class Sink:
     def write(self, data: bytes) -> None:
         self.data += data
         if len(self.data) > self.room and self.stream is not None:
-            self.stream.paused(True)
+            self.stream.on_pause(True)
 
     def close(self) -> None:
         self.ended = True
@@ -50,7 +50,7 @@ class Sink:
     def abort(self) -> None:
         self.ended = True
         if self.stream is not None:
-            self.stream.gone()
+            self.stream.on_close()
 
     @property
     def events(self) -> int:
@@ -75,7 +75,7 @@ class Stage:
     def listen(self, room: int = 10**9, kinds: tuple[Kind, ...] = KINDS, last_event_id: str | None = None) -> Sink:
         sink = Sink(room)
         sink.stream = EventStream(self.broadcaster, kinds, last_event_id)
-        sink.stream.opened(sink)
+        sink.stream.on_open(sink)
         return sink
 
     def happen(self, count: int = 1) -> None:
@@ -118,7 +118,7 @@ def test_a_slow_listener_is_told_later_and_costs_no_memory_meanwhile() -> None:
         told = slow.events
         slow.room = 10**9
         assert slow.stream is not None
-        slow.stream.paused(False)
+        slow.stream.on_pause(False)
         assert slow.events == 10 > told
         assert slow.data == quick.data
 
@@ -184,11 +184,11 @@ def test_there_is_room_for_so_many(monkeypatch: pytest.MonkeyPatch) -> None:
         first = events.serve(request)
         assert isinstance(first, EventStream)
         sink = Sink()
-        first.opened(sink)
+        first.on_open(sink)
         second = events.serve(request)
         assert isinstance(second, Response)
         assert second.status == 503
-        first.gone()
+        first.on_close()
         assert isinstance(events.serve(request), EventStream)
 
     staged(test)

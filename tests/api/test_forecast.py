@@ -28,7 +28,7 @@ class Syncing:
     def go(self, seconds: float, progress: float) -> None:
         self.now_ns += int(seconds * NS)
         self.state = replace(self.state, progress=progress)
-        self.forecast.note(TIP)
+        self.forecast.on_event(TIP)
 
 
 def test_even_speed_is_foretold() -> None:
@@ -41,7 +41,7 @@ def test_even_speed_is_foretold() -> None:
 def test_nothing_is_said_before_it_can_be_known() -> None:
     sync = Syncing()
     assert sync.forecast.seconds_left() is None
-    sync.forecast.note(Notice("info", "not a tip"))
+    sync.forecast.on_event(Notice("info", "not a tip"))
     sync.go(1, 0.1)
     assert sync.forecast.seconds_left() is None
     sync.go(0.1, 0.2)

@@ -16,7 +16,7 @@ from pychain.api.http import limiter as limiter_module
 from pychain.api.http.assets import Asset, load_assets
 from pychain.api.http.guard import BasicAuth, HostGuard, credential
 from pychain.api.http.limiter import BURST_S, RateLimiter
-from pychain.api.http.message import Handler, Request, Response, RouteDef, line
+from pychain.api.http.message import Handler, Request, Response, RouteDef, text_response
 from pychain.api.http.render import CLOSE, http_date, render
 from pychain.api.http.router import Router
 from pychain.base.time import NS
@@ -27,7 +27,7 @@ STRANGER = "192.0.2.7"
 class NobodyWaits:
     """A caller for handlers that answer at once."""
 
-    def waits(self, waiting: bool) -> None:
+    def set_waiting(self, waiting: bool) -> None:
         pytest.fail("this answer is there at once")
 
 
@@ -221,7 +221,9 @@ def test_strangers_are_held_to_a_rate() -> None:
 
 
 def test_the_bytes_of_a_response() -> None:
-    head, _, body = render(line(HTTPStatus.NOT_FOUND, "nothing", (b"x-one", b"1")), CLOSE).partition(b"\r\n\r\n")
+    head, _, body = render(text_response(HTTPStatus.NOT_FOUND, "nothing", (b"x-one", b"1")), CLOSE).partition(
+        b"\r\n\r\n"
+    )
     lines = head.decode().split("\r\n")
     assert lines[0] == "HTTP/1.1 404 Not Found"
     assert {"content-type: text/plain; charset=utf-8", "x-one: 1", "content-length: 8", "connection: close"} <= {*lines}

@@ -32,9 +32,9 @@ def test_bounds_ascend() -> None:
 
 def test_calls_are_told_apart_by_name() -> None:
     meter = CallMeter()
-    meter.done("one", 10, failed=False)
-    meter.done("one", 20, failed=True)
-    meter.done("two", 5, failed=False)
+    meter.record_call("one", 10, failed=False)
+    meter.record_call("one", 20, failed=True)
+    meter.record_call("two", 5, failed=False)
     assert {name: (each.count, each.total) for name, each in meter.durations.items()} == {"one": (2, 30), "two": (1, 5)}
     assert meter.errors == {"one": 1}
 
@@ -43,13 +43,13 @@ def test_events_add_up() -> None:
     meter = EventMeter()
     header = new_header(1, bytes(32), bytes(32), 0, 0, 0)
     transfer = new_transfer(transfer_body(bytes(32), 0, bytes(32), 1, 1, b""), bytes(64))
-    meter.note(NewTip(header, 1, (), (b"a",)))
-    meter.note(NewTip(header, 3, (b"a",), (b"b", b"c", b"d")))
-    meter.note(NewTip(header, 1, (b"d", b"c"), ()))
-    meter.note(TransferAccepted(transfer))
+    meter.on_event(NewTip(header, 1, (), (b"a",)))
+    meter.on_event(NewTip(header, 3, (b"a",), (b"b", b"c", b"d")))
+    meter.on_event(NewTip(header, 1, (b"d", b"c"), ()))
+    meter.on_event(TransferAccepted(transfer))
     for reason in ("expired", "conflict", "expired"):
-        meter.note(TransferDropped(transfer, reason))
-    meter.note(BlockRefused(b"x", "high-hash", ""))
+        meter.on_event(TransferDropped(transfer, reason))
+    meter.on_event(BlockRefused(b"x", "high-hash", ""))
     assert (meter.connected, meter.disconnected) == (4, 3)
     assert (meter.reorganisations.count, meter.reorganisations.total) == (2, 3)
     assert (meter.accepted, meter.dropped, meter.refused) == (1, {"expired": 2, "conflict": 1}, {"high-hash": 1})

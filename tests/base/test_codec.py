@@ -92,11 +92,11 @@ def test_reading_past_the_end(data: bytes, calls: list[str]) -> None:
 def test_take(data: bytes, start: int, count: int) -> None:
     reader = Reader(data, start)
     if start + count <= len(data) and count >= 0:
-        assert reader.take(count) == data[start : start + count]
+        assert reader.read_bytes(count) == data[start : start + count]
         assert reader.position == start + count
     else:
         with pytest.raises(DecodeError, match="bytes expected at offset"):
-            reader.take(count)
+            reader.read_bytes(count)
 
 
 def test_finish_names_what_is_left() -> None:
@@ -109,7 +109,7 @@ def test_finish_names_what_is_left() -> None:
 def test_a_huge_length_allocates_nothing() -> None:
     tracemalloc.start()
     with pytest.raises(DecodeError):
-        Reader(b"short").take(2**62)
+        Reader(b"short").read_bytes(2**62)
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert peak < 65_536

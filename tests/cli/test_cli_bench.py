@@ -13,7 +13,7 @@ import pytest
 from pychain import native
 from pychain.cli.bench import python_sha256
 from pychain.cli.bench.measure import REPEATS, measure
-from pychain.cli.bench.scale import short
+from pychain.cli.bench.scale import format_si
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
 
@@ -149,6 +149,6 @@ def test_short_numbers() -> None:
         1e9: "1.00 G",
         5e12: "5000 G",
     }
-    assert {number: short(number) for number in known} == known
-    sizes = [short(10**n) for n in range(-3, 13)]
+    assert {number: format_si(number) for number in known} == known
+    sizes = [format_si(10**n) for n in range(-3, 13)]
     assert all(one != other for one, other in pairwise(sizes))

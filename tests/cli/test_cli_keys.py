@@ -18,11 +18,11 @@ from hypothesis import Phase, assume, given, settings
 from hypothesis import strategies as st
 
 from pychain.base.errors import PychainError
-from pychain.base.input import pasted
+from pychain.base.input import clean_pasted
 from pychain.chain.address import decode_address, encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.cli.main import run
-from pychain.cli.secret import checked, get_passphrase, read_line
+from pychain.cli.secret import get_passphrase, read_line, validate_secret
 from pychain.cli.wallet.keys import KEY, get_secret, mnemonic_kind
 from pychain.wallet.derivation import account_key
 from pychain.wallet.mnemonic import WORD_COUNTS, mnemonic_of, parse_mnemonic, seed_of
@@ -142,10 +142,10 @@ def test_an_address_is_the_same_however_it_is_pasted(key: bytes, data: st.DataOb
         )
     )
     for text in (address, address.upper(), f"{head}\n{tail}", f"{head}\u00ad{tail}"):
-        assert decode_address(SPEC.hrp, pasted(form.format(text))) == key
+        assert decode_address(SPEC.hrp, clean_pasted(form.format(text))) == key
     for wrong in (head + tail[1:], head + tail[:1] + tail, head + ("q" if tail[0] != "q" else "p") + tail[1:]):
         with pytest.raises(PychainError):
-            decode_address(SPEC.hrp, pasted(form.format(wrong)))
+            decode_address(SPEC.hrp, clean_pasted(form.format(wrong)))
 
 
 @given(entropy=st.binary(min_size=32, max_size=32), data=st.data())
@@ -231,7 +231,7 @@ def test_another_encoding_is_named_and_the_secret_is_not(tmp_path: Path, coding:
     file = save(tmp_path, "geheim f\u00fcr Z\u00fcrich".encode(coding))
     for read in (
         get_passphrase,
-        lambda path: checked(read_line(path, "password"), "password"),
+        lambda path: validate_secret(read_line(path, "password"), "password"),
         lambda path: get_secret(KEY, path),
     ):
         with pytest.raises(PychainError, match="save it as UTF-8") as refused:
@@ -292,7 +292,7 @@ def test_blanks_are_no_password(capsys: pytest.CaptureFixture[str], tmp_path: Pa
 
 def test_a_password_of_earlier_versions_still_opens(tmp_path: Path) -> None:
     """They took marks, blanks and other encodings for a part of it."""
-    from pychain.cli.secret import opened
+    from pychain.cli.secret import decrypt_wallet
     from pychain.wallet.keys import dev_key
     from pychain.wallet.keystore import COSTS, OpenWallet
     from pychain.wallet.keystore.sealed import seal
@@ -300,7 +300,7 @@ def test_a_password_of_earlier_versions_still_opens(tmp_path: Path) -> None:
     for content in (b"\xef\xbb\xbfpw\n", b"pw \n", b"caf\xe9\n", b"x" * 5000):
         before = content.decode("utf-8", "surrogateescape").rstrip("\n")[:4096]
         wallet = seal(OpenWallet().with_imported("x", dev_key(0)), before, COSTS["interactive"])
-        assert opened(wallet, save(tmp_path, content))[1] == before
+        assert decrypt_wallet(wallet, save(tmp_path, content))[1] == before
 
 
 def test_a_restored_wallet_tells_how_to_find_further_accounts(

@@ -54,7 +54,7 @@ def datadir(tmp_path: Path) -> Iterator[Path]:
         Thread(target=server.serve_forever, daemon=True).start()
         api = f"http://127.0.0.1:{server.server_port}"
         directory.write_cookie("secret")
-        directory.announce(Ready(1, "0.1.0", "dev", GENESIS, "12D3KooWCuXVw77S", "127.0.0.1:1", api))
+        directory.write_ready_file(Ready(1, "0.1.0", "dev", GENESIS, "12D3KooWCuXVw77S", "127.0.0.1:1", api))
         yield tmp_path / "old"
         server.shutdown()
     directory.close()
@@ -88,7 +88,7 @@ def test_no_pending_payment_is_left_out_in_silence(shell: Shell) -> None:
 def test_a_devnet_shows_its_nodes(datadir: Path) -> None:
     async def run() -> None:
         async with Client(endpoint_of(datadir)) as client:
-            (node,) = (await Observer(1, lambda index: client).look()).nodes
+            (node,) = (await Observer(1, lambda index: client).poll()).nodes
             assert node is not None
             assert node.peers == 3
 

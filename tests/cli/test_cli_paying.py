@@ -282,7 +282,7 @@ def test_a_changed_file_is_not_sent(
     online: Shell, node: Daemon, tmp_path: Path, change: dict[str, object], line: str
 ) -> None:
     key = dev_key(1)
-    draft = Draft(key.public_key, 0, Payment(dev_key(7).public_key, 10**8)).signed(key, SPEC.genesis_hash)
+    draft = Draft(key.public_key, 0, Payment(dev_key(7).public_key, 10**8)).with_signature(key, SPEC.genesis_hash)
     changed = tmp_path / "changed.json"
     changed.write_text(json.dumps(json.loads(encode_draft(SPEC, draft)) | change))
     assert line in online.fails(1, "wallet", "broadcast", str(changed))

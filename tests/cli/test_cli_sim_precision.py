@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from pychain.base.entropy import Random
-from pychain.sim.sweep.precision import FIRST_SEEDS, needed
-from pychain.sim.sweep.summary import controlled
+from pychain.sim.sweep.precision import FIRST_SEEDS, seeds_needed
+from pychain.sim.sweep.summary import apply_control_variate
 from tests.cli.run import Shell
 
 ATTACK = ("sim", "sweep", "attack", "--set", "blocks=10", "--set", "alpha=0.4", "--jobs", "1")
@@ -79,7 +79,7 @@ def test_a_sweep_ends_when_its_figure_is_known_well_enough(shell: Shell) -> None
 
 @pytest.mark.parametrize(("margin", "seeds"), [(0.01, 10), (0.009, 10), (0.015, 25), (0.0101, 12), (1, 40)])
 def test_the_next_round_follows_from_the_last(margin: float, seeds: int) -> None:
-    assert needed(10, margin, 0.01) == seeds
+    assert seeds_needed(10, margin, 0.01) == seeds
 
 
 def test_intervals_without_luck_cover_the_value_as_often_as_they_say() -> None:
@@ -92,7 +92,7 @@ def test_intervals_without_luck_cover_the_value_as_often_as_they_say() -> None:
     covered = 0
     for _ in range(2_000):
         lucks = [0.4 + noise() / 20 for _ in range(8)]
-        measure = controlled([0.5 + 2 * (luck - 0.4) + noise() / 100 for luck in lucks], lucks, 0.4)
+        measure = apply_control_variate([0.5 + 2 * (luck - 0.4) + noise() / 100 for luck in lucks], lucks, 0.4)
         assert measure.margin is not None
         covered += abs(measure.mean - 0.5) <= measure.margin
     assert 0.935 <= covered / 2_000 <= 0.965

@@ -11,10 +11,10 @@ import click
 import pytest
 
 from pychain.base.errors import ConfigError, DecodeError
-from pychain.base.input import pasted, toml_of
+from pychain.base.input import clean_pasted, parse_toml
 from pychain.chain.address import decode_address, encode_address
 from pychain.chain.spec import parse_spec
-from pychain.cli.stamp_files import chosen_files
+from pychain.cli.stamp_files import collect_files
 from pychain.consensus.rulebook import Rulebook
 from tests.cli.run import Shell
 
@@ -31,7 +31,7 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
 
 
 def test_an_address_in_full_width_letters_is_read_from_people() -> None:
-    assert decode_address("dpyc", pasted(WIDE)) == KEY
+    assert decode_address("dpyc", clean_pasted(WIDE)) == KEY
 
 
 @pytest.mark.parametrize(
@@ -65,13 +65,13 @@ def test_a_foreign_character_in_an_address_is_named(text: str, says: str) -> Non
 )
 def test_the_cause_of_wrong_toml_is_named(text: str, says: str) -> None:
     with pytest.raises(DecodeError, match=re.escape(says)):
-        toml_of(text)
+        parse_toml(text)
 
 
 def test_dots_in_strings_and_comments_are_no_key() -> None:
     dots = "a." * 50
     text = f'a = "\\"{dots}" # {dots}\nb = """\n"{dots}\n"""\nc = \'{dots}\'\nd = [{"1.5, " * 50}]'
-    assert toml_of(text) == tomllib.loads(text)
+    assert parse_toml(text) == tomllib.loads(text)
 
 
 def test_wrong_bits_of_an_upgrade_are_not_blamed_on_genesis() -> None:
@@ -110,6 +110,6 @@ def test_files_to_stamp_come_from_directories_and_lists() -> None:
     for name in ("papers/b", "papers/.hidden", "papers/old/a", "c d"):
         Path(name).touch()
     Path("list").write_bytes(b"\xef\xbb\xbfc d\r\n\r\npapers/b\r\n")
-    assert chosen_files(["papers"], "list") == [Path("papers/b"), Path("papers/old/a"), Path("c d")]
+    assert collect_files(["papers"], "list") == [Path("papers/b"), Path("papers/old/a"), Path("c d")]
     with pytest.raises(click.UsageError, match="no file to stamp"):
-        chosen_files(["empty"], None)
+        collect_files(["empty"], None)

@@ -9,7 +9,7 @@ import pytest
 from pychain.chain.hashes import hash_hex
 from pychain.cli.payments import submit
 from pychain.client import Client, ClientError, UnreachableError
-from pychain.client.transport import finish
+from pychain.client.transport import run_without_loop
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 
@@ -28,5 +28,5 @@ class _Silent(Client):
 def test_a_lost_answer_names_the_payment(capsys: pytest.CaptureFixture[str], error: BaseException) -> None:
     transfer = sign_transfer(dev_key(0), bytes(32), 0, Payment(dev_key(1).public_key, 1))
     with pytest.raises(type(error)):
-        finish(submit(_Silent(error), transfer))
+        run_without_loop(submit(_Silent(error), transfer))
     assert f"may have the payment {hash_hex(transfer.txid)}" in capsys.readouterr().err

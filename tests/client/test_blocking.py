@@ -12,8 +12,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from pychain.client import Client, ClientError, Endpoint, UnreachableError
-from pychain.client.client import BlockingClient
-from pychain.client.transport import finish
+from pychain.client.client import LooplessClient
+from pychain.client.transport import run_without_loop
 from tests.daemon.process import TIMEOUT_S
 
 
@@ -39,30 +39,30 @@ def client() -> Iterator[Client]:
     Answering.has_closed.clear()
     with ThreadingHTTPServer(("127.0.0.1", 0), Answering) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        made = BlockingClient(Endpoint("127.0.0.1", server.server_port))
+        made = LooplessClient(Endpoint("127.0.0.1", server.server_port))
         yield made
-        finish(made.close())
+        run_without_loop(made.close())
         server.shutdown()
 
 
 def test_a_connection_is_used_again_until_the_server_closes_it(client: Client) -> None:
-    first = finish(client.call("answer"))
-    assert finish(client.call("close afterwards")) == first
+    first = run_without_loop(client.call("answer"))
+    assert run_without_loop(client.call("close afterwards")) == first
     assert Answering.has_closed.wait(TIMEOUT_S)
-    assert finish(client.call("answer")) != first
+    assert run_without_loop(client.call("answer")) != first
 
 
 def test_a_limit_of_time_is_for_one_call(client: Client) -> None:
     with pytest.raises(ClientError, match=r"did not answer within 0\.2 s"):
-        finish(client.call("stay silent", timeout_s=0.2))
-    assert finish(client.call("answer", timeout_s=None)) > 0
+        run_without_loop(client.call("stay silent", timeout_s=0.2))
+    assert run_without_loop(client.call("answer", timeout_s=None)) > 0
 
 
 def test_half_an_answer_is_a_closed_connection(client: Client) -> None:
     with pytest.raises(UnreachableError, match="closed the connection"):
-        finish(client.call("break off"))
+        run_without_loop(client.call("break off"))
 
 
 def test_a_question_must_not_need_a_loop() -> None:
     with pytest.raises(AssertionError, match="there is none"):
-        finish(asyncio.sleep(0))
+        run_without_loop(asyncio.sleep(0))

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pychain.consensus.retarget import RETARGET_RULES
-from pychain.consensus.specification.state import issued, total
+from pychain.consensus.specification.state import supply_at, total
 from pychain.testing.chainspec.driver import ACCEPTED
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
@@ -44,7 +44,7 @@ def test_any_pace_under_any_rule(rule: str, waits: list[int]) -> None:
         block = builder.extend(transfers=[pay], time=time)
         assert chain.submit(block.raw) == ACCEPTED
         assert chain.tip() == builder.tip == block.hash
-    assert total(chain.state()) == issued(chain.specification.network, len(waits))
+    assert total(chain.state()) == supply_at(chain.specification.network, len(waits))
 
 
 @pytest.mark.parametrize("rule", RETARGET_RULES.built_in)

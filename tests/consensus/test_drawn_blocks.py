@@ -13,7 +13,7 @@ from pychain.chain.spec import ChainSpec
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import verify_block
 from pychain.consensus.specification import state as specified
-from pychain.consensus.specification.blocks import decode_block, judge_block
+from pychain.consensus.specification.blocks import decode_block, validate_block
 from pychain.consensus.specification.network import Network as SpecifiedNetwork
 from pychain.consensus.specification.network import read_network
 from pychain.consensus.specification.rules import BrokenRuleError
@@ -102,7 +102,7 @@ def matured(state: specified.State, maturity: int) -> Reward | None:
 
 def by_specification(network: SpecifiedNetwork, state: specified.State, raw: bytes, touched: list[bytes]) -> Result:
     try:
-        judge_block(network, raw, state.height + 1)
+        validate_block(network, raw, state.height + 1)
         after = specified.apply_block(network, state, decode_block(network, raw, state.height + 1))
     except BrokenRuleError as broken:
         return broken.code

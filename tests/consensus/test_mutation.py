@@ -38,7 +38,7 @@ def test_mutated_block(data: bytes) -> None:
     rule = broken_rule(lambda: verify_block(SPEC, data))
     if rule is None:
         assert data[36:68] + data[80:] == GOOD.raw[36:68] + GOOD.raw[80:]
-        assert wire.meets(data[:80], wire.target_of(int.from_bytes(data[72:76], "little")))
+        assert wire.meets_target(data[:80], wire.target_of(int.from_bytes(data[72:76], "little")))
     else:
         assert rule.level in (Level.STRUCTURE, Level.SEMANTIC)
 

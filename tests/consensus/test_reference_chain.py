@@ -7,7 +7,7 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pychain.consensus.specification.state import issued, total
+from pychain.consensus.specification.state import supply_at, total
 from pychain.testing.chainspec.driver import ACCEPTED, pending, rejected
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
@@ -49,7 +49,7 @@ def test_parents_first(blocks: list[Forged]) -> None:
         if block.height > best.height:
             best = block
         assert chain.tip() == best.hash
-        assert total(chain.state()) == issued(chain.specification.network, best.height)
+        assert total(chain.state()) == supply_at(chain.specification.network, best.height)
 
 
 @settings(max_examples=examples(50))

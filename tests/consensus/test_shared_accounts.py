@@ -17,7 +17,7 @@ from pychain.base.errors import DecodeError
 from pychain.chain.condition import Way, decode_condition, payable_condition
 from pychain.chain.transaction import SharedTransfer, decode_transaction
 from pychain.consensus.specification.rules import BrokenRuleError
-from pychain.consensus.specification.transactions import Later, read_shared
+from pychain.consensus.specification.transactions import OpaqueTransaction, read_shared
 from pychain.consensus.specification.transactions import SharedTransfer as Specified
 from pychain.consensus.structure import SHARED_RULES
 from pychain.native import SharedError, reference
@@ -189,7 +189,7 @@ def answers(raw: bytes) -> tuple[object, object, object]:
         except SharedError as error:
             found.append(SHARED_RULES[error.fault].code)
     try:
-        specified: object = read_shared(Later(raw, sha256d(raw)))
+        specified: object = read_shared(OpaqueTransaction(raw, sha256d(raw)))
     except BrokenRuleError as broken:
         specified = broken.code
     return found[0], found[1], specified

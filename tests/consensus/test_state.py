@@ -24,7 +24,7 @@ from pychain.consensus.state import (
     maturing_height,
     reward_of,
 )
-from pychain.consensus.subsidy import issued
+from pychain.consensus.subsidy import supply_at
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
@@ -146,7 +146,7 @@ def test_history_against_a_plain_ledger(
         assert undos[-1] == connection.undo
         assert state.held == accounts[height - 1]
         balances = sum(account.balance for account in state.held.values())
-        assert balances + immature[height - 1] == issued(spec, height)
+        assert balances + immature[height - 1] == supply_at(spec, height)
     for before, undo in zip(reversed(befores), reversed(undos), strict=True):
         state.write(dict(undo))
         assert state.held == before

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from pychain.base.errors import ConfigError
 from pychain.chain.spec import PACKAGED_NETWORKS, packaged_spec
 from pychain.consensus.rulebook import Rulebook
-from pychain.consensus.subsidy import issued, subsidy, total_supply
+from pychain.consensus.subsidy import subsidy, supply_at, total_supply
 from pychain.testing.chainspec.network import Network
 from tests.support.builder import spec_of
 
@@ -31,20 +31,20 @@ def test_against_brute_force(initial: int, interval: int, height: int, allocated
     spec = spec_of(Network(initial_subsidy=initial, halving_interval=interval, allocations=((KEY, allocated),)))
     amounts = [plain_subsidy(initial, interval, block) for block in range(1, height + 1)]
     assert [subsidy(spec, block) for block in range(1, height + 1)] == amounts
-    assert issued(spec, height) == allocated + sum(amounts)
+    assert supply_at(spec, height) == allocated + sum(amounts)
 
 
 @given(st.integers(0, 2**62), st.integers(1, 9))
 def test_total_is_what_the_last_block_leaves(initial: int, interval: int) -> None:
     spec = spec_of(Network(initial_subsidy=initial, halving_interval=interval))
     end = 70 * interval
-    assert total_supply(spec) == issued(spec, end) == sum(plain_subsidy(initial, interval, h) for h in range(1, end))
+    assert total_supply(spec) == supply_at(spec, end) == sum(plain_subsidy(initial, interval, h) for h in range(1, end))
 
 
 def test_no_interval_means_no_subsidy() -> None:
     spec = spec_of(Network(initial_subsidy=0, halving_interval=0, allocations=((KEY, 7),)))
     assert [subsidy(spec, height) for height in (1, 2, 10**9)] == [0, 0, 0]
-    assert issued(spec, 10**9) == total_supply(spec) == 7
+    assert supply_at(spec, 10**9) == total_supply(spec) == 7
 
 
 @pytest.mark.parametrize("name", PACKAGED_NETWORKS)
@@ -52,7 +52,7 @@ def test_packaged_supply(name: str) -> None:
     """21 million coins, less the block at height 0, which has no subsidy, and less what halving rounds away."""
     spec = packaged_spec(name)
     eras = [5_000_000_000 // 2**era for era in range(64)]
-    assert total_supply(spec) - issued(spec, 0) == 2_100_000 * sum(eras) - 5_000_000_000
+    assert total_supply(spec) - supply_at(spec, 0) == 2_100_000 * sum(eras) - 5_000_000_000
     assert Rulebook(spec).spec is spec
 
 

@@ -13,7 +13,7 @@ from pychain.base.errors import ConfigError
 from pychain.chain.block import Block, decode_block
 from pychain.chain.spec import ChainSpec, packaged_spec, parse_spec
 from pychain.chain.target import bits_from_target, work_from_bits
-from pychain.chain.upgrades import NewRetarget, Upgrade, Upgrades, parting
+from pychain.chain.upgrades import NewRetarget, Upgrade, Upgrades, first_differing_height
 from pychain.consensus import semantic, structure
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.rules import Rule, RuleError
@@ -94,10 +94,10 @@ def test_marks_cover_what_has_changed_so_far() -> None:
     first, second = Upgrade(5, max_block_bytes=1000), Upgrade(9, max_block_bytes=2000)
     one, two = Upgrades((first,)), Upgrades((first, second))
     assert one.marks[5] == two.marks[5]
-    assert parting(one.adopted, two.adopted) == 9
-    assert parting(one.adopted, one.adopted) is None
+    assert first_differing_height(one.adopted, two.adopted) == 9
+    assert first_differing_height(one.adopted, one.adopted) is None
     other = Upgrades((Upgrade(5, max_block_bytes=1001), second))
-    assert parting(other.adopted, two.adopted) == 5
+    assert first_differing_height(other.adopted, two.adopted) == 5
     assert other.marks[9] != two.marks[9]
 
 

@@ -102,7 +102,7 @@ def test_a_killed_node_leaves_nothing_that_a_new_one_minds(tmp_path: Path) -> No
 
 def test_ready_has_the_promised_fields_and_goes_with_the_node(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
-    directory.announce(READY)
+    directory.write_ready_file(READY)
     assert json.loads((tmp_path / "ready.json").read_text()) == {
         "pid": 1,
         "version": "0.1.0",
@@ -151,7 +151,7 @@ def test_no_file_of_a_node_is_written_through_a_link(tmp_path: Path) -> None:
         (datadir / name).symlink_to(victim)
     directory = DataDirectory(datadir)
     directory.write_cookie("secret")
-    directory.announce(READY)
+    directory.write_ready_file(READY)
     with pytest.raises(OSError, match="this must be a file, not a link"):
         set_up_log("info", "text", datadir / "node.log")
     directory.close()

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pychain.daemon import libp2p
-from pychain.daemon.backend import ThisMachine
+from pychain.daemon.backend import LocalMachine
 from pychain.daemon.discovery import service
 from pychain.node.inputs import Input, Moved
 from pychain.p2p.netaddress import NetAddress
@@ -34,16 +34,16 @@ def test_a_wildcard_is_not_an_address_of_the_machine(
     monkeypatch: pytest.MonkeyPatch, outward: str | None, has_external: bool, expected: list[str]
 ) -> None:
     monkeypatch.setattr(libp2p, "outward_host", lambda wildcard: outward)
-    parts = dict.fromkeys(ThisMachine.__struct_fields__)
-    machine = ThisMachine(**parts | {"bound": (NetAddress("0.0.0.0", 30700),), "has_external": has_external})
+    parts = dict.fromkeys(LocalMachine.__struct_fields__)
+    machine = LocalMachine(**parts | {"bound": (NetAddress("0.0.0.0", 30700),), "has_external": has_external})
     assert machine.addresses == tuple(NetAddress(host, 30700) for host in expected)
 
 
 def test_a_machine_with_other_addresses_says_so(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     here, there = (NetAddress("192.168.1.5", 30700),), (NetAddress("10.9.9.9", 30700),)
     found = iter((here, here, there))
-    monkeypatch.setattr(service, "LOOK_S", 0.0)
-    monkeypatch.setattr(service, "own", lambda bound: next(found, there))
+    monkeypatch.setattr(service, "ADDRESS_POLL_S", 0.0)
+    monkeypatch.setattr(service, "local_addresses", lambda bound: next(found, there))
 
     async def scenario() -> None:
         inputs: asyncio.Queue[Input] = asyncio.Queue()

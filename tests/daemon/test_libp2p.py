@@ -10,7 +10,7 @@ import pytest
 
 from pychain.base.errors import ConfigError
 from pychain.daemon.settings import load_settings
-from pychain.libp2p.multistream import HEADER, encoded
+from pychain.libp2p.multistream import HEADER, encode_line
 from pychain.libp2p.upgrade import NOISE
 from tests.daemon.process import QUICK, TIMEOUT_S, Daemon
 from tests.support.stranger import Stranger
@@ -29,7 +29,7 @@ def greeted(daemon: Daemon) -> bytes:
     """The answer to a libp2p dialler, empty where the connection is closed."""
     host, _, port = daemon.p2p.rpartition(":")
     with socket.create_connection((host, int(port)), TIMEOUT_S) as stream:
-        stream.sendall(encoded(HEADER) + encoded(NOISE))
+        stream.sendall(encode_line(HEADER) + encode_line(NOISE))
         return stream.recv(4096)
 
 
@@ -37,7 +37,7 @@ def greeted(daemon: Daemon) -> bytes:
 def test_a_node_answers_libp2p_unless_it_is_off(off: str | None, tmp_path: Path) -> None:
     flags: dict[str, Any] = {"network": network(tmp_path) if off == "network" else "dev", "libp2p": off != "option"}
     with Daemon(tmp_path / "node", **flags).wait_ready() as node:
-        assert greeted(node) == (encoded(HEADER) + encoded(NOISE) if off is None else b"")
+        assert greeted(node) == (encode_line(HEADER) + encode_line(NOISE) if off is None else b"")
         with Stranger(node.p2p) as peer:  # its own protocol is spoken in any case
             assert peer.until("hello").fields[7] == (off is None), "the service bit of libp2p"
 

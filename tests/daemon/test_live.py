@@ -21,7 +21,7 @@ from pychain.daemon.live import LiveView
 from pychain.node.events import NewTip, Notice, PeerUp
 from pychain.node.queries import ChainTip, SyncState
 from pychain.p2p.netaddress import NetAddress
-from pychain.system.terminal.layout import fitted
+from pychain.system.terminal.layout import fit_sections
 from tests.cli.terminal import Terminal
 
 HEADER = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)
@@ -79,7 +79,7 @@ def live(parts: Any, interval_s: float = 0) -> LiveView:
 
 
 def shown(view: LiveView, columns: int = 120, rows: int = 40) -> str:
-    lines = fitted(Console(width=columns), view.sections(columns, rows), rows)
+    lines = fit_sections(Console(width=columns), view.sections(columns, rows), rows)
     assert all(len(line) <= columns for line in lines)
     return "\n".join(lines)
 

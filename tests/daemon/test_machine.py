@@ -22,7 +22,7 @@ from pychain.system.cpus import usable_cpus
 from pychain.system.entropy import SystemEntropy
 from pychain.system.process_metrics import collect_without_proc
 from pychain.system.sensors import cpu_temperature
-from pychain.system.threads import lower_priority, show_name
+from pychain.system.threads import lower_priority, set_os_thread_name
 from tests.conftest import Run
 
 
@@ -98,7 +98,7 @@ def test_a_thread_s_name_is_seen_by_the_system() -> None:
     seen: list[str] = []
 
     def look() -> None:
-        show_name()
+        set_os_thread_name()
         seen.append(Path(f"/proc/self/task/{threading.get_native_id()}/comm").read_text().strip())
 
     for name in ("mine-0", "a-very-long-name-of-a-thread"):
@@ -152,9 +152,9 @@ def test_the_watchdog_sees_a_stall(run: Run[None]) -> None:
         assert watchdog.stalls >= 1
         assert watchdog.worst_s > STALL_S
         watchdog.stop()
-        looks = watchdog.looks
+        looks = watchdog.checks
         await asyncio.sleep(5 * PERIOD_S)
-        assert watchdog.looks == looks
+        assert watchdog.checks == looks
 
     run(scenario())
 
@@ -170,8 +170,8 @@ def test_the_watchdog_rests_while_the_loop_does(run: Run[None]) -> None:
         watchdog = LoopWatchdog(asyncio.get_running_loop(), look)
         watchdog.start()
         await rested.wait()
-        looks = watchdog.looks
-        while watchdog.looks == looks:
+        looks = watchdog.checks
+        while watchdog.checks == looks:
             work(PERIOD_S)
             await asyncio.sleep(0)
         assert watchdog.period_s == PERIOD_S

@@ -98,7 +98,7 @@ def commands(monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, b
         backend.queries.tip = Mock(height=7, header=header)
         backend.clock.now.return_value.wall_s = header.time + age_s
         backend.body = AsyncMock(return_value=new_block(header, payments).raw)
-        backend.aside = AsyncMock(side_effect=lambda work: work())
+        backend.run_in_thread = AsyncMock(side_effect=lambda work: work())
         Notifier(backend, "block", "%s", [PAID], 3600)
         (hear,) = backend.listen.call_args.args
         hear(NewTip(header, 8, (), (header.hash,)))

@@ -174,7 +174,7 @@ def test_mistyped_variables_are_named() -> None:
         ({"mine_interval_s": 1.0}, {}, "mine_interval_s is only for dev networks, and 'main' is not one"),
         ({"mine_interval_s": float("nan"), "network": "dev"}, {}, "--mine-interval-s: "),
         ({"api_faults": "rpc_errors=1"}, {}, "api_faults is only for dev networks, and 'main' is not one"),
-        ({"api_faults": "often", "network": "dev"}, {}, "api_faults: 'often' is no list of faults such as"),
+        ({"api_faults": "often", "network": "dev"}, {}, "api_faults: 'often' is not a list of faults"),
         ({}, {"PYCHAIN_CONNECT": "nobody:port"}, "PYCHAIN_CONNECT: 'nobody:port' is not an address"),
         ({"connect": ["nobody:port"]}, {}, "connect: 'nobody:port' is not an address"),
         ({"connect": ["/ip4/192.0.2.1/tcp/1/p2p-circuit"]}, {}, "it must name the relay's peer id"),

@@ -333,7 +333,7 @@ def test_a_place_is_free_as_soon_as_a_connection_is_ending(run: Run[None]) -> No
     async def scenario() -> None:
         async with listening(max_inbound=1) as (transport, inbox, address):
             clients = []
-            for count in range(1, transport_module.MAX_ENDING + 3):
+            for count in range(1, transport_module.MAX_CLOSING + 3):
                 clients.append(await connect(address))
                 peers = await inbox.opened(count)
                 transport.hang_up(peers[-1], "make room")
@@ -407,13 +407,13 @@ def test_while_the_node_is_behind_nothing_is_read(run: Run[None]) -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
-            transport.hold_all(True)
+            transport.set_congested(True)
             data = os.urandom(24 * MIB)
             sending = asyncio.get_running_loop().create_task(asyncio.get_running_loop().sock_sendall(client, data))
             await inbox.until(lambda: inbox.received(peer) != b"")
             await asyncio.sleep(0.05)
             assert len(inbox.of(BytesReceived)) == 1  # the one read after which it stopped
-            transport.hold_all(False)
+            transport.set_congested(False)
             await sending
             await inbox.until(lambda: len(inbox.received(peer)) == len(data))
             assert inbox.received(peer) == data

@@ -16,10 +16,10 @@ from pychain.chain.transaction import decode_transfer
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import KnownTxids
 from pychain.daemon import workers as workers_module
-from pychain.daemon.interpreter import ANSWERING
+from pychain.daemon.interpreter import DAEMON_TUNING
 from pychain.daemon.workers import Workers
 from pychain.ledger.memory_store import MemoryStore
-from pychain.ledger.signature_cache import KnownSignatures
+from pychain.ledger.signature_cache import SignatureCache
 from pychain.ledger.store import Batch, DamagedBlockError, StoreFullError
 from pychain.node.effects import ReadBlocks, VerifyBlocks
 from pychain.node.inputs import (
@@ -76,8 +76,8 @@ class Shop:
             self._fail,
             verifiers,
             Meters(),
-            ANSWERING,
-            KnownSignatures(),
+            DAEMON_TUNING,
+            SignatureCache(),
         )
 
     def _deliver(self, event: Input) -> None:
@@ -137,7 +137,7 @@ def test_a_signature_that_was_found_to_hold_is_not_checked_again_in_a_block(
     run: Run[None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given: list[KnownTxids | None] = []
-    check = workers_module.signed_blocks
+    check = workers_module.verify_block_signatures
 
     def counting(
         spec: ChainSpec, results: Sequence[Block | RuleError], known: KnownTxids | None = None
@@ -145,7 +145,7 @@ def test_a_signature_that_was_found_to_hold_is_not_checked_again_in_a_block(
         given.append(known)
         return check(spec, results, known)
 
-    monkeypatch.setattr(workers_module, "signed_blocks", counting)
+    monkeypatch.setattr(workers_module, "verify_block_signatures", counting)
 
     async def scenario() -> None:
         shop = Shop()

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from pychain.cli.devnet.life import lasting
+from pychain.cli.devnet.life import absolute_network
 from pychain.devnet.directory import is_up, running_nodes
 from pychain.devnet.identity import identify
-from pychain.devnet.record import the_record
+from pychain.devnet.record import require_record
 from tests.devnet.output import STATUS_LINE, read_until
 from tests.support.user_rules import write_network, write_rules
 
@@ -226,12 +226,12 @@ def test_a_node_is_restarted_from_another_directory(tmp_path: Path, monkeypatch:
     shell = Shell(tmp_path / "devnet")
     shell.run("up", "-n", "1", "--network", "./own.toml", "--no-mine", "--detach")
     try:
-        assert the_record(shell.directory).network == lasting("./own.toml") == str(tmp_path / "own.toml")
+        assert require_record(shell.directory).network == absolute_network("./own.toml") == str(tmp_path / "own.toml")
         monkeypatch.chdir("/")
         assert shell.run("restart", "0") == "node0 restarted\n"
     finally:
         shell.run("down")
-    assert lasting("race") == "race"
+    assert absolute_network("race") == "race"
 
 
 def test_a_devnet_needs_nobody_to_read_what_it_prints(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from pychain.devnet.keys import node_address
 from pychain.devnet.links import Quality
 from pychain.devnet.load import Latency, Load, Traffic
 from pychain.devnet.network import Devnet, Plan
-from pychain.devnet.status import look_at
+from pychain.devnet.status import collect_status
 
 DEV = packaged_spec("dev")
 TIMEOUT_S = 120.0
@@ -111,7 +111,7 @@ def test_a_lag_shows_in_the_pings(tmp_path: Path) -> None:
             (peer,) = await node.client.peers()
             assert peer.pingtime is not None
             assert peer.pingtime >= 0.2
-        (row, _) = await look_at(devnet, await devnet.links())
+        (row, _) = await collect_status(devnet, await devnet.links())
         assert [(link.to, link.lag_ms, link.jitter_ms) for link in row.links] == [("node1", 100, 10)]
         with pytest.raises(WrongNodesError, match="no node2"):
             await devnet.shape(Quality(5), [(0, 2)])
@@ -132,7 +132,7 @@ def test_a_node_is_killed_and_another_shell_restarts_it(tmp_path: Path) -> None:
         with pytest.raises(DevnetError, match="node1 does not run; `restart` starts it"):
             await devnet.kill(1)
         await have_peers(devnet, 0)
-        assert [row.state for row in await look_at(devnet, [])] == ["running", "killed"]
+        assert [row.state for row in await collect_status(devnet, [])] == ["running", "killed"]
         ports = devnet.nodes[1].p2p, devnet.nodes[1].api
 
         other = Devnet.attach(devnet.plan.directory, DEV)
@@ -157,7 +157,7 @@ def test_a_node_that_was_paused_catches_up(tmp_path: Path) -> None:
         await devnet.pause(1)
         await devnet.pause(1)
         tip = await generate(devnet, 0, 3)
-        assert [row.state for row in await look_at(devnet, [])] == ["running", "paused"]
+        assert [row.state for row in await collect_status(devnet, [])] == ["running", "paused"]
         await devnet.resume(1)
         await have(devnet, (0, 1), tip)
         await devnet.pause(1)

@@ -36,7 +36,7 @@ def full(count: int) -> list[Link]:
 def test_a_partition_cuts_what_lies_between_groups_and_nothing_else(drawn: tuple[int, list[int]]) -> None:
     count, sides = drawn
     named = [[index for index in range(count) if sides[index] == side] for side in range(3)]
-    groups = wiring.complete(named, count)
+    groups = wiring.complete_groups(named, count)
     assert sorted(index for group in groups for index in group) == list(range(count))
     after = wiring.partition(full(count), groups)
     assert all(link.cut == (sides[link.one] != sides[link.other]) for link in after)
@@ -49,8 +49,8 @@ def test_a_partition_cuts_what_lies_between_groups_and_nothing_else(drawn: tuple
 
 
 def test_nodes_that_no_group_names_are_one_group() -> None:
-    assert wiring.complete([[2]], 4) == ((2,), (0, 1, 3))
-    assert wiring.complete([[0, 0, 1], []], 2) == ((0, 1),)
+    assert wiring.complete_groups([[2]], 4) == ((2,), (0, 1, 3))
+    assert wiring.complete_groups([[0, 0, 1], []], 2) == ((0, 1),)
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_nodes_that_no_group_names_are_one_group() -> None:
 )
 def test_groups_that_cannot_be_are_refused(groups: list[list[int]], says: str) -> None:
     with pytest.raises(WrongNodesError, match=says):
-        wiring.complete(groups, 3)
+        wiring.complete_groups(groups, 3)
 
 
 def test_a_lag_is_of_all_links_or_of_one() -> None:

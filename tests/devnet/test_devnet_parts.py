@@ -23,15 +23,15 @@ from hypothesis import strategies as st
 
 from pychain.chain.spec import packaged_spec
 from pychain.client import Endpoint
-from pychain.consensus.subsidy import issued
+from pychain.consensus.subsidy import supply_at
 from pychain.devnet import stores
-from pychain.devnet.audit import audit, settle
+from pychain.devnet.audit import audit, wait_for_agreement
 from pychain.devnet.directory import clear, running_nodes, take_down
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.identity import Identity, identify
 from pychain.devnet.keys import node_address, node_key
 from pychain.devnet.network import MAX_NODES, Plan
-from pychain.devnet.observer import Picture
+from pychain.devnet.observer import NetworkSnapshot
 from pychain.devnet.ports import Ports
 from pychain.devnet.processes import NodeProcess
 from pychain.devnet.record import NodeRecord, Record, change_record, read_record, write_record
@@ -243,15 +243,15 @@ class Script:
     async def mine(self, indexes: list[int]) -> None:
         self.calls.append("mine")
 
-    async def look(self) -> Picture:
+    async def look(self) -> NetworkSnapshot:
         tip = next(self.looks)
-        return Picture((state(0, 1, tip),), "agree", ((tip, (0,)),), (), {})
+        return NetworkSnapshot((state(0, 1, tip),), "agree", ((tip, (0,)),), (), {})
 
 
 def test_an_agreement_has_to_last(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.devnet.audit.POLL_S", 0)
     script = Script("a", "b", "b")
-    picture = asyncio.run(settle(script, script, 60))  # type: ignore[arg-type]  # as much of both as is needed
+    picture = asyncio.run(wait_for_agreement(script, script, 60))  # type: ignore[arg-type]  # as much of both as is needed
     assert picture.tips == (("b", (0,)),)
     assert list(script.looks) == []
     assert script.calls == ["rest"]
@@ -276,7 +276,7 @@ class Ledger:
 
     async def account(self, address: str) -> Any:
         self._answer()
-        return SimpleNamespace(balance=0, immature=issued(SPEC, self.height))
+        return SimpleNamespace(balance=0, immature=supply_at(SPEC, self.height))
 
     async def call(self, method: str, *, result: type) -> str:
         self._answer()
@@ -292,7 +292,7 @@ def audited(ledger: Ledger) -> int:
 
 def test_accounts_are_read_under_one_tip() -> None:
     """A block comes between the height and the balances, then one between the balances and the end."""
-    assert audited(Ledger(growing={2, 6})) == issued(SPEC, 52)
+    assert audited(Ledger(growing={2, 6})) == supply_at(SPEC, 52)
 
 
 def test_accounts_that_never_stand_still_are_an_error() -> None:

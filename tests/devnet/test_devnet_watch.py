@@ -14,9 +14,9 @@ from rich.console import Console
 
 from pychain.client import RefusedError, UnreachableError
 from pychain.devnet.branches import Branch, MinedBlock
-from pychain.devnet.observer import Observer, Picture
-from pychain.devnet.view import DevnetView, Moment, standing
-from pychain.system.terminal.layout import fitted
+from pychain.devnet.observer import NetworkSnapshot, Observer
+from pychain.devnet.view import DevnetView, Moment, describe_agreement
+from pychain.system.terminal.layout import fit_sections
 from tests.devnet.pictures import state
 
 
@@ -120,8 +120,8 @@ def watching(nodes: Sequence[FakeNode | None]) -> Observer:
     return Observer(len(nodes), lambda index: nodes[index])  # type: ignore[arg-type,return-value]  # all that is needed
 
 
-def look(observer: Observer) -> Picture:
-    return asyncio.run(observer.look())
+def look(observer: Observer) -> NetworkSnapshot:
+    return asyncio.run(observer.poll())
 
 
 def test_a_race_is_followed_through_a_fork() -> None:
@@ -129,19 +129,19 @@ def test_a_race_is_followed_through_a_fork() -> None:
     observer = watching(nodes)
     picture = look(observer)
     assert (picture.standing, picture.recent, picture.news) == ("agree", (), ())
-    assert standing(picture) == "all agree at height 0"
+    assert describe_agreement(picture) == "all agree at height 0"
 
     nodes[0].become("GA")
     picture = look(observer)
     assert (picture.standing, picture.tips) == ("behind", (("A", (0,)), ("G", (1, 2))))
-    assert standing(picture) == "one chain at height 1, 2 catching up"
+    assert describe_agreement(picture) == "one chain at height 1, 2 catching up"
 
     nodes[1].become("GAB")
     nodes[2].become("Gab")
     picture = look(observer)
     assert picture.standing == "fork"
     assert picture.news == ("fork: the nodes are on different branches at height 2",)
-    assert standing(picture) == "3 branches: node1 against node2 against node0"
+    assert describe_agreement(picture) == "3 branches: node1 against node2 against node0"
 
     for node in nodes:
         node.become("Gabc")
@@ -165,9 +165,9 @@ def test_a_silent_node_does_not_hide_the_others() -> None:
     nodes[0].silent = True
     picture = look(observer)
     assert picture.nodes[0] is None
-    assert (picture.standing, standing(picture)) == ("agree", "all agree at height 2, 1 silent")
+    assert (picture.standing, describe_agreement(picture)) == ("agree", "all agree at height 2, 1 silent")
     nodes[1].silent = True
-    assert standing(look(observer)) == "no node answers"
+    assert describe_agreement(look(observer)) == "no node answers"
 
 
 def test_a_node_that_cannot_answer_is_not_asked() -> None:
@@ -200,7 +200,7 @@ def test_whatever_the_nodes_do_the_miners_are_those_of_the_heaviest_branch(steps
 # --- how it looks
 
 
-PICTURE = Picture(
+PICTURE = NetworkSnapshot(
     nodes=(state(0, 12, "a", reorganisations=2, deepest=3), state(1, 11, "b", mining=False), None),
     standing="fork",
     tips=(("a" * 12, (0,)), ("b" * 12, (1,))),
@@ -219,14 +219,14 @@ VIEW = DevnetView(
 
 
 def seen(columns: int, rows: int) -> str:
-    lines = fitted(Console(width=columns), VIEW.sections(MOMENT, columns, rows), rows)
+    lines = fit_sections(Console(width=columns), VIEW.sections(MOMENT, columns, rows), rows)
     assert len(lines) <= rows
     assert all(len(line) <= columns for line in lines)
     return "\n".join(lines)
 
 
 def test_the_view_shows_everything_at_a_glance() -> None:
-    VIEW.hear(MOMENT)
+    VIEW.remember_news(MOMENT)
     shown = seen(100, 30)
     for text in ("1:15", "node0", "node2  silent", "aaaaaaaaaaaa", "bbbbbbbbbbbb", "6.50 MH/s", "idle"):
         assert text in shown

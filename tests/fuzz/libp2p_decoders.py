@@ -19,9 +19,9 @@ from pychain.libp2p.gossipsub import PROTOCOLS, Arrived, Gossipsub, Verdict
 from pychain.libp2p.identify import About, decode_about, encode_about
 from pychain.libp2p.keys import PublicKey
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.multistream import Proposer, Responder, encoded
+from pychain.libp2p.multistream import Proposer, Responder, encode_line
 from pychain.libp2p.pubsub import Prune, Rpc, decode_rpc, new_message
-from pychain.libp2p.records import open_record, sealed_record
+from pychain.libp2p.records import open_record, seal_record
 from pychain.libp2p.yamux import Opened, Received, Reset, Yamux
 from tests.fuzz.peer_decoders import pieces
 from tests.libp2p import pair
@@ -61,10 +61,10 @@ def _negotiated(dials: int, came: list[bytes]) -> tuple[str | None, bytes, bytes
 
 
 def multistream_examples() -> Iterator[bytes]:
-    header = encoded("/multistream/1.0.0")
+    header = encode_line("/multistream/1.0.0")
     for first in (b"\x00", b"\x05", b"\x80", b"\x83"):
-        yield first + header + encoded("na") + encoded(_NAMES[1]) + b"what follows"
-        yield first + header + encoded("/three/1.0.0") + encoded(_NAMES[0])
+        yield first + header + encode_line("na") + encode_line(_NAMES[1]) + b"what follows"
+        yield first + header + encode_line("/three/1.0.0") + encode_line(_NAMES[0])
 
 
 # --- yamux
@@ -134,7 +134,7 @@ def _about(data: bytes) -> bytes:
 
 
 def _record(data: bytes) -> bytes:
-    return sealed_record(identity(1), open_record(data).sequence, open_record(data).addresses)
+    return seal_record(identity(1), open_record(data).sequence, open_record(data).addresses)
 
 
 _READERS: Final[tuple[Callable[[bytes], bytes], ...]] = (
@@ -149,7 +149,7 @@ _READERS: Final[tuple[Callable[[bytes], bytes], ...]] = (
 
 def protobuf_examples() -> Iterator[bytes]:
     ours = identity(1)
-    record = sealed_record(ours, 7, (ADDRESS,))
+    record = seal_record(ours, 7, (ADDRESS,))
     about = About("agent", "version", _NAMES, (ADDRESS,), ADDRESS)
     contact = Contact(ours.peer_id, (ADDRESS,))
     messages = (

@@ -67,7 +67,7 @@ def channel(data: bytes) -> None:
             end.output()
     except ChannelError:
         pass
-    is_plain = end.settled().is_outdated
+    is_plain = end.resolve().is_outdated
     assert came == data[1:] if is_plain else _PLAINTEXT.startswith(came)
     assert end.remote in (None, _identity(not dialled).peer_id)
 

@@ -13,7 +13,7 @@ from pychain.base.time import Now
 from pychain.libp2p import autonat, autonat_v2, dcutr
 from pychain.libp2p.connection import Connection, Event, StreamReady
 from pychain.libp2p.limits import MAX_DIAL_DATA
-from pychain.libp2p.protobuf import blob, number, prefixed
+from pychain.libp2p.protobuf import add_length_prefix, blob, number
 from pychain.libp2p.relay_client import RelayClient
 from pychain.libp2p.relay_messages import (
     HOP,
@@ -153,5 +153,5 @@ def relaying_examples() -> Iterator[bytes]:
         (8, blob(3, number(1, 0) + number(2, MAX_DIAL_DATA))),
     )
     for kind, message in messages:
-        yield bytes((kind, 0)) + prefixed(message)
-        yield bytes((kind, 5)) + 2 * prefixed(message)
+        yield bytes((kind, 0)) + add_length_prefix(message)
+        yield bytes((kind, 5)) + 2 * add_length_prefix(message)

@@ -23,11 +23,11 @@ from pychain.chain.block import decode_block
 from pychain.chain.transaction import decode_transaction
 from pychain.daemon.chain_file import ChainFileError, read_chain, write_chain
 from pychain.mining.stratum.client import PoolSession
-from pychain.mining.stratum.client import Send as SendLine
+from pychain.mining.stratum.client import Send as ClientSend
 from pychain.mining.stratum.lines import LineFramer
-from pychain.mining.stratum.server.jobs import Workbook
+from pychain.mining.stratum.server.jobs import JobCache
 from pychain.mining.stratum.server.registry import Registry
-from pychain.mining.stratum.server.session import Say, Session
+from pychain.mining.stratum.server.session import SendLine, Session
 from pychain.node.tables import PendingTable
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.misbehaviour import Misbehaviour, parse_network
@@ -56,9 +56,9 @@ def _lines(data: bytes) -> Iterator[bytes]:
 
 
 @cache
-def _workbook() -> Workbook:
-    workbook = Workbook(SeededEntropy(1, "fuzz"))
-    workbook.renew(template(transfers=2))
+def _workbook() -> JobCache:
+    workbook = JobCache(SeededEntropy(1, "fuzz"))
+    workbook.set_template(template(transfers=2))
     return workbook
 
 
@@ -69,7 +69,7 @@ def stratum_server(data: bytes) -> None:
     session = Session(SPEC, _workbook(), Registry(NOW.mono_ns), "192.0.2.1:5", b"\x00\x00\x00\x07", NOW)
     for line in _lines(data):
         for effect in session.receive(line, NOW):
-            assert not isinstance(effect, Say) or (effect.line.endswith(b"\n") and effect.line.count(b"\n") == 1)
+            assert not isinstance(effect, SendLine) or (effect.line.endswith(b"\n") and effect.line.count(b"\n") == 1)
     assert len(session.agent) <= _LINE_LIMIT
 
 
@@ -95,7 +95,7 @@ def stratum_miner(data: bytes) -> None:
     session.open()
     for line in _lines(data):
         for event in session.receive(line):
-            assert not isinstance(event, SendLine) or event.line.count(b"\n") == 1
+            assert not isinstance(event, ClientSend) or event.line.count(b"\n") == 1
 
 
 def stratum_miner_examples() -> Iterator[bytes]:
@@ -153,11 +153,11 @@ class _Owner:
         self.connections = 0
         self.responses: dict[int, int] = {}
 
-    def admits(self, connection: Connection) -> bool:
+    def acquire_slot(self, connection: Connection) -> bool:
         self.connections += 1
         return True
 
-    def left(self, connection: Connection) -> None:
+    def release_slot(self, connection: Connection) -> None:
         self.connections -= 1
 
 

@@ -71,14 +71,14 @@ def test_a_body_that_was_damaged_can_be_read_once_it_has_come_again() -> None:
     ledger = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))  # which has no body in memory
     entry, bodies = ledger.tip, ledger.bodies
     for found in (None, decode_block(blocks[-1].raw)):
-        assert bodies.recent(entry.hash) is None
+        assert bodies.get_cached(entry.hash) is None
         bodies.prefetch([entry])
-        (job,) = ledger.outbox.take()
+        (job,) = ledger.outbox.pop_effects()
         assert isinstance(job, ReadBlocks)
-        assert bodies.read(BlocksRead(job.job, (found,)))
+        assert bodies.on_read(BlocksRead(job.job, (found,)))
         assert bodies.is_damaged(entry) == (found is None)
         bodies.forget_damage(entry)
-    assert bodies.recent(entry.hash) is not None
+    assert bodies.get_cached(entry.hash) is not None
 
 
 def test_only_the_latest_blocks_stay_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -87,4 +87,4 @@ def test_only_the_latest_blocks_stay_in_memory(monkeypatch: pytest.MonkeyPatch) 
     ledger = Ledger(RULEBOOK, MemoryStore(), SeededEntropy(1, "ledger"))
     for block in blocks:
         told(ledger, [block.raw])
-    assert [ledger.bodies.recent(block.hash) is not None for block in blocks] == [False] * 5 + [True] * 3
+    assert [ledger.bodies.get_cached(block.hash) is not None for block in blocks] == [False] * 5 + [True] * 3

@@ -32,11 +32,11 @@ def pending(pool: Mempool, sender: bytes) -> list[Transfer]:
 
 def changes(pool: Mempool) -> dict[bytes, Policy | None]:
     """The transfers that left or returned, in any order: txid -> why."""
-    return {change.transfer.txid: change.why for change in pool.take_changes()}
+    return {change.transfer.txid: change.why for change in pool.pop_changes()}
 
 
 def dropped(pool: Mempool) -> list[tuple[Transfer, Policy | None]]:
-    return [(change.transfer, change.why) for change in pool.take_changes()]
+    return [(change.transfer, change.why) for change in pool.pop_changes()]
 
 
 # --- admission
@@ -51,7 +51,7 @@ def test_a_transfer_is_taken_and_found() -> None:
     assert (found.transfer, found.since, found.rate, found.cost) == (new, 7, 10 * 1000 // SIZE, 11)
     assert new.txid in pool
     assert (len(pool), pool.bytes, pool.next_sequence(A)) == (1, SIZE, 1)
-    assert pool.take_changes() == []
+    assert pool.pop_changes() == []
     assert refusal(pool, new) is Policy.KNOWN
 
 
@@ -70,9 +70,9 @@ def test_a_pool_that_fills_during_a_signature_check_judges_again() -> None:
     cheap = transfer(A, 0, 1)
     checked = cheap, pool.check(cheap), pool.losses
     take(pool, transfer(B, 0, 500))
-    assert pool.still_fits(*checked)
+    assert pool.is_check_current(*checked)
     take(pool, transfer(C, 0, 500))
-    assert not pool.still_fits(*checked)
+    assert not pool.is_check_current(*checked)
 
 
 def test_the_window_of_sequences() -> None:
@@ -242,7 +242,7 @@ def test_ends_expire_and_uncover_what_is_before_them() -> None:
     take(pool, transfer(A, 1, 1), wall_s=50)
     take(pool, transfer(B, 0, 1), wall_s=0)
     assert pool.expire(100, WHOLE)
-    assert pool.take_changes() == []
+    assert pool.pop_changes() == []
     assert pool.expire(101, WHOLE)
     assert dropped(pool) == [(transfer(B, 0, 1), Policy.EXPIRED)]
     assert pool.expire(151, WHOLE)
@@ -273,12 +273,12 @@ def test_mined_transfers_leave_without_a_report() -> None:
     take(pool, *a)
     kept = pool.get(a[2].txid)
     connect(pool, chain, *a[:2])
-    assert not pool.is_settled
-    pool.settle(WHOLE)
-    assert pool.is_settled
+    assert not pool.is_up_to_date
+    pool.rebuild_stale(WHOLE)
+    assert pool.is_up_to_date
     assert pool.get(a[2].txid) is kept
     assert pending(pool, A) == a[2:]
-    assert pool.take_changes() == []
+    assert pool.pop_changes() == []
 
 
 def test_reasons_for_which_transfers_leave_when_a_block_comes() -> None:
@@ -287,7 +287,7 @@ def test_reasons_for_which_transfers_leave_when_a_block_comes() -> None:
     a = [transfer(A, 0, 10), transfer(A, 1, 10), transfer(A, 2, 10), transfer(A, 3, 10)]
     take(pool, *a)
     connect(pool, chain, transfer(A, 0, 0, amount=80, mark=1))
-    pool.settle(WHOLE)
+    pool.rebuild_stale(WHOLE)
     assert pending(pool, A) == a[1:2]
     assert dropped(pool) == [(a[0], Policy.CONFLICT), (a[2], Policy.UNFUNDED), (a[3], Policy.SEQUENCE_GAP)]
 
@@ -297,10 +297,10 @@ def test_transfers_return_from_a_disconnected_block() -> None:
     a, b = [transfer(A, place, 1) for place in range(4)], transfer(B, 0, 1)
     take(pool, *a[:2])
     connect(pool, chain, *a[:2], b)
-    pool.settle(WHOLE)
+    pool.rebuild_stale(WHOLE)
     take(pool, a[2])
     disconnect(pool, chain)
-    pool.settle(WHOLE)
+    pool.rebuild_stale(WHOLE)
     assert pending(pool, A) == a[:3]
     assert pending(pool, B) == [b]
     assert changes(pool) == {a[0].txid: None, a[1].txid: None, b.txid: None}
@@ -313,9 +313,9 @@ def test_more_than_may_be_pending_come_back() -> None:
     connect(pool, chain, *a[:5])
     take(pool, *a[5:])
     disconnect(pool, chain)
-    pool.settle(WHOLE)
+    pool.rebuild_stale(WHOLE)
     assert pending(pool, A) == a[:MAX_PENDING]
-    left = [change for change in pool.take_changes() if change.why is not None]
+    left = [change for change in pool.pop_changes() if change.why is not None]
     assert left == [Change(each, Policy.TOO_MANY_PENDING) for each in a[MAX_PENDING:]]
 
 
@@ -324,7 +324,7 @@ def test_what_came_back_competes_for_room() -> None:
     connect(pool, chain, transfer(A, 0, 5), transfer(B, 0, 300))
     take(pool, transfer(C, 0, 100), transfer(B, 1, 200))
     disconnect(pool, chain)
-    pool.settle(WHOLE)
+    pool.rebuild_stale(WHOLE)
     assert pool.bytes == 2 * SIZE
     assert pending(pool, B) == [transfer(B, 0, 300), transfer(B, 1, 200)]
 
@@ -348,11 +348,11 @@ def test_a_read_of_the_next_sequence_changes_nothing() -> None:
     connect(pool, chain, back)
     take(pool, transfer(B, 0, 200), transfer(C, 0, 100))
     disconnect(pool, chain)
-    before = pool.bytes, pool.revision, pool.losses, pool.is_settled
+    before = pool.bytes, pool.revision, pool.losses, pool.is_up_to_date
     assert pool.next_sequence(A) == 1
-    assert (pool.bytes, pool.revision, pool.losses, pool.is_settled) == before
+    assert (pool.bytes, pool.revision, pool.losses, pool.is_up_to_date) == before
     assert dropped(pool) == []
-    pool.settle(WHOLE)
+    pool.rebuild_stale(WHOLE)
     assert pool.next_sequence(A) == 1
 
 
@@ -387,7 +387,7 @@ def test_mined_and_undone_before_anybody_looked() -> None:
     take(pool, a, b)
     connect(pool, chain, a, competing)
     disconnect(pool, chain)
-    pool.settle(WHOLE)
+    pool.rebuild_stale(WHOLE)
     assert pending(pool, A) == [a]
     assert pending(pool, B) == [competing]
     assert changes(pool) == {b.txid: Policy.CONFLICT, competing.txid: None}
@@ -401,7 +401,7 @@ def test_a_snapshot_of_the_queues_never_changes() -> None:
     before = [[each.transfer for each in queue] for queue in snapshot]
     take(pool, transfer(A, 1, 50), transfer(B, 0, 1))
     connect(pool, chain, a[0])
-    pool.settle(WHOLE)
+    pool.rebuild_stale(WHOLE)
     assert [[each.transfer for each in queue] for queue in snapshot] == before
 
 

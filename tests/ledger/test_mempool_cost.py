@@ -53,7 +53,7 @@ def test_settling_looks_at_what_was_touched_alone() -> None:
     for touched, looked_at in (([*keys[:7], A, POOR], 7), ([A, POOR], 0), (keys, 500)):
         pool.rebase(touched, [], [], 0)
         chain.reads = 0
-        pool.settle(WHOLE)
+        pool.rebuild_stale(WHOLE)
         assert chain.reads == looked_at
 
 
@@ -61,13 +61,13 @@ def test_settling_keeps_to_its_budget() -> None:
     pool, chain, keys = crowd(300, 4)
     connect(pool, chain, *[transfer(sender, 0, 100 + number) for number, sender in enumerate(keys)])
     slices = []
-    while not pool.is_settled:
+    while not pool.is_up_to_date:
         chain.reads = 0
-        pool.settle(50)
+        pool.rebuild_stale(50)
         slices.append(chain.reads)
     assert max(slices) <= 10
     assert sum(slices) == 300
-    assert pool.take_changes() == []
+    assert pool.pop_changes() == []
 
 
 def test_memory_of_a_pending_transfer() -> None:

@@ -125,7 +125,7 @@ class MempoolMachine(RuleBasedStateMachine):
     @rule(seconds=st.integers(1, EXPIRY_S + 1), budget=st.integers(1, 4))
     def time_passes(self, seconds: int, budget: int) -> None:
         self.wall_s += seconds
-        self.pool.settle(WHOLE)
+        self.pool.rebuild_stale(WHOLE)
         rounds = 1
         while not self.pool.expire(self.wall_s, budget):
             rounds += 1
@@ -161,7 +161,7 @@ class MempoolMachine(RuleBasedStateMachine):
         return unseen + heads
 
     def move(self, depth: int, branch: list[list[Transfer]]) -> None:
-        self.pool.settle(WHOLE)
+        self.pool.rebuild_stale(WHOLE)
         self.changes_account_for_every_difference()
         before = dict(self.chain.accounts)
         undone = [self.chain.disconnect() for _ in range(depth)]
@@ -174,11 +174,11 @@ class MempoolMachine(RuleBasedStateMachine):
         self.pool.rebase(touched, returned, [tx.txid for tx in mined], self.wall_s)
         self.model.rebase([tx for tx in returned if tx.txid not in done], self.wall_s)
         if not self.is_roomy:
-            self.pool.settle(WHOLE)
+            self.pool.rebuild_stale(WHOLE)
 
     @rule(budget=st.integers(1, 6))
     def settle_a_little(self, budget: int) -> None:
-        self.pool.settle(budget)
+        self.pool.rebuild_stale(budget)
 
     # --- what must hold
 
@@ -189,7 +189,7 @@ class MempoolMachine(RuleBasedStateMachine):
         before, last = self.seen
         self.seen = content, revision
         assert revision > last if content.keys() != before.keys() else revision >= last
-        changes = self.pool.take_changes()
+        changes = self.pool.pop_changes()
         left = {change.transfer.txid for change in changes if change.why is not None}
         came = {change.transfer.txid for change in changes if change.why is None}
         mined = {tx.txid for transfers, _ in self.chain.blocks for tx in transfers}
@@ -202,7 +202,7 @@ class MempoolMachine(RuleBasedStateMachine):
 
     @invariant()
     def the_same_transfers_are_pending(self) -> None:
-        if not self.pool.is_settled:
+        if not self.pool.is_up_to_date:
             return
         content = self.model.content()
         assert {queue[0].transfer.sender: [p.transfer for p in queue] for queue in self.pool.queues()} == content
@@ -219,13 +219,13 @@ class MempoolMachine(RuleBasedStateMachine):
 
     @invariant()
     def what_still_fits_needs_no_other_check(self) -> None:
-        if self.checked is not None and self.pool.still_fits(*self.checked):
+        if self.checked is not None and self.pool.is_check_current(*self.checked):
             assert self.verdict(self.checked[0]) == ""
 
     @invariant()
     def queues_are_sound(self) -> None:
         """Consecutive from the account's sequence, covered by its balance, not too long."""
-        if not self.pool.is_settled:
+        if not self.pool.is_up_to_date:
             return
         for queue in self.pool.queues():
             sender = queue[0].transfer.sender
@@ -243,7 +243,7 @@ class MempoolMachine(RuleBasedStateMachine):
         assert self.pool.bytes == sum(len(pending.transfer.raw) for pending in entries)
         assert all(self.pool.get(pending.transfer.txid) is pending for pending in entries)
         assert [pending.since for pending in entries] == sorted(pending.since for pending in entries)
-        if self.pool.is_settled:
+        if self.pool.is_up_to_date:
             assert self.pool.bytes <= self.pool.limits.max_bytes
 
 

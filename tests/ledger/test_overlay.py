@@ -184,7 +184,7 @@ class OverlayMachine(RuleBasedStateMachine):
     @rule()
     def settle(self) -> None:
         self.store.advance()
-        self.overlay.settle()
+        self.overlay.on_committed()
         self.durable = self.sealed
         self.phase = "idle"
         self.writing_bodies.clear()

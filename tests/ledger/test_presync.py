@@ -38,17 +38,17 @@ def examination(required: int, wall_s: int = LATER) -> Presync:
 def test_a_chain_is_stored_once_it_has_shown_its_work_twice() -> None:
     headers = chain(b"\x01" * 32)
     presync = examination(required=(LENGTH + 1) * WORK_PER_BLOCK)
-    presync.take(headers[:25])
-    assert not presync.enough()
-    presync.take(headers[25:])
+    presync.process_headers(headers[:25])
+    assert not presync.start_second_pass()
+    presync.process_headers(headers[25:])
     assert presync.last == headers[-1].hash
     assert presync.ready == 0
-    assert presync.enough()
+    assert presync.start_second_pass()
     assert presync.state is Pass.STORE
     assert presync.last == SPEC.genesis_hash
-    presync.take(headers[:-1])
+    presync.process_headers(headers[:-1])
     assert presync.ready == 0
-    presync.take(headers[-1:])
+    presync.process_headers(headers[-1:])
     assert list(presync.release(11)) == headers[:11]
     assert not presync.done
     assert list(presync.release(100)) == headers[11:]
@@ -57,18 +57,18 @@ def test_a_chain_is_stored_once_it_has_shown_its_work_twice() -> None:
 
 def test_too_little_work_is_never_enough() -> None:
     presync = examination(required=(LENGTH + 2) * WORK_PER_BLOCK)
-    presync.take(chain(b"\x01" * 32))
-    assert not presync.enough()
+    presync.process_headers(chain(b"\x01" * 32))
+    assert not presync.start_second_pass()
 
 
 def test_another_chain_in_the_second_pass_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """Forty salted bits: a lie passes with one chance in 2^40."""
     monkeypatch.setattr(presync_module, "COMMITMENT_PERIOD", 1)
     presync = examination(required=LENGTH * WORK_PER_BLOCK)
-    presync.take(chain(b"\x01" * 32))
-    assert presync.enough()
+    presync.process_headers(chain(b"\x01" * 32))
+    assert presync.start_second_pass()
     with pytest.raises(PresyncError, match="differ"):
-        presync.take(chain(b"\x02" * 32))
+        presync.process_headers(chain(b"\x02" * 32))
 
 
 def test_headers_are_held_back_until_later_ones_have_matched(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -76,9 +76,9 @@ def test_headers_are_held_back_until_later_ones_have_matched(monkeypatch: pytest
     monkeypatch.setattr(presync_module, "HELD_BACK", 16)
     headers = chain(b"\x01" * 32)
     presync = examination(required=(LENGTH + 1) * WORK_PER_BLOCK)
-    presync.take(headers)
-    assert presync.enough()
-    presync.take(headers[:30])
+    presync.process_headers(headers)
+    assert presync.start_second_pass()
+    presync.process_headers(headers[:30])
     assert presync.ready == 14
     assert list(presync.release(100)) == headers[:14]
 
@@ -88,10 +88,10 @@ def test_the_second_pass_cannot_be_longer_than_the_first(monkeypatch: pytest.Mon
     monkeypatch.setattr(presync_module, "COMMITMENT_PERIOD", 8)
     headers = chain(b"\x01" * 32)
     presync = examination(required=0)
-    presync.take(headers[:8])
-    assert presync.enough()
+    presync.process_headers(headers[:8])
+    assert presync.start_second_pass()
     with pytest.raises(PresyncError, match="differ"):
-        presync.take(headers)
+        presync.process_headers(headers)
 
 
 def test_ten_years_of_headers_take_half_a_megabyte() -> None:
@@ -103,9 +103,9 @@ def test_ten_years_of_headers_take_half_a_megabyte() -> None:
 def test_headers_must_be_one_chain() -> None:
     headers = chain(b"\x01" * 32)
     presync = examination(required=10**9)
-    presync.take(headers[:5])
+    presync.process_headers(headers[:5])
     with pytest.raises(PresyncError, match="do not continue"):
-        presync.take(headers[6:])
+        presync.process_headers(headers[6:])
 
 
 def test_headers_must_have_proof_of_work() -> None:
@@ -119,7 +119,7 @@ def test_headers_must_have_proof_of_work() -> None:
         > SPEC.pow_limit
     )
     with pytest.raises(RuleError) as caught:
-        examination(required=10**9).take([idle])
+        examination(required=10**9).process_headers([idle])
     assert caught.value.rule is Rule.HIGH_HASH
 
 
@@ -127,9 +127,9 @@ def test_no_more_headers_than_time_allows() -> None:
     soon = NETWORK.genesis_time - SPEC.max_future_s + 2
     presync = examination(required=10**9, wall_s=soon)
     headers = chain(b"\x01" * 32)
-    presync.take(headers[: 2 * HEADERS_PER_SECOND])
+    presync.process_headers(headers[: 2 * HEADERS_PER_SECOND])
     with pytest.raises(PresyncError, match="time allows"):
-        presync.take(headers[2 * HEADERS_PER_SECOND :])
+        presync.process_headers(headers[2 * HEADERS_PER_SECOND :])
 
 
 def test_threshold_trails_the_tip_by_144_blocks() -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.ledger.signature_cache import KnownSignatures
+from pychain.ledger.signature_cache import SignatureCache
 
 
 @given(st.lists(st.lists(st.binary(min_size=1, max_size=1), max_size=9)), st.integers(1, 20))
 def test_the_newest_stay(batches: list[list[bytes]], capacity: int) -> None:
-    known = KnownSignatures(capacity)
+    known = SignatureCache(capacity)
     added: list[bytes] = []
     for txids in batches:
         known.add(txids)

@@ -107,7 +107,7 @@ def test_a_chain_that_was_judged_invalid_before_the_end_is_left() -> None:
     assert [back.tip.ancestor(height).invalid for height in range(10)] == [False] * 4 + [True] * 6
     assert not back.changed
     back.reconsider(back.tip)
-    assert [record.hash for record in back.take_changes()] == [chain[3].hash]
+    assert [record.hash for record in back.pop_changes()] == [chain[3].hash]
     assert back.best_candidate() is None
 
 

@@ -49,10 +49,10 @@ def queues_of(rows: list[list[tuple[int, int]]]) -> list[Queue]:
 def select(queues: list[Queue], room: int, budget: int = WHOLE) -> Selection:
     """The selection for a block with `room` bytes for transfers, made in slices of `budget`."""
     selection = Selection(queues, FRAME + room)
-    assert not selection.is_made
+    assert not selection.is_complete
     while not selection.advance(budget):
-        assert not selection.is_made
-    assert selection.is_made
+        assert not selection.is_complete
+    assert selection.is_complete
     assert selection.advance(1)
     return selection
 
@@ -191,7 +191,7 @@ def test_a_full_block_is_not_searched_to_the_end() -> None:
         selection = Selection(queues, FRAME + SIZE + 200)
         assert not selection.advance(2 * len(queues))  # all are ranked
         looks = operations_of(lambda: selection.advance(WHOLE))
-        assert selection.is_made
+        assert selection.is_complete
         assert len(selection.transfers) == 1
         return looks
 
@@ -215,7 +215,7 @@ def test_a_slice_keeps_to_its_budget(shape: tuple[int, int], falling: bool) -> N
     queues = queues_of([[(fee, 0) for fee in fees] for _ in range(accounts)])
     selection = Selection(queues, FRAME + 600 * SIZE)
     slices = []
-    while not selection.is_made:
+    while not selection.is_complete:
         slices.append(operations_of(lambda: selection.advance(100)))
     assert max(slices) <= 20 * (100 + length)
 
@@ -241,7 +241,7 @@ def test_a_block_is_what_was_promised(
 ) -> None:
     selection = Selection(queues_of(rows), max_block_bytes)
     selection.advance(WHOLE)
-    while not selection.is_made:
+    while not selection.is_complete:
         selection.advance(WHOLE)
     template = template_of(selection)
     coinbase = template.coinbase(key(9), b"x" * extra)
@@ -327,8 +327,8 @@ class OnChain:
         assert self.chain.tip() == block.hash
         touched = [each.key for each in SIGNERS]
         self.pool.rebase(touched, [], [each.txid for each in template.transfers], 0)
-        self.pool.settle(WHOLE)
-        assert self.pool.take_changes() == []
+        self.pool.rebuild_stale(WHOLE)
+        assert self.pool.pop_changes() == []
         return template.transfers
 
 

@@ -72,7 +72,7 @@ class TreeMachine(RuleBasedStateMachine):
         for block in blocks:
             block.has_body = True
             self.model.relink()
-        self.tree.bodies_arrived([self.entry(block).row for block in blocks])
+        self.tree.mark_bodies_stored([self.entry(block).row for block in blocks])
 
     @rule(pick=picks)
     def body_is_lost(self, pick: int) -> None:
@@ -83,7 +83,7 @@ class TreeMachine(RuleBasedStateMachine):
             block = stored[pick % len(stored)]
             block.has_body = False
             self.model.relink()
-            self.tree.body_lost(self.entry(block))
+            self.tree.mark_body_lost(self.entry(block))
 
     @precondition(lambda self: len(self.model.blocks) > 1)
     @rule(pick=picks)
@@ -156,7 +156,7 @@ class TreeMachine(RuleBasedStateMachine):
 
     def changes(self) -> list[IndexRecord]:
         """Store the changes; then the store is up to date."""
-        changes = self.tree.take_changes()
+        changes = self.tree.pop_changes()
         assert not self.tree.changed
         self.stored |= {record.hash: record for record in changes}
         assert self.stored == {record.hash: record for record in self.tree.headers.records(range(len(self.tree)))}
@@ -217,7 +217,7 @@ class TreeMachine(RuleBasedStateMachine):
         assert self.block(best or self.tree.tip) in self.model.best()
         assert not self.tree.best_header.invalid
         assert self.tree.weight(self.tree.best_header) == self.model.heaviest_header_weight()
-        missed, most = self.tree.missed, self.model.heaviest_missed_weight()
+        missed, most = self.tree.best_excluded, self.model.heaviest_missed_weight()
         assert (0 if missed is None else self.tree.weight(missed)) == most
         assert missed is None or self.tree.is_excluded(missed)
 

@@ -39,7 +39,7 @@ def grow(tree: BlockTree, parent: Entry, chain: list[int], *, nonce: int = 0, bo
         parent = add(tree, child_header(parent.header, bits, nonce))
         branch.append(parent)
     if bodies:
-        tree.bodies_arrived([entry.row for entry in branch])
+        tree.mark_bodies_stored([entry.row for entry in branch])
     return branch
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pychain.base.time import Now, seconds
 from pychain.libp2p.connection import Connection
 from pychain.libp2p.dcutr import PROTOCOL
-from pychain.libp2p.relay_client import RelayClient, Told
+from pychain.libp2p.relay_client import RelayClient, RelayEvent
 from pychain.libp2p.relay_messages import HOP, STOP
 from pychain.libp2p.relay_server import RelayServer
 from tests.libp2p.pair import ADDRESS, Pair, connection, identity
@@ -27,7 +27,7 @@ class Program:
         self.listens = ADDRESS
         """Where it says there that it listens."""
         self.client = RelayClient(self.pair.one, self._end)
-        self.told: list[Told] = []
+        self.told: list[RelayEvent] = []
 
     def _end(self, dialled: bool) -> Connection:
         return connection(self.shown, dialled, PROTOCOL, address=self.listens)

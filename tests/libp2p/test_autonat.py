@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.libp2p.autonat import PROTOCOL, AutonatLink, DialAsked, DialTried, Reachability, Status, Witnesses
+from pychain.libp2p.autonat import PROTOCOL, AutonatLink, DialAsked, DialTried, Reachability, ReachabilityVotes, Status
 from pychain.libp2p.autonat_v2 import BACK, NONCE_BYTES, REQUEST, AutonatV2Link, DialBacks
 from pychain.libp2p.limits import MAX_DIAL_DATA
-from pychain.libp2p.protobuf import Fields, blob, number, prefixed, take_prefixed, varint
+from pychain.libp2p.protobuf import Fields, add_length_prefix, blob, number, pop_prefixed, varint
 from pychain.libp2p.yamux import Received
 from tests.libp2p.pair import ADDRESS, Pair, identity
 
@@ -32,7 +32,7 @@ def test_a_question_is_answered(status: Status, reached: bool | None) -> None:
 
 
 def test_a_verdict_needs_several_answers_that_agree() -> None:
-    witnesses = Witnesses()
+    witnesses = ReachabilityVotes()
     answers = (False, False, True, False, False, False, False, True, True, True)
     news = [witnesses.add("one", reached) for reached in answers]
     assert news == [False, False, False, False, False, True, False, False, False, True]
@@ -41,7 +41,7 @@ def test_a_verdict_needs_several_answers_that_agree() -> None:
 
 @pytest.mark.parametrize(("servers", "needed"), [(2, 2), (4, 4), (9, 4)])
 def test_no_server_decides_alone_where_there_are_others(servers: int, needed: int) -> None:
-    witnesses = Witnesses()
+    witnesses = ReachabilityVotes()
     for _ in range(9):
         assert not witnesses.add("0", False, servers)
     news = [witnesses.add(str(number), False, servers) for number in range(1, servers)]
@@ -59,28 +59,28 @@ class Server:
         self.link.ask((ADDRESS,), NONCE)
         (asked,) = [event for event in self.pair.carry()[1] if isinstance(event, Received)]
         self.stream = asked.stream
-        request = Fields(Fields(take_prefixed(bytearray(asked.data), 4096) or b"").blob(1) or b"")
+        request = Fields(Fields(pop_prefixed(bytearray(asked.data), 4096) or b"").blob(1) or b"")
         assert (request.blob(1), request.blob(2)) == (ADDRESS.encode(), NONCE)
 
     def dial_back(self, nonce: bytes) -> None:
         """On the same connection, which is all the same to the program that asked."""
         stream = self.pair.other.open(BACK)
         assert stream is not None
-        self.pair.other.send(stream, prefixed(varint(1 << 3 | 1) + nonce))
+        self.pair.other.send(stream, add_length_prefix(varint(1 << 3 | 1) + nonce))
         self.told()
 
     def answer(self, status: int, dialled: int) -> list[DialTried]:
         response = number(1, status) + number(3, dialled)
-        self.pair.other.send(self.stream, prefixed(blob(2, response)))
+        self.pair.other.send(self.stream, add_length_prefix(blob(2, response)))
         return self.told()
 
     def want_data(self, count: int) -> int:
         """Ask for data; how many bytes came."""
-        self.pair.other.send(self.stream, prefixed(blob(3, number(2, count))))
+        self.pair.other.send(self.stream, add_length_prefix(blob(3, number(2, count))))
         self.told()
         came = bytearray(b"".join([event.data for event in self.pair.carry()[1] if isinstance(event, Received)]))
         total = 0
-        while (message := take_prefixed(came, 8192)) is not None:
+        while (message := pop_prefixed(came, 8192)) is not None:
             total += len(Fields(Fields(message).blob(4) or b"").blob(1) or b"")
         return total
 

@@ -10,9 +10,9 @@ from pychain.base.errors import DecodeError
 from pychain.libp2p import limits
 from pychain.libp2p.connection import SERVICES, Connected, Identified, PingAnswered, StreamReady
 from pychain.libp2p.identify import About
-from pychain.libp2p.multistream import encoded
-from pychain.libp2p.protobuf import blob, prefixed
-from pychain.libp2p.records import open_record, sealed_record
+from pychain.libp2p.multistream import encode_line
+from pychain.libp2p.protobuf import add_length_prefix, blob
+from pychain.libp2p.records import open_record, seal_record
 from pychain.libp2p.yamux import Ended, Received, Reset
 from tests.libp2p.pair import ADDRESS, Pair, connection, identity
 from tests.support.examples import examples
@@ -86,9 +86,11 @@ def test_news_are_pushed() -> None:
 
 def test_a_text_in_two_messages_is_read_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     """go-libp2p sends the record by itself where all is over 2 KiB. Here both come at once."""
-    record = prefixed(blob(8, sealed_record(identity(2), 7, [ADDRESS])))
+    record = add_length_prefix(blob(8, seal_record(identity(2), 7, [ADDRESS])))
     with monkeypatch.context() as patched:
-        patched.setattr("pychain.libp2p.connection.prefixed", lambda message: prefixed(message) + record)
+        patched.setattr(
+            "pychain.libp2p.connection.add_length_prefix", lambda message: add_length_prefix(message) + record
+        )
         pair = Pair.speaking(CHAT)
         pair.other.observed = ADDRESS
         pair.carry()
@@ -101,7 +103,7 @@ def test_an_older_record_does_not_replace_a_newer_one() -> None:
     pair = Pair.speaking(CHAT)
     pair.carry()
     for sequence, expected in ((5, 5), (7, 7), (6, 7), (8, 8)):
-        pair.other.push(About(), sealed_record(identity(2), sequence, [ADDRESS]))
+        pair.other.push(About(), seal_record(identity(2), sequence, [ADDRESS]))
         pair.carry()
         record = pair.one.about.record
         assert record is not None
@@ -110,7 +112,7 @@ def test_an_older_record_does_not_replace_a_newer_one() -> None:
 
 
 def test_a_muxer_is_negotiated_with_a_side_that_names_none(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pychain.libp2p.secured.with_muxers", lambda proof, muxers: proof)
+    monkeypatch.setattr("pychain.libp2p.secured.append_muxers", lambda proof, muxers: proof)
     pair = Pair.speaking(CHAT)
     pair.carry()
     assert (pair.one.about.agent, pair.other.about.agent) == ("test/2", "test/1")
@@ -127,14 +129,14 @@ def test_a_side_without_yamux_is_refused(monkeypatch: pytest.MonkeyPatch) -> Non
 @pytest.mark.parametrize("offered", ["/plaintext/2.0.0", "/secio/1.0.0", "/tls/1.0.0"])
 def test_nothing_but_noise_secures_a_connection(offered: str) -> None:
     other = connection(2, False)
-    assert other.receive(encoded("/multistream/1.0.0") + encoded(offered)) == []
-    assert other.output() == encoded("/multistream/1.0.0") + encoded("na")
+    assert other.receive(encode_line("/multistream/1.0.0") + encode_line(offered)) == []
+    assert other.output() == encode_line("/multistream/1.0.0") + encode_line("na")
 
 
 def test_endless_proposals_end_a_connection() -> None:
     other = connection(2, False)
     with pytest.raises(DecodeError, match="32 protocols"):
-        other.receive(encoded("/multistream/1.0.0") + encoded("/x") * 33)
+        other.receive(encode_line("/multistream/1.0.0") + encode_line("/x") * 33)
 
 
 def test_streams_that_are_not_read_hold_the_sender_back() -> None:
@@ -213,7 +215,7 @@ def test_garbage_ends_a_connection_or_does_nothing(data: st.DataObject) -> None:
         st.integers(0, 15),
         st.integers(0, 9),
         st.integers(0, 40) | st.integers(0, 2**32 - 1),
-        st.binary(max_size=40) | st.just(encoded("/multistream/1.0.0") + encoded(CHAT)),
+        st.binary(max_size=40) | st.just(encode_line("/multistream/1.0.0") + encode_line(CHAT)),
     )
     garbage = b"".join(data.draw(st.lists(header | st.binary(max_size=30), max_size=20)))
     try:

@@ -7,7 +7,7 @@ from pychain.libp2p.connection import PingAnswered
 from pychain.libp2p.gossip_link import GossipLink
 from pychain.libp2p.gossipsub import PROTOCOLS, Gossipsub
 from pychain.libp2p.limits import MAX_RPC
-from pychain.libp2p.protobuf import prefixed, varint
+from pychain.libp2p.protobuf import add_length_prefix, varint
 from pychain.libp2p.pubsub import Rpc
 from pychain.libp2p.yamux import Reset
 from tests.libp2p.pair import Pair, identity
@@ -40,7 +40,7 @@ class Listener:
 def test_a_program_may_speak_before_our_stream_stands() -> None:
     listener = Listener()
     early = listener.pair.carry()[1]
-    listener.say(prefixed(Rpc(subscriptions=[(TOPIC, True)]).encode()))
+    listener.say(add_length_prefix(Rpc(subscriptions=[(TOPIC, True)]).encode()))
     for event in listener.pair.carry()[1] + early:
         listener.link.take(event, 0)
     listener.settle()
@@ -50,12 +50,12 @@ def test_a_program_may_speak_before_our_stream_stands() -> None:
 def test_an_rpc_without_end_costs_its_stream_alone() -> None:
     listener = Listener()
     listener.settle()
-    stream = listener.say(prefixed(b"\xff") + varint(MAX_RPC + 1))
+    stream = listener.say(add_length_prefix(b"\xff") + varint(MAX_RPC + 1))
     listener.settle()
     listener.pair.one.ping()
     listener.settle()
     assert Reset(stream) in listener.pair.told[0]
     assert PingAnswered() in listener.pair.told[0]
-    listener.say(prefixed(Rpc(subscriptions=[(TOPIC, True)]).encode()))
+    listener.say(add_length_prefix(Rpc(subscriptions=[(TOPIC, True)]).encode()))
     listener.settle()
     assert listener.router.meshes.subscribers(TOPIC) == [identity(1).peer_id]

@@ -19,7 +19,7 @@ from pychain.libp2p.mesh import BACKOFF_NS, LEAVING_BACKOFF_NS
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.protobuf import blob, read_varint
 from pychain.libp2p.pubsub import Prune, PubsubError, Rpc, check_signature, decode_message, decode_rpc, new_message
-from pychain.libp2p.records import sealed_record
+from pychain.libp2p.records import seal_record
 from tests.libp2p.gossip_network import TOPIC, GossipNetwork, by_data
 from tests.libp2p.pair import identity
 from tests.support.examples import examples
@@ -317,7 +317,7 @@ def test_a_congested_peer_gets_no_messages() -> None:
 def test_only_a_trusted_peer_can_name_others() -> None:
     made = router()
     other = identity(7)
-    record = sealed_record(other, 1, [Multiaddr.parse("/ip4/192.0.2.7/tcp/1")])
+    record = seal_record(other, 1, [Multiaddr.parse("/ip4/192.0.2.7/tcp/1")])
     forged = (peer_id_bytes(identity(8).peer_id), record)
     offer = Rpc(prune=[Prune(TOPIC, 60, ((peer_id_bytes(other.peer_id), record), forged))])
     assert heard(made, offer) == []

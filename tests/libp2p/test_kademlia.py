@@ -18,9 +18,9 @@ from pychain.libp2p.kademlia import ANSWER_NS, REFRESH_NS, Found, Kademlia, key_
 from pychain.libp2p.kademlia_link import KademliaLink
 from pychain.libp2p.keys import PeerId, peer_id
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.protobuf import prefixed
+from pychain.libp2p.protobuf import add_length_prefix
 from pychain.libp2p.providers import VALID_NS, Providers
-from pychain.libp2p.routing_table import BUCKET, MAX_OF_NETWORK, RoutingTable, place, place_of
+from pychain.libp2p.routing_table import BUCKET, MAX_OF_NETWORK, RoutingTable, key_position, peer_position
 from pychain.libp2p.yamux import Reset
 from tests.libp2p.pair import Pair, identity
 
@@ -100,7 +100,7 @@ def test_providers_are_found_though_members_are_gone(network: Network) -> None:
         provider.provide(KEY)
         network.run(provider)
     holders = [each for each, member in network.members.items() if len(member.providers(KEY, network.now_ns)) == 2]
-    closest = sorted(network.members, key=lambda peer: place_of(peer) ^ place(KEY))[:BUCKET]
+    closest = sorted(network.members, key=lambda peer: peer_position(peer) ^ key_position(KEY))[:BUCKET]
     assert len(set(holders) & set(closest)) >= BUCKET - 2  # all but the providers themselves, if they are close
     network.dead = dict.fromkeys(holders[: len(holders) // 2])
     asking = network.members[network.contacts[120].peer]
@@ -150,7 +150,7 @@ def test_nobody_is_displaced_from_a_bucket() -> None:
     ours = contact(0).peer
     table = RoutingTable(ours)
     half = 1 << 255
-    far = [each for each in map(contact, range(1, 200)) if (place_of(each.peer) ^ place_of(ours)) & half]
+    far = [each for each in map(contact, range(1, 200)) if (peer_position(each.peer) ^ peer_position(ours)) & half]
     assert [table.add(each) for each in far[: BUCKET + 5]] == [True] * BUCKET + [False] * 5
     table.remove(far[0].peer)
     crowd = [table.add(each, "a network") for each in far[BUCKET : BUCKET + 5]]
@@ -261,7 +261,7 @@ def test_a_long_answer_is_used_and_ours_stay_short() -> None:
     many = [contact(number) for number in range(9999)]
     answer = b"".join([DhtMessage(Kind.GET_PROVIDERS, providers=(each,)).encode() for each in many])
     assert len(answer) > 8 * limits.MAX_DHT_MESSAGE
-    theirs.send(ready.stream, prefixed(answer))
+    theirs.send(ready.stream, add_length_prefix(answer))
     joined.carry()
     (result,) = member.results()
     assert result.search == search
@@ -275,10 +275,10 @@ def test_a_long_answer_is_used_and_ours_stay_short() -> None:
 @pytest.mark.parametrize(
     "sent",
     [
-        prefixed(DhtMessage(Kind.PUT_VALUE, b"key").encode()),
-        prefixed(b"\xff\xff\xff"),
+        add_length_prefix(DhtMessage(Kind.PUT_VALUE, b"key").encode()),
+        add_length_prefix(b"\xff\xff\xff"),
         b"\xff\xff\xff\x7f",
-        prefixed(DhtMessage(Kind.PING).encode()) * (limits.DHT_RATE.burst + 1),
+        add_length_prefix(DhtMessage(Kind.PING).encode()) * (limits.DHT_RATE.burst + 1),
     ],
     ids=["value", "garbage", "length", "flood"],
 )

@@ -23,7 +23,7 @@ from pychain.libp2p.keys import (
 )
 from pychain.libp2p.multiaddr import Multiaddr, MultiaddrError
 from pychain.libp2p.protobuf import Fields
-from pychain.libp2p.records import RecordError, open_record, sealed, sealed_record
+from pychain.libp2p.records import RecordError, open_record, seal_envelope, seal_record
 from tests.libp2p.pair import identity
 
 MESSAGE = b"a message"
@@ -191,7 +191,7 @@ def test_bytes_that_are_no_address_are_refused(data: bytes) -> None:
 
 def test_a_record_is_signed_by_whom_it_is_about() -> None:
     addresses = (Multiaddr.parse("/ip4/192.0.2.1/tcp/30700"), Multiaddr.parse("/dns4/node.example/tcp/1"))
-    envelope = sealed_record(identity(1), 7, addresses)
+    envelope = seal_record(identity(1), 7, addresses)
     record = open_record(envelope)
     assert (record.peer_id, record.sequence, record.addresses) == (identity(1).peer_id, 7, addresses)
     for place in range(len(envelope)):
@@ -203,10 +203,10 @@ def test_a_record_is_signed_by_whom_it_is_about() -> None:
 def test_records_of_other_kinds_do_not_spoil_what_a_peer_says() -> None:
     """rust-libp2p has names of its own for the type of a record; newer ones may come."""
     ours, address = identity(1), Multiaddr.parse("/ip4/192.0.2.1/tcp/30700")
-    payload = Fields(sealed_record(ours, 7, (address,))).blob(3) or b""
-    rusty = sealed(ours, b"libp2p-routing-state", b"/libp2p/routing-state-record", payload)
+    payload = Fields(seal_record(ours, 7, (address,))).blob(3) or b""
+    rusty = seal_envelope(ours, b"libp2p-routing-state", b"/libp2p/routing-state-record", payload)
     assert open_record(rusty).addresses == (address,)
-    for envelope, has_record in ((rusty, True), (sealed(ours, b"something", b"new", payload), False)):
+    for envelope, has_record in ((rusty, True), (seal_envelope(ours, b"something", b"new", payload), False)):
         message = encode_about(About(agent="it"), ours.public_key, envelope)
         about = decode_about(message, ours.peer_id)
         assert (about.agent, about.record is not None) == ("it", has_record)
@@ -216,4 +216,4 @@ def test_nobody_can_sign_a_record_about_another(monkeypatch: pytest.MonkeyPatch)
     forger = identity(1)
     forger.peer_id = identity(2).peer_id
     with pytest.raises(RecordError, match="another peer"):
-        open_record(sealed_record(forger, 1, ()))
+        open_record(seal_record(forger, 1, ()))

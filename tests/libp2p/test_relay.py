@@ -7,7 +7,7 @@ import pytest
 from pychain.libp2p import limits
 from pychain.libp2p.connection import Connected, Identified, PingAnswered
 from pychain.libp2p.dcutr import HolePuncher, Punch
-from pychain.libp2p.protobuf import prefixed
+from pychain.libp2p.protobuf import add_length_prefix
 from pychain.libp2p.relay_client import Parted, Refused, Relayed, Reserved
 from pychain.libp2p.relay_messages import HOP, HopKind, HopMessage, Limit, Reservation, Status, StopKind, StopMessage
 from pychain.libp2p.yamux import Received
@@ -180,7 +180,10 @@ def test_all_reservations_and_all_circuits_are_bounded(monkeypatch: pytest.Monke
     assert refusals(programs[2])[-1] == "the relay refused: resource limit exceeded"
 
 
-@pytest.mark.parametrize("sent", [b"\xff" * 16, prefixed(b"\x08\x09"), prefixed(b"\x08\x02"), prefixed(bytes(5000))])
+@pytest.mark.parametrize(
+    "sent",
+    [b"\xff" * 16, add_length_prefix(b"\x08\x09"), add_length_prefix(b"\x08\x02"), add_length_prefix(bytes(5000))],
+)
 def test_what_is_no_request_is_refused(sent: bytes) -> None:
     relay = Relay()
     program = relay.add(1)

@@ -29,7 +29,7 @@ from pychain.mining.pool import (
 )
 from pychain.mining.report import LiveReporter, summary
 from pychain.system.proxy import Proxy, ProxyClient
-from pychain.system.terminal.layout import fitted
+from pychain.system.terminal.layout import fit_sections
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
 from tests.cli.run import Shell
@@ -247,14 +247,14 @@ def test_the_live_view_shows_how_it_goes(monkeypatch: pytest.MonkeyPatch) -> Non
     async def check(miner: PoolMiner, events: Events) -> None:
         reporter = LiveReporter()
         assert reporter.sections(80, 24) == []
-        reporter.tell("share", "share \x1b[2Jaccepted", {})
-        watching = asyncio.create_task(reporter.watch(miner))
+        reporter.report("share", "share \x1b[2Jaccepted", {})
+        watching = asyncio.create_task(reporter.display(miner))
         await events.wait("share", 3)
         pool.excuse = "closed on Fridays"
         shares = len(await events.wait("share"))
         await events.wait("share", shares + MAX_UNANSWERED)  # those on the way had been accepted
         watching.cancel()
-        shown = "\n".join(fitted(Console(width=120), reporter.sections(120, 24), 24))
+        shown = "\n".join(fit_sections(Console(width=120), reporter.sections(120, 24), 24))
         assert miner.server.host_port in shown
         assert "closed on Fridays (code 20))" in shown
         assert "on average" in shown, "how long a block takes"

@@ -15,16 +15,16 @@ from pychain.mining.stratum.client import (
     Assignment,
     ClientState,
     Event,
-    Judged,
     LoggedIn,
     Lost,
     NewWork,
     PoolSession,
     Send,
     Share,
+    ShareResult,
     Told,
 )
-from pychain.mining.stratum.difficulty import searched_target
+from pychain.mining.stratum.difficulty import search_target
 from pychain.mining.stratum.jobs import Job, rolled_versions
 from tests.support.examples import examples
 
@@ -100,7 +100,7 @@ def test_a_block_is_a_share_whatever_the_server_says() -> None:
     easy = Job("1", b"\x11" * 32, b"", b"", (), 1, bits_from_target(2**250), 5, False)
     assert line.work(easy).target == target_from_bits(easy.bits)
     line.told("mining.set_difficulty", 0.001)
-    assert line.work(JOB).target == searched_target(0.001)
+    assert line.work(JOB).target == search_target(0.001)
 
 
 @pytest.mark.parametrize("mask", [None, "1fffe000"])
@@ -113,7 +113,7 @@ def test_a_share_is_written_as_servers_read_it(mask: str | None) -> None:
         "mining.submit",
         params if mask is None else [*params, "00004000"],
     )
-    assert line.answered(True) == [Judged(share, None)]
+    assert line.answered(True) == [ShareResult(share, None)]
     assert line.answered(True) == [], "nobody asked for a second answer"
 
 
@@ -133,7 +133,7 @@ def test_refusals_are_understood_in_every_form(result: Any, error: Any, words: s
     line = Dialogue().log_in()
     share = Share(line.work(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
     line.heard(line.session.submit(share))
-    assert line.answered(result, error) == [Judged(share, words)]
+    assert line.answered(result, error) == [ShareResult(share, words)]
 
 
 def test_a_user_who_is_not_wanted_need_not_come_again() -> None:
@@ -212,7 +212,7 @@ def test_whatever_a_server_says_becomes_events(lines: list[bytes], logged_in: bo
         line.work()
     for each in lines:
         for event in line.session.receive(each):
-            assert isinstance(event, (Send, LoggedIn, NewWork, Judged, Told, Lost))
+            assert isinstance(event, (Send, LoggedIn, NewWork, ShareResult, Told, Lost))
 
 
 @given(st.integers(0, 2**32 - 1), st.integers(0, 2**32 - 1), st.integers(1, 16))

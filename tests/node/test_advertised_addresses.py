@@ -7,12 +7,12 @@ import pytest
 from pychain.libp2p.dht_messages import DhtMessage, Kind
 from pychain.libp2p.identify import About
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.protobuf import prefixed, take_prefixed
+from pychain.libp2p.protobuf import add_length_prefix, pop_prefixed
 from pychain.libp2p.yamux import Received
 from pychain.node.config import Libp2pConfig, NodeConfig
 from pychain.node.inputs import Moved, PortMapped
 from pychain.node.libp2p.dht import PROTOCOL, network_name
-from pychain.p2p.advertised_addresses import Whereabouts
+from pychain.p2p.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.secure_channel import channels, libp2p_channels
 from tests.libp2p.pair import identity
@@ -26,7 +26,7 @@ GENESIS = NETWORK.genesis_hash
 
 def a_node(*, external: tuple[NetAddress, ...] = ()) -> Stage:
     """A node that knows only its address behind the router."""
-    whereabouts = Whereabouts(identity(1), (INNER,), 5)
+    whereabouts = AdvertisedAddresses(identity(1), (INNER,), 5)
     about = About(version=network_name(GENESIS), protocols=(PROTOCOL,))
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about, whereabouts))
     bootstrap = Libp2pConfig(identity(1), (INNER,), whereabouts=whereabouts)
@@ -95,10 +95,10 @@ def test_the_dht_tells_a_program_the_address_that_it_sees() -> None:
     stream = caller.connection.open(PROTOCOL)
     assert stream is not None
     question = DhtMessage(Kind.FIND_NODE, identity(1).public_key.multihash)
-    caller.connection.send(stream, prefixed(question.encode()))
+    caller.connection.send(stream, add_length_prefix(question.encode()))
     caller.talk()
     (answer,) = [event.data for event in caller.events if isinstance(event, Received) and event.stream == stream]
-    encoded = take_prefixed(bytearray(answer), 65536)
+    encoded = pop_prefixed(bytearray(answer), 65536)
     assert encoded is not None
     (ours,) = DhtMessage.decode(encoded).closer
     assert (ours.peer, ours.addresses) == (identity(1).peer_id, (OUTER,))

@@ -16,7 +16,7 @@ from pychain.node.config import Libp2pConfig, NodeConfig
 from pychain.node.inputs import BlockMined
 from pychain.node.libp2p.gossip_bridge import block_message, message_id, topics
 from pychain.p2p.libp2p_channel import PROTOCOL
-from pychain.p2p.libp2p_peers import MAX_GUESTS, MAX_OF_GUEST
+from pychain.p2p.libp2p_peers import MAX_CONNECTIONS_PER_GUEST, MAX_GUESTS
 from pychain.p2p.limits import CHANNEL_TIMEOUT_NS
 from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.testing.chainspec.forge import Forged, genesis
@@ -146,7 +146,9 @@ def test_what_is_invalid_goes_nowhere_and_costs_score(spoil: str) -> None:
 def test_a_program_that_comes_again_and_again_takes_no_places_from_others() -> None:
     stage = a_stage()
     guests = [Guest(stage, settling_s=0) for _ in range(MAX_GUESTS + 1)]
-    assert [guest.wire.closed is None for guest in guests] == [guest in guests[-MAX_OF_GUEST:] for guest in guests]
+    assert [guest.wire.closed is None for guest in guests] == [
+        guest in guests[-MAX_CONNECTIONS_PER_GUEST:] for guest in guests
+    ]
     assert Guest(stage, 4).wire.closed is None
 
 

@@ -164,7 +164,7 @@ def test_a_transfer_that_makes_the_own_block_invalid_is_dropped_and_mining_goes_
     assert (stage.node.queries.tip.height, pool(stage)) == (0, [good])
     assert stage.node.queries.dropped(txid(forged)).reason == "invalid-in-block"
     warnings = [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"]
-    assert [wire.shown(txid(forged)) in text for text in warnings] == [True]
+    assert [wire.display_hash(txid(forged)) in text for text in warnings] == [True]
     mine(stage)
     assert (stage.node.queries.tip.height, pool(stage)) == (1, [])
 

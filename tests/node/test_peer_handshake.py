@@ -70,8 +70,8 @@ def test_another_chain_is_refused_and_both_names_are_told(stage: Stage) -> None:
     assert peer.farewell is not None
     code, text = peer.farewell
     assert code == "wrong_network"
-    assert wire.shown(HERE) in text
-    assert wire.shown(there) in text
+    assert wire.display_hash(HERE) in text
+    assert wire.display_hash(there) in text
     assert peer.closed
     assert ups(stage) == 0
 

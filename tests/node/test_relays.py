@@ -18,7 +18,7 @@ from pychain.libp2p.identify import About
 from pychain.libp2p.keys import PeerId, peer_id_bytes
 from pychain.libp2p.limits import CIRCUIT_S, DIAL_BACK_RATE, MAX_DIALLED_BACK, MAX_PUNCHED_ADDRESSES, RESERVATION_S
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.protobuf import prefixed
+from pychain.libp2p.protobuf import add_length_prefix
 from pychain.libp2p.relay_client import Relayed
 from pychain.libp2p.relay_messages import HOP, STOP, HopKind, HopMessage
 from pychain.libp2p.yamux import Received, Reset
@@ -219,11 +219,11 @@ def test_every_stream_is_served_or_reset_on_each_connection_of_a_program() -> No
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=libp2p))
     asked = {
         PEERS: hello(NETWORK.genesis_hash, nonce=77),
-        HOP: prefixed(HopMessage(HopKind.RESERVE).encode()),
-        DHT: prefixed(DhtMessage(DhtKind.FIND_NODE, peer_id_bytes(identity(3).peer_id)).encode()),
+        HOP: add_length_prefix(HopMessage(HopKind.RESERVE).encode()),
+        DHT: add_length_prefix(DhtMessage(DhtKind.FIND_NODE, peer_id_bytes(identity(3).peer_id)).encode()),
         STOP: b"",
-        AUTONAT: prefixed(b""),
-        DIAL_BACK: prefixed(b""),
+        AUTONAT: add_length_prefix(b""),
+        DIAL_BACK: add_length_prefix(b""),
     }
     programs = [Foreigner(stage) for _ in range(3)]
     for program in programs:

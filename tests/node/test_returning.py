@@ -57,7 +57,7 @@ def test_it_gives_back_what_was_not_mined_again(
     mined: dict[bytes, None] = {}
     undone: dict[bytes, Block] = {}
     for left, joined in moves:
-        returning.tip_changed(left, joined)
+        returning.on_tip_change(left, joined)
         if not (left or undone):
             continue
         for block in reversed(left):
@@ -75,7 +75,7 @@ def test_it_gives_back_what_was_not_mined_again(
     for _ in range(1_000):
         if not returning:
             break
-        some, others = returning.take(pace, Sequences(sequence))
+        some, others = returning.pop_transfers(pace, Sequences(sequence))
         returned += some
         lost += others
     assert not returning

@@ -39,13 +39,13 @@ def chain() -> list[Forged]:
 def offences(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Fails the test if any node counts an offence."""
     counted: list[tuple[Offence, str]] = []
-    offend = Misbehaviour.offend
+    offend = Misbehaviour.penalise
 
     def noted(self: Misbehaviour, *arguments: object) -> object:
         counted.append(arguments[1:3])  # type: ignore[arg-type]
         return offend(self, *arguments)  # type: ignore[arg-type, func-returns-value]
 
-    monkeypatch.setattr(Misbehaviour, "offend", noted)
+    monkeypatch.setattr(Misbehaviour, "penalise", noted)
     yield
     assert counted[:3] == []
 

@@ -16,7 +16,7 @@ from pychain.base.time import Now
 from pychain.chain.spec import packaged_spec
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.engine import DiskLimits, Engine
-from pychain.daemon.interpreter import ANSWERING
+from pychain.daemon.interpreter import DAEMON_TUNING
 from pychain.daemon.listeners import bind_listeners
 from pychain.daemon.transport import Transport
 from pychain.node.config import NodeConfig
@@ -103,7 +103,7 @@ class RealNode:
     def __init__(self, directory: Path, config: NodeConfig, stack: AsyncExitStack) -> None:
         limits = DiskLimits(1 << 20, 0)
         self.transport = Transport(self._feed, 10)
-        self.engine = Engine(directory, config, 1, limits, stack, Meters(), self._carry, ANSWERING)
+        self.engine = Engine(directory, config, 1, limits, stack, Meters(), self._carry, DAEMON_TUNING)
         stack.push_async_callback(self.engine.workers.close)
         stack.push_async_callback(self._end)
 

@@ -117,7 +117,7 @@ def test_jobs_have_a_greatest_size_and_no_more_is_looked_at_than_can_be_checked(
     other.send(message("txs", raws[1000:2000]))
     assert len(jobs(stage)) == 2
     intake = stage.node._parts.ledger.transfers
-    assert MOST_UNCHECKED <= len(intake.unsettled()) < MOST_UNCHECKED + AT_A_TURN
+    assert MOST_UNCHECKED <= len(intake.raws_in_transit()) < MOST_UNCHECKED + AT_A_TURN
     assert intake._arrived.count(other.peer) > 0
     deadline = stage.node.deadline()
     assert deadline is None or deadline > stage.mono_ns
@@ -168,7 +168,7 @@ def test_a_flood_does_not_keep_others_from_being_answered(stage: Stage, raws: li
 def test_a_turn_looks_at_so_many(stage: Stage, raws: list[bytes]) -> None:
     """However many transfers of however many peers are queued, each input does a bounded piece of work."""
     waiting = [0]
-    stage.watch(lambda: waiting.append(len(stage.node._parts.ledger.transfers.unsettled())))
+    stage.watch(lambda: waiting.append(len(stage.node._parts.ledger.transfers.raws_in_transit())))
     puppets = [stage.puppet() for _ in range(3)]
     deliver_together(
         stage,
@@ -184,7 +184,7 @@ def test_a_turn_looks_at_so_many(stage: Stage, raws: list[bytes]) -> None:
 
 def drained(arrivals: Arrivals, budget: int) -> Iterator[tuple[int | None, int]]:
     while arrivals:
-        yield from ((peer, len(raws)) for peer, raws in arrivals.take(budget))
+        yield from ((peer, len(raws)) for peer, raws in arrivals.pop_batches(budget))
 
 
 @given(st.lists(st.tuples(st.integers(1, 4), st.integers(0, 1500)), max_size=12), st.integers(1, 300))
@@ -198,7 +198,7 @@ def test_arrivals_are_bounded_for_each_peer_and_come_out_in_turn(puts: list[tupl
         assert arrivals.count(peer) == len(kept[peer])
     got: dict[int, list[bytes]] = {}
     while arrivals:
-        taken = list(arrivals.take(budget))
+        taken = list(arrivals.pop_batches(budget))
         assert 0 < sum(len(raws) for _, raws in taken) <= budget
         for peer, raws in taken:
             assert peer is not None
@@ -222,6 +222,6 @@ def test_our_own_are_all_kept_and_a_peer_who_left_is_forgotten() -> None:
     arrivals.put([b"sent"] * 10, 7)
     arrivals.forget(7)
     arrivals.forget(8)
-    assert list(arrivals.own()) == [b"own"] * 5000
+    assert list(arrivals.without_peer()) == [b"own"] * 5000
     assert sum(size for _, size in drained(arrivals, 10**6)) == 5000
     assert not arrivals

@@ -78,7 +78,7 @@ class RecordingWire:
     def drop(self, peer_id: int, reason: str) -> None:
         self.dropped.append(peer_id)
         if peer_id in self.peers:
-            self.peers[peer_id].goodbye_came()
+            self.peers[peer_id].on_goodbye()
 
     def dial(self, endpoint: Endpoint) -> None:
         self.dialled.append(endpoint)
@@ -143,7 +143,7 @@ def make_peer(
         codec=codec,
     )
     if secured:
-        peer.secured()
+        peer.on_secured()
     if hello is not None:
         peer.accept_hello(hello)
     if wire is not None:

@@ -67,7 +67,7 @@ class Node:
     def ready(self, peer: Peer, moment: float, nonce: int | None = None, listen_port: int = 30700) -> bool:
         """The handshake completes."""
         peer.accept_hello(make_hello(peer.peer_id if nonce is None else nonce, listen_port))
-        if not self.slots.admits(peer, at(moment)):
+        if not self.slots.admit(peer, at(moment)):
             return False
         self.slots.peer_ready(peer, at(moment))
         self.addresses.peer_ready(peer, at(moment))

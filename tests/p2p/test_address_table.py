@@ -34,7 +34,7 @@ def reach(table: AddressTable, address: NetAddress, wall_s: int = NOW_S) -> None
     known = table.get(address)
     assert known is not None
     known.last_success = wall_s
-    table.answered(known, wall_s)
+    table.mark_tried(known, wall_s)
 
 
 def poison(number: int) -> NetAddress:

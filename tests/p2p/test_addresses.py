@@ -195,7 +195,7 @@ def test_stale_and_foreign_addresses_are_not_told() -> None:
     manager.add(public(1), at(0), last_seen=START_S - 31 * DAY)
     manager.add(public(2), at(0))
     for _ in range(3):
-        manager.tried(public(2), at(0))
+        manager.record_attempt(public(2), at(0))
     manager.add(public(3), at(0))
     manager.on_get_addrs(ready(manager, 1, inbound=True), GetAddrs(), at(0))
     assert answer(wire, 1) == [public(3)]
@@ -341,7 +341,7 @@ def test_the_wait_doubles_with_failures_and_the_address_is_forgotten_in_the_end(
     waits = []
     while len(manager):
         assert manager.select(at(moment), accept_all) == public(1)
-        manager.tried(public(1), at(moment))
+        manager.record_attempt(public(1), at(moment))
         tried_at = moment
         while len(manager) and manager.select(at(moment), accept_all) is None:
             moment += 1
@@ -353,7 +353,7 @@ def test_a_success_ends_the_backoff_but_not_the_pause() -> None:
     _, manager = setup()
     manager.add(public(1), at(0))
     for second in (0, 100, 200):
-        manager.tried(public(1), at(second))
+        manager.record_attempt(public(1), at(second))
     manager.peer_ready(make_peer(1, public(1).host, hello=make_hello()), at(200))
     assert manager.select(at(209), accept_all) is None
     assert manager.select(at(210), accept_all) == public(1)
@@ -362,7 +362,7 @@ def test_a_success_ends_the_backoff_but_not_the_pause() -> None:
 def test_a_clock_set_back_does_not_lock_an_address() -> None:
     _, manager = setup()
     manager.add(public(1), at(0))
-    manager.tried(public(1), at(0))
+    manager.record_attempt(public(1), at(0))
     assert manager.select(Now(at(1).mono_ns, START_S - 400 * DAY), accept_all) == public(1)
 
 
@@ -407,7 +407,7 @@ def test_the_table_survives_a_restart(given_addresses: list[NetAddress], seed: i
     for number, address in enumerate(given_addresses):
         manager.add(address, at(number), services=number, source="group" if number % 2 else "")
         for _ in range(number % 4):
-            manager.tried(address, at(number))
+            manager.record_attempt(address, at(number))
     _, restarted = setup(seed)
     restarted.load(manager.dump())
     assert restarted.dump() == manager.dump()

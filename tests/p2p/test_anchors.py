@@ -12,13 +12,13 @@ from tests.p2p.slot_node import public
 
 def test_those_that_are_left_to_dial_are_not_lost_by_another_restart() -> None:
     anchors = Anchors()
-    anchors.connected(1, public(1))
-    anchors.connected(2, public(2))
-    anchors.disconnected(1)
+    anchors.add(1, public(1))
+    anchors.add(2, public(2))
+    anchors.remove(1)
     for _ in range(2):
         restarted = Anchors()
         restarted.load(anchors.dump())
-        assert restarted.left == [public(2)]
+        assert restarted.to_dial == [public(2)]
         anchors = restarted
 
 
@@ -27,4 +27,4 @@ def test_a_forged_file_raises_decode_error(content: object) -> None:
     anchors = Anchors()
     with pytest.raises(DecodeError):
         anchors.load(saved.dump(b"pychain anchors 1\n", content))
-    assert anchors.left == []
+    assert anchors.to_dial == []

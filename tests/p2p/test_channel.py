@@ -14,7 +14,7 @@ from pychain.libp2p.keys import PeerId
 from pychain.p2p.channel import Channel, ChannelBase, ChannelError, PlainChannel, plain_channel
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.framing import frame
-from pychain.p2p.handshake import Handshake, OurSide
+from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.limits import MAX_CHANNEL_HANDSHAKE
 from pychain.p2p.messages import Fields, Goodbye, GoodbyeCode, Hello, MessageError, Ping, encode
 from pychain.p2p.states import PeerState
@@ -87,7 +87,7 @@ class End:
 
     def __init__(self, channel: Channel, *, inbound: bool, expected: PeerId | None = None, label: str = "") -> None:
         self.peer = make_peer(1, inbound=inbound, secured=False, expected=expected, channel=channel)
-        self.handshake = Handshake(self, CountedEntropy(label), OurSide(GENESIS, "pychain in the open"))
+        self.handshake = Handshake(self, CountedEntropy(label), LocalHello(GENESIS, "pychain in the open"))
         self.sent = b""
         self.got: list[Fields | None] = []
         self.handshake.peer_opened(self.peer, at(0))
@@ -119,7 +119,7 @@ class End:
     def _advance(self) -> None:
         self.sent += self.peer.channel_output()
         if self.peer.channel.established:
-            self.peer.secured()
+            self.peer.on_secured()
             if self.peer.is_impostor:
                 self.hang_up(1, GoodbyeCode.WRONG_IDENTITY, "somebody else answered")
             else:
@@ -254,7 +254,7 @@ def test_bytes_before_the_channel_is_established_are_bounded(sizes: list[int]) -
 def test_afterwards_they_are_not() -> None:
     peer = make_peer(1, secured=False)
     peer.unseal(bytes(MAX_CHANNEL_HANDSHAKE))
-    peer.secured()
+    peer.on_secured()
     assert peer.unseal(bytes(MAX_CHANNEL_HANDSHAKE)) == bytes(MAX_CHANNEL_HANDSHAKE)
 
 
@@ -271,7 +271,7 @@ def test_who_is_hung_up_on_while_its_channel_is_made_is_sent_nothing() -> None:
     peer = make_peer(1, secured=False, channel=NeverEstablished())
     assert peer.hang_up(GoodbyeCode.TIMEOUT, "too late") == b""
     assert peer.state is PeerState.CLOSING
-    assert peer.farewell == "timeout: too late"
+    assert peer.goodbye_reason == "timeout: too late"
     assert peer.sent.bytes == peer.unsent() == 0
     assert peer.sent.messages == {}
 

@@ -19,7 +19,7 @@ from pychain.ledger.pending import Pending
 from pychain.p2p import messages
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.handshake import Handshake, OurSide
+from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, GoodbyeCode, Inv
 from pychain.p2p.misbehaviour import Misbehaviour
@@ -46,7 +46,7 @@ class Talker:
         self.now = Now(0, START_S)
         self.addresses = AddressManager(self, random, SECRET)
         self.misbehaviour = Misbehaviour(self)
-        self.handshake = Handshake(self, entropy, OurSide(GENESIS, "talker", self.address.port))
+        self.handshake = Handshake(self, entropy, LocalHello(GENESIS, "talker", self.address.port))
         self.ping = PingManager(self, entropy, random)
         self.relay = TransferAnnouncer(self, random, self.held, self.ping.ping)
         self.requests = RequestTracker(self, random, 5 * NS)
@@ -98,7 +98,7 @@ class Talker:
         peer = Peer(peer_id, endpoint, self.now, inbound=inbound, frame_limit=FRAME_LIMIT)
         self.peers[peer_id] = peer
         self.handshake.peer_opened(peer, self.now)
-        peer.secured()
+        peer.on_secured()
         if self.slots.peer_opened(peer, self.now):
             self.handshake.peer_secured(peer, self.now)
 
@@ -111,19 +111,19 @@ class Talker:
                     handler(peer, message, self.now)
 
     def on_hello(self, peer: Peer, hello: messages.Hello, now: Now) -> None:
-        if self.handshake.on_hello(peer, hello) and self.slots.admits(peer, now):
+        if self.handshake.on_hello(peer, hello) and self.slots.admit(peer, now):
             for manager in self.managers:
                 manager.peer_ready(peer, now)
 
     def on_inv(self, peer: Peer, inv: Inv, now: Now) -> None:
         self.relay.mark_known(peer.peer_id, inv.hashes)
-        self.requests.announced(peer.peer_id, [txid for txid in inv.hashes if txid not in self.held], now)
+        self.requests.on_announced(peer.peer_id, [txid for txid in inv.hashes if txid not in self.held], now)
 
     def on_want(self, peer: Peer, want: messages.Want, now: Now) -> None:
         self.send(peer.peer_id, messages.Txs(want.hashes))
 
     def on_txs(self, peer: Peer, txs: messages.Txs, now: Now) -> None:
-        self.requests.received(txs.transactions, now)
+        self.requests.on_received(txs.transactions, now)
         for txid in txs.transactions:
             self.take(txid)
 
@@ -136,7 +136,7 @@ class Talker:
         peer = self.peers.pop(peer_id, None)
         if peer is None:
             return
-        peer.closed()
+        peer.on_closed()
         for manager in self.managers:
             manager.peer_closed(peer, self.now)
 
@@ -175,7 +175,7 @@ class World:
         self.push(NS // 20, there, "opened", theirs, here, True)
 
     def carry(self, node: Talker, peer_id: int, data: bytes) -> None:
-        node.peers[peer_id].drained(len(data))
+        node.peers[peer_id].on_drained(len(data))
         there, theirs = self.links[peer_id]
         while data:
             cut = 1 + self.random.below(len(data))

@@ -45,7 +45,7 @@ def test_crossing_dials_leave_one_connection_on_both_sides(a: int, b: int, order
         side, peer, nonce = views[index]
         if peer.is_open:
             peer.accept_hello(make_hello(nonce))
-            sides[side][1].admits(peer, at(0))
+            sides[side][1].admit(peer, at(0))
     ended = [wire.ended() for wire, _ in sides]
     assert ended[0] == ended[1] == [(0 if a > b else 1, GoodbyeCode.DUPLICATE)]
 

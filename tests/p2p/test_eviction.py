@@ -51,7 +51,7 @@ def test_the_eight_with_the_best_merit_are_safe(merit: str) -> None:
     for rank, peer in enumerate(reversed(peers)):  # the youngest are the best, so nothing else saves them
         match merit:
             case "ping":
-                peer.round_trip.measured(1000 + rank)
+                peer.round_trip.add_sample(1000 + rank)
             case "block":
                 peer.last_block_ns = 1000 - rank
             case _:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pychain.p2p.external import ExternalAddress
-from pychain.p2p.handshake import OurSide
+from pychain.p2p.handshake import LocalHello
 from pychain.p2p.messages import Addrs, Observed
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
@@ -18,7 +18,7 @@ class Home:
 
     def __init__(self, port: int = 30700, named: tuple[NetAddress, ...] = (), *, learns: bool = True) -> None:
         self.wire = RecordingWire()
-        self.ours = OurSide(bytes(32), "", port)
+        self.ours = LocalHello(bytes(32), "", port)
         self.external = ExternalAddress(self.wire, self.ours, named, learns=learns)
         self._told = self.external.handlers()[Observed]
 
@@ -68,7 +68,7 @@ def test_a_forwarded_port_is_told_to_those_who_cannot_know_it() -> None:
         home.external.peer_ready(each, at(0))
         home.hears(each)
     assert not home.heard(dialled)
-    home.external.mapped(NetAddress(HOME, 30701), 30701, at(1))
+    home.external.on_port_mapped(NetAddress(HOME, 30701), 30701, at(1))
     assert home.external.addresses == (NetAddress(HOME, 30701),)
     assert home.heard(dialled) == home.heard(caller) == [f"/ip4/{HOME}/tcp/30701"]
     late = peer(4)
@@ -79,7 +79,7 @@ def test_a_forwarded_port_is_told_to_those_who_cannot_know_it() -> None:
 
 def test_a_router_behind_another_one_makes_no_address_public() -> None:
     home = Home()
-    home.external.mapped(NetAddress("100.64.0.9", 30700), 30700, at(0))
+    home.external.on_port_mapped(NetAddress("100.64.0.9", 30700), 30700, at(0))
     assert home.external.addresses == ()
 
 
@@ -87,19 +87,19 @@ def test_what_nobody_can_dial_is_not_told() -> None:
     home = Home()
     for number in range(3):
         home.hears(peer(number))
-    home.external.found_reachable(False, at(1))
+    home.external.set_reachable(False, at(1))
     assert home.external.addresses == ()
-    home.external.found_reachable(True, at(2))
+    home.external.set_reachable(True, at(2))
     assert home.external.addresses == (NetAddress(HOME, 30700),)
 
 
 def test_a_new_line_is_tried_again() -> None:
     home = Home()
     lines: list[float] = []
-    home.external.on_new_line = lambda now: lines.append(now.wall_s)
+    home.external.on_reachability_reset = lambda now: lines.append(now.wall_s)
     for number in range(3):
         home.hears(peer(number))
-    home.external.found_reachable(False, at(1))
+    home.external.set_reachable(False, at(1))
     assert lines == []
     for number in range(3):
         home.hears(peer(number), "203.0.113.88")
@@ -114,7 +114,7 @@ def test_the_operator_s_word_is_final() -> None:
     for each in peers:
         home.external.peer_ready(each, at(0))
         home.hears(each)
-    home.external.mapped(NetAddress(HOME, 30701), 30701, at(1))
+    home.external.on_port_mapped(NetAddress(HOME, 30701), 30701, at(1))
     assert home.external.addresses == (named,)
     assert [home.heard(each) for each in peers] == [[str(named)]] * 4, "they see another one"
 

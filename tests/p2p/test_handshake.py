@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.p2p.handshake import Handshake, OurSide
+from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.messages import GoodbyeCode, Hello
 from pychain.p2p.peer import Peer
 from pychain.p2p.states import PeerState
@@ -18,13 +18,13 @@ def wire() -> RecordingWire:
 
 @pytest.fixture
 def handshake(wire: RecordingWire) -> Handshake:
-    return Handshake(wire, CountedEntropy(), OurSide(GENESIS, "pychain test"))
+    return Handshake(wire, CountedEntropy(), LocalHello(GENESIS, "pychain test"))
 
 
 def secure(handshake: Handshake, peer: Peer, moment: float) -> None:
     """The stream opens, and its channel is established at once."""
     handshake.peer_opened(peer, at(moment))
-    peer.secured()
+    peer.on_secured()
     handshake.peer_secured(peer, at(moment))
 
 
@@ -117,7 +117,7 @@ def test_nothing_is_said_before_the_channel_is_established(wire: RecordingWire, 
 def test_the_time_for_hello_begins_when_the_channel_is_established(wire: RecordingWire, handshake: Handshake) -> None:
     peer = make_peer(1, secured=False, wire=wire)
     handshake.peer_opened(peer, at(0))
-    peer.secured()
+    peer.on_secured()
     handshake.peer_secured(peer, at(9))
     assert len(wire.sent_to(1, Hello)) == 1
     handshake.poll(at(18.999))
@@ -136,5 +136,7 @@ def test_who_leaves_while_its_channel_is_made_is_forgotten(wire: RecordingWire, 
 
 
 def test_nonces_differ_between_nodes() -> None:
-    nonces = {Handshake(RecordingWire(), CountedEntropy(str(node)), OurSide(GENESIS, "")).nonce for node in range(50)}
+    nonces = {
+        Handshake(RecordingWire(), CountedEntropy(str(node)), LocalHello(GENESIS, "")).nonce for node in range(50)
+    }
     assert len(nonces) == 50

@@ -142,13 +142,13 @@ def test_who_owes_an_answer_is_not_asked_again() -> None:
 def test_one_message_answers_and_the_next_is_an_announcement() -> None:
     sync = Sync(0)
     source = sync.sources[1]
-    assert not sync.headers.answered(source)
+    assert not sync.headers.on_response(source)
     assert state(source) is HeaderState.IDLE
     sync.headers.ask(source, at(0))
-    assert sync.headers.answered(source)
+    assert sync.headers.on_response(source)
     assert state(source) is HeaderState.CHECKING
     assert source.headers_due_ns is None
-    assert not sync.headers.answered(source)
+    assert not sync.headers.on_response(source)
     assert state(source) is HeaderState.CHECKING
 
 
@@ -156,9 +156,9 @@ def test_a_judged_answer_settles_what_was_owed() -> None:
     sync = Sync(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
-    sync.headers.answered(source)
+    sync.headers.on_response(source)
     sync.asked()
-    sync.headers.checked(source, NOTHING, at(1))
+    sync.headers.on_checked(source, NOTHING, at(1))
     assert source.headers is HeaderState.IDLE
     assert sync.asked() == []
 
@@ -168,14 +168,14 @@ def test_who_is_being_judged_is_asked_once_more_afterwards(times: int) -> None:
     sync = Sync(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
-    sync.headers.answered(source)
+    sync.headers.on_response(source)
     sync.asked()
     for _ in range(times):
         sync.headers.ask(source, at(1))
         assert source.headers is HeaderState.CHECKING_ASK_AGAIN
-    assert not sync.headers.answered(source), "nothing was asked yet"
+    assert not sync.headers.on_response(source), "nothing was asked yet"
     assert sync.asked() == []
-    sync.headers.checked(source, NOTHING, at(2))
+    sync.headers.on_checked(source, NOTHING, at(2))
     assert source.headers is HeaderState.ASKED
     assert source.headers_due_ns == at(2 + TIMEOUT_S).mono_ns
     assert sync.asked() == [(1, OURS)]
@@ -187,11 +187,13 @@ def test_who_is_asked_for_more_anyway_is_not_asked_twice(how: str) -> None:
     source = sync.sources[1]
     last = sync.header(1, 50)
     sync.headers.ask(source, at(0))
-    sync.headers.answered(source)
+    sync.headers.on_response(source)
     sync.headers.ask(source, at(0))
     sync.asked()
     full = HeaderCheck(answered=True, last=last, count=limits.MAX_HEADERS)
-    sync.headers.checked(source, full if how == "full" else HeaderCheck(answered=True, resume=(last, digest(2))), at(1))
+    sync.headers.on_checked(
+        source, full if how == "full" else HeaderCheck(answered=True, resume=(last, digest(2))), at(1)
+    )
     ((_, locator),) = sync.asked()
     assert locator == ((last, digest(0)) if how == "full" else (digest(2), last, digest(0)))
     assert source.headers is HeaderState.ASKED
@@ -201,14 +203,14 @@ def test_silence_is_given_up_in_time_and_claims_are_believed_no_longer() -> None
     sync = Sync(90, 80)
     first, second = sync.sources.values()
     assert sync.asks_best() == [1]
-    sync.headers.overdue(first, at(TIMEOUT_S - 0.001))
-    sync.headers.overdue(second, at(1000))
+    sync.headers.expire_request(first, at(TIMEOUT_S - 0.001))
+    sync.headers.expire_request(second, at(1000))
     assert state(first) is HeaderState.ASKED
-    sync.headers.overdue(first, at(TIMEOUT_S))
+    sync.headers.expire_request(first, at(TIMEOUT_S))
     assert state(first) is HeaderState.IDLE
     assert first.headers_due_ns is None
     assert first.claimed_weight == 0
-    assert not sync.headers.answered(first), "what comes too late is an announcement"
+    assert not sync.headers.on_response(first), "what comes too late is an announcement"
     assert sync.asks_best(TIMEOUT_S) == [2]
 
 
@@ -216,8 +218,8 @@ def test_no_time_runs_while_an_answer_is_checked() -> None:
     sync = Sync(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
-    sync.headers.answered(source)
-    sync.headers.overdue(source, at(1000))
+    sync.headers.on_response(source)
+    sync.headers.expire_request(source, at(1000))
     assert source.headers is HeaderState.CHECKING
 
 
@@ -226,7 +228,7 @@ def test_the_judgement_of_an_announcement_changes_no_state(state: HeaderState) -
     sync = Sync(0)
     source = sync.sources[1]
     source.headers = state
-    sync.headers.checked(source, HeaderCheck(answered=False, last=sync.header(1, 30), count=1), at(0))
+    sync.headers.on_checked(source, HeaderCheck(answered=False, last=sync.header(1, 30), count=1), at(0))
     assert source.headers is state
     assert (source.best, source.claimed_weight) == (digest(1), 30), "but it has shown that it has them"
     assert sync.asked() == []
@@ -235,7 +237,7 @@ def test_the_judgement_of_an_announcement_changes_no_state(state: HeaderState) -
 def test_an_answer_that_nobody_asked_for_is_a_bug() -> None:
     sync = Sync(0)
     with pytest.raises(AssertionError, match="checked cannot happen"):
-        sync.headers.checked(sync.sources[1], NOTHING, at(0))
+        sync.headers.on_checked(sync.sources[1], NOTHING, at(0))
 
 
 # --- results
@@ -243,9 +245,9 @@ def test_an_answer_that_nobody_asked_for_is_a_bug() -> None:
 
 def answer(sync: Sync, peer_id: int, result: HeaderCheck) -> None:
     """The answer of a peer that was asked."""
-    assert sync.headers.answered(sync.sources[peer_id])
+    assert sync.headers.on_response(sync.sources[peer_id])
     sync.asked()
-    sync.headers.checked(sync.sources[peer_id], result, at(1))
+    sync.headers.on_checked(sync.sources[peer_id], result, at(1))
 
 
 def test_after_a_full_answer_it_goes_on_from_the_last_header() -> None:
@@ -282,7 +284,7 @@ def test_the_heaviest_that_was_shown_counts() -> None:
     sync = Sync(0)
     source = sync.sources[1]
     for number, work in enumerate((20, 60, 40)):
-        sync.headers.checked(source, HeaderCheck(answered=False, last=sync.header(number, work), count=1), at(0))
+        sync.headers.on_checked(source, HeaderCheck(answered=False, last=sync.header(number, work), count=1), at(0))
     assert (source.best, source.claimed_weight) == (digest(1), 60)
 
 
@@ -309,9 +311,9 @@ def test_answers_that_lead_nowhere_are_not_followed_for_ever() -> None:
     moment = 0.0
     while not (others := [peer_id for peer_id in sync.asks_best(moment) if peer_id == 2]):
         moment += 0.5
-        assert sync.headers.answered(sync.sources[1])
+        assert sync.headers.on_response(sync.sources[1])
         more = HeaderCheck(answered=True, resume=(digest(5), digest(7)))
-        sync.headers.checked(sync.sources[1], more, at(moment))
+        sync.headers.on_checked(sync.sources[1], more, at(moment))
     assert others
     assert moment == 30
 
@@ -347,7 +349,7 @@ def test_who_claims_no_more_than_we_know_is_asked_what_it_has() -> None:
 
 def test_who_leaves_is_not_asked() -> None:
     sync = Sync(90, 50)
-    sync.sources[1].peer.closed()
+    sync.sources[1].peer.on_closed()
     assert sync.asks_best() == [2]
 
 
@@ -395,19 +397,23 @@ def test_each_question_is_answered_or_given_up_before_the_next(taken: list[tuple
             case "ask":
                 sync.headers.ask(source, now)
             case "answer":
-                owed[number] -= sync.headers.answered(source)
+                owed[number] -= sync.headers.on_response(source)
             case "announce":
-                sync.headers.checked(source, HeaderCheck(answered=False, last=sync.header(number, count), count=1), now)
+                sync.headers.on_checked(
+                    source, HeaderCheck(answered=False, last=sync.header(number, count), count=1), now
+                )
             case "judge" if before in (HeaderState.CHECKING, HeaderState.CHECKING_ASK_AGAIN):
                 last = sync.header(number, count) if count else None
-                sync.headers.checked(source, HeaderCheck(answered=True, last=last, count=count, ended=count == 1), now)
+                sync.headers.on_checked(
+                    source, HeaderCheck(answered=True, last=last, count=count, ended=count == 1), now
+                )
                 if before is HeaderState.CHECKING_ASK_AGAIN:
                     assert source.headers is HeaderState.ASKED
             case "wait":
                 now = Now(now.mono_ns + 4 * NS, now.wall_s)
                 for peer_id, each in sync.sources.items():
                     was_asked = each.headers is HeaderState.ASKED
-                    sync.headers.overdue(each, now)
+                    sync.headers.expire_request(each, now)
                     owed[peer_id] -= was_asked and each.headers is HeaderState.IDLE
             case _:
                 sync.headers.ask_best(now)

@@ -18,7 +18,7 @@ steps = st.lists(
 def test_it_knows_who_has_what(actions: list[tuple[str, int, list[int]]]) -> None:
     """A peer that left is replaced by a new one, which has nothing."""
     holders = Holders(100)
-    bits = [holders.join() for _ in range(4)]
+    bits = [holders.allocate_bit() for _ in range(4)]
     model: list[set[int]] = [set() for _ in bits]
     for action, peer, numbers in actions:
         if action == "add":
@@ -29,19 +29,19 @@ def test_it_knows_who_has_what(actions: list[tuple[str, int, list[int]]]) -> Non
             for known in model:
                 known.difference_update(numbers)
         else:
-            holders.leave(bits[peer])
-            bits[peer] = holders.join()
+            holders.free_bit(bits[peer])
+            bits[peer] = holders.allocate_bit()
             model[peer] = set()
         for number in range(10):
-            assert [bool(holders.of(digest(number)) & bit) for bit in bits] == [number in known for known in model]
-        have_all = holders.of_all(map(digest, numbers))
+            assert [bool(holders.mask_of(digest(number)) & bit) for bit in bits] == [number in known for known in model]
+        have_all = holders.common_mask(map(digest, numbers))
         assert [bool(have_all & bit) for bit in bits] == [known.issuperset(numbers) for known in model]
 
 
 def test_the_latest_are_remembered_in_bounded_memory() -> None:
     holders = Holders(10)
-    bit = holders.join()
+    bit = holders.allocate_bit()
     for number in range(1000):
         holders.add([digest(number)], bit)
         assert len(holders) <= 20
-        assert all(holders.of(digest(recent)) == bit for recent in range(max(0, number - 9), number + 1))
+        assert all(holders.mask_of(digest(recent)) == bit for recent in range(max(0, number - 9), number + 1))

@@ -13,7 +13,7 @@ from pychain.base.time import NS, Now
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.fees import FeeFilterManager
-from pychain.p2p.handshake import Handshake, OurSide
+from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import FeeFilter, GoodbyeCode, Ping, Pong
 from pychain.p2p.misbehaviour import Misbehaviour
@@ -112,7 +112,7 @@ class Watched:
 
     def close(self, peer: Peer) -> None:
         del self.wire.peers[peer.peer_id]
-        peer.closed()
+        peer.on_closed()
         self.manager.peer_closed(peer, self.now)
 
 
@@ -192,20 +192,20 @@ class WatchedRequests(Watched):
     def announced(self, number: int) -> None:
         peer = self.peer(number)
         if peer is not None:
-            self.tracker.announced(peer.peer_id, map(digest, range(number, number + 3)), self.now)
+            self.tracker.on_announced(peer.peer_id, map(digest, range(number, number + 3)), self.now)
 
     def received(self, number: int) -> None:
-        self.tracker.received(map(digest, range(number, number + 2)), self.now)
+        self.tracker.on_received(map(digest, range(number, number + 2)), self.now)
 
     def missing(self, number: int) -> None:
         peer = self.peer(number)
         if peer is not None:
-            self.tracker.missing(peer.peer_id, map(digest, range(20)), self.now)
+            self.tracker.on_missing(peer.peer_id, map(digest, range(20)), self.now)
 
 
 class WatchedHandshake(Watched):
     def make(self) -> Handshake:
-        self.handshake = Handshake(self.wire, CountedEntropy(), OurSide(GENESIS, ""))
+        self.handshake = Handshake(self.wire, CountedEntropy(), LocalHello(GENESIS, ""))
         return self.handshake
 
     def join(self, number: int) -> None:
@@ -217,7 +217,7 @@ class WatchedHandshake(Watched):
     def secure(self, number: int) -> None:
         peer = self.peer(number)
         if peer is not None and peer.is_open and not peer.can_be_sent_to:
-            peer.secured()
+            peer.on_secured()
             self.handshake.peer_secured(peer, self.now)
 
     def on_hello(self, number: int) -> None:
@@ -286,7 +286,7 @@ class WatchedSlots(Watched):
             self.close(peer)
             return
         peer.accept_hello(make_hello(nonce=OUR_NONCE + 1 if number % 2 else 1))
-        if self.slots.admits(peer, self.now):
+        if self.slots.admit(peer, self.now):
             self.slots.peer_ready(peer, self.now)
             self.addresses.peer_ready(peer, self.now)
 

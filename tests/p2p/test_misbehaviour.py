@@ -38,7 +38,7 @@ def test_a_grave_offence_ends_the_connection_and_discourages_the_host(
     wire: RecordingWire, judge: Misbehaviour, offence: Offence
 ) -> None:
     peer = make_peer(1, HOST, inbound=True, hello=make_hello(), wire=wire)
-    judge.offend(peer, offence, "what it was", at(0))
+    judge.penalise(peer, offence, "what it was", at(0))
     code = GoodbyeCode.PROTOCOL_ERROR if offence is Offence.PROTOCOL_ERROR else GoodbyeCode.MISBEHAVIOUR
     assert wire.hung_up == [(1, code, f"{offence.value}: what it was")]
     assert judge.is_discouraged(NetAddress(HOST, 5), at(HOUR - 1))
@@ -50,14 +50,14 @@ def test_small_offences_add_up_within_a_short_time(wire: RecordingWire, judge: M
     peer = make_peer(1, HOST, hello=make_hello(), wire=wire)
     for count in range(5):
         assert wire.ended() == []
-        judge.offend(peer, Offence.WRONG_ANSWER, "", at(count))
+        judge.penalise(peer, Offence.WRONG_ANSWER, "", at(count))
     assert wire.ended() == [(1, GoodbyeCode.MISBEHAVIOUR)]
 
 
 def test_small_offences_are_forgiven_in_time(wire: RecordingWire, judge: Misbehaviour) -> None:
     peer = make_peer(1, HOST, hello=make_hello(), wire=wire)
     for count in range(1000):
-        judge.offend(peer, Offence.FLOODING, "", at(20 * count))
+        judge.penalise(peer, Offence.FLOODING, "", at(20 * count))
     assert wire.ended() == []
     assert judge.points(1, at(20 * 999)) == 2
     assert judge.points(1, at(20 * 999 + 10)) == 1
@@ -69,7 +69,7 @@ def test_forgiveness_is_the_same_however_often_one_looks(gaps: list[int]) -> Non
     looked, unlooked = Misbehaviour(RecordingWire()), Misbehaviour(RecordingWire())
     peer = make_peer(1, HOST, hello=make_hello())
     for judge in (looked, unlooked):
-        judge.offend(peer, Offence.WRONG_ANSWER, "", at(0))
+        judge.penalise(peer, Offence.WRONG_ANSWER, "", at(0))
     moment = 0
     for gap in gaps:
         moment += gap
@@ -78,7 +78,7 @@ def test_forgiveness_is_the_same_however_often_one_looks(gaps: list[int]) -> Non
 
 
 def test_loopback_is_disconnected_and_not_discouraged(wire: RecordingWire, judge: Misbehaviour) -> None:
-    judge.offend(make_peer(1, "127.0.0.1", hello=make_hello(), wire=wire), Offence.INVALID_BLOCK, "", at(0))
+    judge.penalise(make_peer(1, "127.0.0.1", hello=make_hello(), wire=wire), Offence.INVALID_BLOCK, "", at(0))
     assert wire.ended() == [(1, GoodbyeCode.MISBEHAVIOUR)]
     assert not judge.is_discouraged(NetAddress("127.0.0.1", 1), at(0))
 
@@ -87,15 +87,15 @@ def test_whom_the_operator_asked_for_is_not_punished_unless_the_stream_is_broken
     wire: RecordingWire, judge: Misbehaviour
 ) -> None:
     peer = make_peer(1, HOST, manual=True, hello=make_hello(), wire=wire)
-    judge.offend(peer, Offence.INVALID_BLOCK, "", at(0))
+    judge.penalise(peer, Offence.INVALID_BLOCK, "", at(0))
     assert wire.ended() == []
-    judge.offend(peer, Offence.PROTOCOL_ERROR, "", at(0))
+    judge.penalise(peer, Offence.PROTOCOL_ERROR, "", at(0))
     assert wire.ended() == [(1, GoodbyeCode.PROTOCOL_ERROR)]
     assert not judge.is_discouraged(peer.address, at(0))
 
 
 def test_one_ipv6_customer_is_one_host(wire: RecordingWire, judge: Misbehaviour) -> None:
-    judge.offend(make_peer(1, "2001:db8:1:2::1", hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
+    judge.penalise(make_peer(1, "2001:db8:1:2::1", hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
     assert judge.is_discouraged(NetAddress("2001:db8:1:2:ffff::9", 1), at(0))
     assert not judge.is_discouraged(NetAddress("2001:db8:1:3::1", 1), at(0))
 
@@ -107,7 +107,7 @@ def test_the_table_of_discouraged_hosts_is_bounded_oldest_first(
     hosts = [NetAddress(f"198.51.100.{number}", 1) for number in range(5)]
     after = {}
     for peer_id, number in enumerate((1, 2, 3, 3, 1, 4)):
-        judge.offend(make_peer(peer_id, hosts[number].host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
+        judge.penalise(make_peer(peer_id, hosts[number].host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
         after[peer_id] = [number for number, host in enumerate(hosts) if judge.is_discouraged(host, at(0))]
     assert after[3] == [1, 2, 3]
     assert after[5] == [1, 3, 4]
@@ -115,7 +115,7 @@ def test_the_table_of_discouraged_hosts_is_bounded_oldest_first(
 
 def test_points_go_with_the_connection(judge: Misbehaviour) -> None:
     peer = make_peer(1, HOST, hello=make_hello())
-    judge.offend(peer, Offence.WRONG_ANSWER, "", at(0))
+    judge.penalise(peer, Offence.WRONG_ANSWER, "", at(0))
     judge.peer_closed(peer, at(0))
     assert judge.points(1, at(0)) == 0
 

@@ -22,7 +22,7 @@ from pychain.p2p.messages import (
     encode,
 )
 from pychain.p2p.peer import Peer, RoundTrip
-from pychain.p2p.states import MAY_COME, TRANSITIONS, PeerEvent, PeerState, next_state
+from pychain.p2p.states import ALLOWED_MESSAGES, TRANSITIONS, PeerEvent, PeerState, next_state
 from tests.p2p.recording import make_hello, make_peer
 from tests.p2p.strategies import every_message
 
@@ -45,7 +45,7 @@ def talk(peer: Peer, data: bytes) -> list[Fields | None]:
 
 
 def test_every_state_has_both_rows() -> None:
-    assert list(TRANSITIONS) == list(PeerState) == list(MAY_COME)
+    assert list(TRANSITIONS) == list(PeerState) == list(ALLOWED_MESSAGES)
 
 
 def test_every_state_is_reached_and_all_ends_are_closed() -> None:
@@ -136,27 +136,27 @@ def test_traffic_is_counted_by_type() -> None:
     assert packed == stream(Ping(7))
     assert peer.sent.messages == {MessageType.PING: 1}
     assert peer.sent.bytes == peer.unsent() == len(packed)
-    peer.drained(3)
+    peer.on_drained(3)
     assert peer.unsent() == len(packed) - 3
     with pytest.raises(AssertionError):
-        peer.drained(len(packed))
+        peer.on_drained(len(packed))
 
 
 def test_the_goodbye_is_bounded_and_printable_in_both_directions() -> None:
     ours = make_peer(1, hello=make_hello())
     theirs = make_peer(2, hello=make_hello())
-    assert ours.farewell is None
+    assert ours.goodbye_reason is None
     packed = ours.hang_up(GoodbyeCode.PROTOCOL_ERROR, "line\n" * 1000)
     assert ours.state is PeerState.CLOSING
     assert not ours.is_open
     talk(theirs, packed)
     assert theirs.goodbye_received == ours.goodbye_sent
-    assert ours.farewell is not None
-    assert ours.farewell.startswith("protocol_error: line\ufffdline")
+    assert ours.goodbye_reason is not None
+    assert ours.goodbye_reason.startswith("protocol_error: line\ufffdline")
     talk(theirs, b"")
-    assert theirs.farewell is not None
-    assert theirs.farewell.startswith("peer said protocol_error: line")
-    assert theirs.farewell.isprintable()
+    assert theirs.goodbye_reason is not None
+    assert theirs.goodbye_reason.startswith("peer said protocol_error: line")
+    assert theirs.goodbye_reason.isprintable()
     ours.closed()
     assert ours.state is PeerState.CLOSED
 
@@ -175,5 +175,5 @@ def test_where_a_peer_can_be_dialled(inbound: bool, listen_port: int, expected: 
 def test_round_trips_are_smoothed() -> None:
     trip = RoundTrip()
     for measured in (800, 1600, 400):
-        trip.measured(measured)
+        trip.add_sample(measured)
     assert (trip.last_ns, trip.least_ns, trip.smoothed_ns) == (400, 400, (7 * 900 + 400) // 8)

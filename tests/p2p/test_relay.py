@@ -24,7 +24,7 @@ def new_blocks(first: int, count: int) -> list[NewBlock]:
 def test_a_new_tip_goes_at_once_as_a_header() -> None:
     wire, relay = setup()
     (block,) = new_blocks(1, 1)
-    relay.learned_blocks(1, [block.block_hash])
+    relay.mark_known(1, [block.block_hash])
     relay.announce_blocks([block])
     relay.announce_blocks([block])
     assert wire.sent == [(2, Headers((block.header,))), (3, Headers((block.header,)))]
@@ -33,8 +33,8 @@ def test_a_new_tip_goes_at_once_as_a_header() -> None:
 def test_a_short_branch_goes_as_headers_after_the_last_that_the_peer_has() -> None:
     wire, relay = setup(peers=3)
     blocks = new_blocks(1, 8)
-    relay.learned_blocks(2, [blocks[1].block_hash])
-    relay.learned_blocks(3, [blocks[7].block_hash])
+    relay.mark_known(2, [blocks[1].block_hash])
+    relay.mark_known(3, [blocks[7].block_hash])
     relay.announce_blocks(blocks)
     assert wire.sent_to(1, Headers) == [Headers(tuple(block.header for block in blocks))]
     assert wire.sent_to(2, Headers) == [Headers(tuple(block.header for block in blocks[2:]))]
@@ -51,6 +51,6 @@ def test_a_long_branch_goes_as_the_hash_of_its_tip() -> None:
 def test_a_closed_peer_is_forgotten() -> None:
     wire, relay = setup(peers=2)
     relay.peer_closed(make_peer(1, hello=make_hello()), at(0))
-    relay.learned_blocks(1, [digest(2)])
+    relay.mark_known(1, [digest(2)])
     relay.announce_blocks(new_blocks(1, 1))
     assert [peer_id for peer_id, _ in wire.sent] == [2]

@@ -43,9 +43,9 @@ def asked(wire: RecordingWire) -> list[tuple[int, list[bytes]]]:
 def test_the_first_announcer_is_asked_alone() -> None:
     wire, tracker = setup()
     for peer_id in (2, 1, 3):
-        tracker.announced(peer_id, [digest(0)], at(0))
+        tracker.on_announced(peer_id, [digest(0)], at(0))
     assert asked(wire) == [(2, [digest(0)])]
-    tracker.received([digest(0)], at(1))
+    tracker.on_received([digest(0)], at(1))
     assert len(tracker) == 0
     assert tracker.deadline() is None
     tracker.poll(at(100))
@@ -58,22 +58,22 @@ def test_an_answered_request_keeps_nothing_alive() -> None:
     txids = [digest(number) for number in range(1_000)]
     references = [sys.getrefcount(txid) for txid in txids]
     for start in range(0, len(txids), 10):
-        tracker.announced(1, txids[start : start + 10], at(0))
+        tracker.on_announced(1, txids[start : start + 10], at(0))
         asked(wire)
-        tracker.received(txids[start : start + 10], at(0))
+        tracker.on_received(txids[start : start + 10], at(0))
     assert [sys.getrefcount(txid) for txid in txids] == references
 
 
 def test_what_is_named_twice_is_asked_for_once() -> None:
     wire, tracker = setup()
-    tracker.announced(1, map(digest, (5, 4, 5, 3)), at(0))
+    tracker.on_announced(1, map(digest, (5, 4, 5, 3)), at(0))
     assert asked(wire) == [(1, [digest(5), digest(4), digest(3)])]
 
 
 def test_wants_are_batched_by_peer() -> None:
     wire, tracker = setup()
-    tracker.announced(1, map(digest, range(5)), at(0))
-    tracker.announced(2, map(digest, range(3, 9)), at(0))
+    tracker.on_announced(1, map(digest, range(5)), at(0))
+    tracker.on_announced(2, map(digest, range(3, 9)), at(0))
     batches = [(1, range(5)), (2, range(5, 9))]
     assert wire.take_sent() == [(peer, Want(Kind.TRANSACTION, tuple(map(digest, batch)))) for peer, batch in batches]
 
@@ -81,7 +81,7 @@ def test_wants_are_batched_by_peer() -> None:
 def test_a_silent_announcer_costs_one_timeout() -> None:
     wire, tracker = setup()
     for peer_id in (1, 2, 3):
-        tracker.announced(peer_id, [digest(0)], at(0))
+        tracker.on_announced(peer_id, [digest(0)], at(0))
     asked(wire)
     assert tracker.deadline() == at(5).mono_ns
     tracker.poll(at(4.999))
@@ -99,10 +99,10 @@ def test_a_silent_announcer_costs_one_timeout() -> None:
 def test_the_next_is_asked_at_once_when_the_asked_one_cannot(how: str) -> None:
     wire, tracker = setup()
     for peer_id in (1, 2):
-        tracker.announced(peer_id, [digest(0), digest(1)], at(0))
+        tracker.on_announced(peer_id, [digest(0), digest(1)], at(0))
     asked(wire)
     if how == "missing":
-        tracker.missing(1, [digest(0), digest(1), digest(7)], at(1))
+        tracker.on_missing(1, [digest(0), digest(1), digest(7)], at(1))
     else:
         tracker.peer_closed(a_peer(1), at(1))
     assert asked(wire) == [(2, [digest(0), digest(1)])]
@@ -112,7 +112,7 @@ def test_the_next_is_asked_at_once_when_the_asked_one_cannot(how: str) -> None:
 def test_outbound_announcers_go_before_inbound_ones() -> None:
     wire, tracker = setup(outbound=2)
     for peer_id in (1, 2, 102, 3, 101):
-        tracker.announced(peer_id, [digest(0)], at(0))
+        tracker.on_announced(peer_id, [digest(0)], at(0))
     order = asked(wire)
     for _ in range(4):
         tracker.poll(at(tracker_deadline(tracker)))
@@ -127,7 +127,7 @@ def test_the_order_of_announcers_is_another_one_for_each_transaction() -> None:
     for number in range(20):
         wire, tracker = setup()
         for peer_id in (1, 2, 3):
-            tracker.announced(peer_id, [digest(number)], at(0))
+            tracker.on_announced(peer_id, [digest(number)], at(0))
         asked(wire)
         tracker.poll(at(tracker_deadline(tracker)))
         seconds.update(peer_id for peer_id, _ in asked(wire))
@@ -143,18 +143,18 @@ def tracker_deadline(tracker: RequestTracker) -> float:
 def test_a_liar_who_let_a_request_pass_is_asked_last() -> None:
     wire, tracker = setup(outbound=1, inbound=3)
     liar = 101
-    tracker.announced(liar, [digest(0)], at(0))
+    tracker.on_announced(liar, [digest(0)], at(0))
     tracker.poll(at(5))
     asked(wire)
     for peer_id in (1, liar, 2):
-        tracker.announced(peer_id, [digest(1)], at(6))
+        tracker.on_announced(peer_id, [digest(1)], at(6))
     for reply_s in (7, 8):
-        tracker.missing(asked_last(wire, 1), [digest(1)], at(reply_s))
+        tracker.on_missing(asked_last(wire, 1), [digest(1)], at(reply_s))
     assert [peer_id for peer_id, _ in asked(wire)] == [1, 2, liar], "though outbound, and before peer 2"
-    tracker.received([digest(1)], at(9))
+    tracker.on_received([digest(1)], at(9))
     for peer_id in (1, 2, liar):
-        tracker.announced(peer_id, [digest(2)], at(10))
-    tracker.missing(1, [digest(2)], at(10))
+        tracker.on_announced(peer_id, [digest(2)], at(10))
+    tracker.on_missing(1, [digest(2)], at(10))
     assert asked_last(wire, 2) == liar, "a delivery restores its rank"
 
 
@@ -165,12 +165,12 @@ def asked_last(wire: RecordingWire, number: int) -> int:
 
 def test_announcing_again_brings_no_second_turn() -> None:
     wire, tracker = setup(outbound=1, inbound=1)
-    tracker.announced(101, [digest(0)], at(0))
-    tracker.announced(1, [digest(0)], at(0))
+    tracker.on_announced(101, [digest(0)], at(0))
+    tracker.on_announced(1, [digest(0)], at(0))
     asked(wire)
-    tracker.missing(101, [digest(0)], at(1))
+    tracker.on_missing(101, [digest(0)], at(1))
     assert asked(wire) == [(1, [digest(0)])]
-    tracker.announced(101, [digest(0)], at(1))
+    tracker.on_announced(101, [digest(0)], at(1))
     tracker.poll(at(6))
     assert asked(wire) == []
     assert len(tracker) == 0
@@ -179,7 +179,7 @@ def test_announcing_again_brings_no_second_turn() -> None:
 def test_requests_to_one_peer_are_bounded_and_flow_on_as_answers_come() -> None:
     wire, tracker = setup(inbound=1)
     count = 3 * limits.MAX_REQUESTS_IN_FLIGHT + 7
-    tracker.announced(1, map(digest, range(count)), at(0))
+    tracker.on_announced(1, map(digest, range(count)), at(0))
     got = 0
     wants = 0
     while waves := asked(wire):
@@ -189,7 +189,7 @@ def test_requests_to_one_peer_are_bounded_and_flow_on_as_answers_come() -> None:
             wants += 1
             for object_hash in wave:
                 assert tracker.in_flight(1) <= limits.MAX_REQUESTS_IN_FLIGHT
-                tracker.received([object_hash], at(1))
+                tracker.on_received([object_hash], at(1))
     assert got == count
     assert wants < 12, "answers that come one by one do not make wants of one hash"
 
@@ -198,13 +198,13 @@ def test_new_announcements_wait_behind_earlier_ones() -> None:
     """Transfers of one account are announced in their order; out of order they would be orphans."""
     wire, tracker = setup(inbound=1)
     in_flight = limits.MAX_REQUESTS_IN_FLIGHT
-    tracker.announced(1, map(digest, range(2 * in_flight)), at(0))
+    tracker.on_announced(1, map(digest, range(2 * in_flight)), at(0))
     (_, order), *_ = asked(wire)
-    tracker.received(order[:1], at(1))
-    tracker.announced(1, map(digest, range(2 * in_flight, 3 * in_flight)), at(1))
+    tracker.on_received(order[:1], at(1))
+    tracker.on_announced(1, map(digest, range(2 * in_flight, 3 * in_flight)), at(1))
     left = order[1:]
     while left:
-        tracker.received(left, at(2))
+        tracker.on_received(left, at(2))
         left = [txid for _, wave in asked(wire) for txid in wave]
         order += left
     assert order == list(map(digest, range(3 * in_flight)))
@@ -213,26 +213,26 @@ def test_new_announcements_wait_behind_earlier_ones() -> None:
 def test_what_a_busy_peer_cannot_take_goes_to_another() -> None:
     wire, tracker = setup(inbound=2)
     count = limits.MAX_REQUESTS_IN_FLIGHT + 5
-    tracker.announced(1, map(digest, range(count)), at(0))
-    tracker.announced(2, map(digest, range(count)), at(0))
+    tracker.on_announced(1, map(digest, range(count)), at(0))
+    tracker.on_announced(2, map(digest, range(count)), at(0))
     assert [(peer, len(hashes)) for peer, hashes in asked(wire)] == [(1, limits.MAX_REQUESTS_IN_FLIGHT), (2, 5)]
 
 
 def test_nobody_is_left_idle_when_two_become_free_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_REQUESTS_IN_FLIGHT", 2)
     wire, tracker = setup(inbound=1, outbound=1)
-    tracker.announced(1, map(digest, (0, 1)), at(0))
-    tracker.announced(101, map(digest, (2, 3)), at(0))
+    tracker.on_announced(1, map(digest, (0, 1)), at(0))
+    tracker.on_announced(101, map(digest, (2, 3)), at(0))
     for peer_id in (1, 101):
-        tracker.announced(peer_id, map(digest, range(4, 8)), at(0))
+        tracker.on_announced(peer_id, map(digest, range(4, 8)), at(0))
     asked(wire)
-    tracker.received(map(digest, range(4)), at(1))
+    tracker.on_received(map(digest, range(4)), at(1))
     assert [tracker.in_flight(peer_id) for peer_id in (1, 101)] == [2, 2]
 
 
 def test_announcements_of_one_peer_are_bounded() -> None:
     _, tracker = setup(inbound=1)
-    tracker.announced(1, map(digest, range(6000)), at(0))
+    tracker.on_announced(1, map(digest, range(6000)), at(0))
     assert len(tracker) == 5000
     tracker.peer_closed(a_peer(1), at(0))
     assert len(tracker) == 0
@@ -242,22 +242,22 @@ def test_a_crowd_that_announces_all_it_may_leaves_the_others_their_share(monkeyp
     monkeypatch.setattr(limits, "MAX_OBJECTS_TRACKED", 600)
     wire, tracker = setup(inbound=5, outbound=1)
     for liar in range(1, 6):
-        tracker.announced(liar, map(digest, range(1000 * liar, 1000 * liar + 400)), at(0))
+        tracker.on_announced(liar, map(digest, range(1000 * liar, 1000 * liar + 400)), at(0))
     assert 600 <= len(tracker) <= 1200
     asked(wire)
-    tracker.announced(101, map(digest, range(150)), at(0))
+    tracker.on_announced(101, map(digest, range(150)), at(0))
     assert asked(wire) == [(101, list(map(digest, range(100))))]
-    tracker.received(map(digest, range(100)), at(1))
-    tracker.announced(101, map(digest, range(100, 150)), at(1))
+    tracker.on_received(map(digest, range(100)), at(1))
+    tracker.on_announced(101, map(digest, range(100, 150)), at(1))
     assert asked(wire) == [(101, list(map(digest, range(100, 150))))]
 
 
 def test_unknown_peers_and_objects_are_ignored() -> None:
     wire, tracker = setup(inbound=1)
-    tracker.announced(9, [digest(0)], at(0))
-    tracker.missing(9, [digest(0)], at(0))
-    tracker.missing(1, [digest(0)], at(0))
-    tracker.received([digest(0)], at(0))
+    tracker.on_announced(9, [digest(0)], at(0))
+    tracker.on_missing(9, [digest(0)], at(0))
+    tracker.on_missing(1, [digest(0)], at(0))
+    tracker.on_received([digest(0)], at(0))
     tracker.peer_closed(a_peer(9), at(0))
     assert len(tracker) == tracker.in_flight(9) == 0
     assert wire.sent == []
@@ -324,7 +324,7 @@ class Tracker(RuleBasedStateMachine):
             if peer_id in self.present and len(tracked) < 8 and peer_id not in self.failed.get(number, {}):
                 tracked.add(number)
                 self.could.setdefault(number, {})[peer_id] = None
-        self.tracker.announced(peer_id, map(digest, numbers), self.now)
+        self.tracker.on_announced(peer_id, map(digest, numbers), self.now)
         self.take_wants()
 
     @rule(numbers=st.lists(st.integers(0, OBJECTS - 1), max_size=4))
@@ -332,14 +332,14 @@ class Tracker(RuleBasedStateMachine):
         for number in numbers:
             for model in (self.could, self.failed, self.pending):
                 model.pop(number, None)
-        self.tracker.received(map(digest, numbers), self.now)
+        self.tracker.on_received(map(digest, numbers), self.now)
         self.take_wants()
 
     @rule(peer_id=st.sampled_from(PEERS), number=st.integers(0, OBJECTS - 1))
     def lack(self, peer_id: int, number: int) -> None:
         if peer_id in self.could.get(number, {}):
             self.fail(number, peer_id)
-        self.tracker.missing(peer_id, [digest(number)], self.now)
+        self.tracker.on_missing(peer_id, [digest(number)], self.now)
         self.take_wants()
 
     @rule(peer_id=st.sampled_from(PEERS))

@@ -9,7 +9,7 @@ from nacl.bindings import crypto_scalarmult_base
 from nacl.signing import SigningKey
 from noise.connection import Keypair, NoiseConnection
 
-from pychain.libp2p.identity import Identity, IdentityError, proved_identity
+from pychain.libp2p.identity import Identity, IdentityError, verify_identity
 from pychain.libp2p.keys import peer_id
 from pychain.p2p.channel import Channel, ChannelError, PlainChannel
 from pychain.p2p.secure_channel import channels
@@ -150,7 +150,7 @@ def test_where_it_is_not_allowed_it_is_heard_all_the_same(dialled: bool) -> None
     assert ours.receive(b"\0") == b""
     assert not ours.is_outdated
     assert ours.receive(b"\0\0\x05hello") == b"\0\0\0\x05hello"
-    assert ours.settled().is_outdated
+    assert ours.resolve().is_outdated
     assert ours.output() == b""
 
 
@@ -170,11 +170,11 @@ def test_where_it_is_not_allowed_it_is_heard_all_the_same(dialled: bool) -> None
 def test_an_identity_must_be_proved(changed: object) -> None:
     ours = identity(3)
     static = crypto_scalarmult_base(ours.static)
-    assert proved_identity(ours.proof + b"\x2a\x03new", static).peer_id == ours.peer_id, "fields to come are ignored"
+    assert verify_identity(ours.proof + b"\x2a\x03new", static).peer_id == ours.peer_id, "fields to come are ignored"
     with pytest.raises(IdentityError):
-        proved_identity(changed(ours.proof), static)  # type: ignore[operator]
+        verify_identity(changed(ours.proof), static)  # type: ignore[operator]
     with pytest.raises(IdentityError, match="signature"):
-        proved_identity(ours.proof, crypto_scalarmult_base(identity(4).static))
+        verify_identity(ours.proof, crypto_scalarmult_base(identity(4).static))
 
 
 def test_a_peer_id_is_libp2p_s() -> None:

@@ -223,7 +223,7 @@ def test_who_is_met_banned_or_discouraged_is_not_dialled() -> None:
     inbound = node.join(NetAddress(public(1).host, 5555), 0, inbound=True)
     assert inbound.listen_address == public(1)
     node.misbehaviour.ban(parse_network("20.2.0.0/16"), START_S + 1000, at(0))
-    node.misbehaviour.offend(make_peer(99, public(3).host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
+    node.misbehaviour.penalise(make_peer(99, public(3).host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
     for number in range(1, 5):
         node.addresses.add(public(number), at(0))
     assert [address for _, address in node.run(0, 5)] == [public(4)]
@@ -290,7 +290,7 @@ def test_banned_hosts_are_refused() -> None:
 def test_discouraged_hosts_get_free_slots_only_and_go_first() -> None:
     node = Node(max_inbound=3)
     peers = fill(node, 2)
-    node.misbehaviour.offend(make_peer(99, public(50).host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
+    node.misbehaviour.penalise(make_peer(99, public(50).host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
     node.wire.hung_up.clear()
     bad = node.join(public(50), 10, inbound=True)
     assert bad.is_open
@@ -341,7 +341,7 @@ def test_peers_for_blocks_only_are_dialled_first_after_a_restart() -> None:
 
 def test_an_anchor_that_does_not_answer_is_replaced() -> None:
     node = with_addresses(max_blocks_only=1, max_outbound=1)
-    node.slots.anchors.left = [public(500)]
+    node.slots.anchors.to_dial = [public(500)]
     dials = node.run(0, 1)
     assert dials[0][1] == public(500)
     node.slots.dial_failed(public(500), at(1))

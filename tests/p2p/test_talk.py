@@ -21,7 +21,7 @@ def test_a_ping_needs_no_turn() -> None:
     world.run_for(5)
     (peer,) = one.node.queries.peers()
     now = Now(world.heap.now_ns, world.start_wall_s + 5)
-    assert not one.node._protocol.received(peer.peer_id, frame(encode(Ping(1))), now)
+    assert not one.node._protocol.on_bytes(peer.peer_id, frame(encode(Ping(1))), now)
 
 
 def test_a_full_turn_after_every_message_changes_nothing(monkeypatch) -> None:
@@ -36,6 +36,6 @@ def test_a_full_turn_after_every_message_changes_nothing(monkeypatch) -> None:
             assert all(len(node.call("getrawmempool")) == 20 for node in net)
             return net._runtime.digest
 
-    usual, received = digest(), PeerProtocol.received
-    monkeypatch.setattr(PeerProtocol, "received", lambda *arguments: received(*arguments) or True)
+    usual, received = digest(), PeerProtocol.on_bytes
+    monkeypatch.setattr(PeerProtocol, "on_bytes", lambda *arguments: received(*arguments) or True)
     assert digest() == usual

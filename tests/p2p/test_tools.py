@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from msgspec import Meta, msgpack
 
-from pychain.base.entropy import Random, exponential, spread
+from pychain.base.entropy import Random, exponential, jitter_duration
 from pychain.base.errors import DecodeError
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.time import NS
@@ -164,7 +164,7 @@ def test_exponential_draws_have_their_mean_and_tail(seed: int) -> None:
 
 @given(st.integers(0, 2**64 - 1), st.integers(0, 10**12))
 def test_spread_stays_within_half_and_one_and_a_half(seed: int, span_ns: int) -> None:
-    assert span_ns // 2 <= spread(Random(seed), span_ns) <= span_ns // 2 + span_ns
+    assert span_ns // 2 <= jitter_duration(Random(seed), span_ns) <= span_ns // 2 + span_ns
 
 
 MAGIC = b"a table 1\n"

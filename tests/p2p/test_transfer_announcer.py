@@ -242,7 +242,7 @@ def test_a_peer_that_does_not_read_hears_of_nothing_more():
     txids = bench.add([0])
     bench.wait()
     assert bench.heard(1) == []
-    bench.wire.peers[1].drained(1)
+    bench.wire.peers[1].on_drained(1)
     bench.wait()
     assert bench.heard(1) == txids
 

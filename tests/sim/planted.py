@@ -71,8 +71,8 @@ def sequences_can_be_reused(patch: pytest.MonkeyPatch) -> None:
 
 
 def undo_skips_an_account(patch: pytest.MonkeyPatch) -> None:
-    rows = finality.rows_of_undo
-    patch.setattr(finality, "rows_of_undo", lambda record: rows(record)[: -ROW.size])
+    rows = finality.read_undo_rows
+    patch.setattr(finality, "read_undo_rows", lambda record: rows(record)[: -ROW.size])
 
 
 def blocks_are_not_relayed(patch: pytest.MonkeyPatch) -> None:
@@ -127,7 +127,7 @@ def blocks_are_empty(patch: pytest.MonkeyPatch) -> None:
 
 
 def reorganisations_lose_transfers(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Returning, "tip_changed", nothing)
+    patch.setattr(Returning, "on_tip_change", nothing)
 
 
 def all_signatures_are_valid(patch: pytest.MonkeyPatch) -> None:
@@ -141,7 +141,7 @@ def bits_are_wrong(patch: pytest.MonkeyPatch) -> None:
 
 
 def nobody_is_punished(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Misbehaviour, "offend", nothing)
+    patch.setattr(Misbehaviour, "penalise", nothing)
 
 
 FAULTS: Mapping[str, tuple[Plant, tuple[str, ...]]] = MappingProxyType(

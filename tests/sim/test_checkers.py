@@ -11,7 +11,7 @@ from pychain.base.time import NS
 from pychain.consensus.state import Account
 from pychain.ledger import activation
 from pychain.p2p import limits
-from pychain.sim.checkers import alive, books, check, convergence, supply
+from pychain.sim.checkers import audit_accounts, check, check_running, check_supply, convergence
 from pychain.sim.host import Host
 from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
@@ -41,7 +41,7 @@ def test_a_changed_balance_is_found() -> None:
     key = dev_signer(3).key
     account = host.store.account(key)
     host.store._shown.accounts[key] = Account(account.balance + 1, account.sequence)
-    (line,) = supply([host])
+    (line,) = check_supply([host])
     assert line.startswith(f"n0: account {key.hex()} is ")
 
 
@@ -50,7 +50,7 @@ def test_a_missing_block_is_found() -> None:
     entry = host.node.queries.at(2)
     assert entry is not None
     del host.store._bodies[entry.hash]
-    assert list(books(host.node.queries, host.store)) == ["block 2 of the chain is missing"]
+    assert list(audit_accounts(host.node.queries, host.store)) == ["block 2 of the chain is missing"]
 
 
 def test_nodes_that_differ_are_told_apart() -> None:
@@ -65,7 +65,7 @@ def test_nodes_that_differ_are_told_apart() -> None:
 def test_a_node_that_is_gone_is_missed() -> None:
     _, hosts = at_rest()
     hosts[1].crash()
-    assert alive(hosts) == ["n1 does not run: stopped"]
+    assert check_running(hosts) == ["n1 does not run: stopped"]
     assert check(hosts) == ["n1 does not run: stopped"]
 
 

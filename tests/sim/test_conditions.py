@@ -31,7 +31,7 @@ from pychain.sim.registries import REGISTRIES
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.scenarios.internet import InternetFigures
 from pychain.sim.stage import GENESIS_WORK, Stage, spec_of
-from pychain.sim.topologies import TOPOLOGIES, Listed
+from pychain.sim.topologies import TOPOLOGIES, TableTopology
 from pychain.sim.world import World
 from pychain.system.plugins import load_plugins
 
@@ -349,16 +349,16 @@ def test_bitcoin_nodes_dial_as_many_as_measured() -> None:
 
 
 def test_a_listed_topology_fits_its_number_of_nodes() -> None:
-    plugin = Plugin(Listed("net", [(1, 0), (2, 0), (2, 2), (2, 1)]))
+    plugin = Plugin(TableTopology("net", [(1, 0), (2, 0), (2, 2), (2, 1)]))
     assert links(stage_of(Conditions(), plugin), "net", 3) == [[], [0], [0, 1]]
     with pytest.raises(ConfigError, match="has 3 nodes, not 4"):
         links(stage_of(Conditions(), plugin), "net", 4)
     with pytest.raises(ConfigError, match="nodes have the numbers"):
-        Listed("net", [(0.5, 1)])
+        TableTopology("net", [(0.5, 1)])
 
 
 def test_a_node_that_would_dial_too_many_is_named() -> None:
-    star = Plugin(Listed("star-out", [(7, other) for other in range(70) if other != 7]))
+    star = Plugin(TableTopology("star-out", [(7, other) for other in range(70) if other != 7]))
     with pytest.raises(ConfigError, match=r"^topology 'star-out' with 70 nodes: n7 dials 69 others.* 64$"):
         links(stage_of(Conditions(), star), "star-out", 70)
 

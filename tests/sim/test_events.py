@@ -48,7 +48,7 @@ def test_reading_the_digest_changes_nothing() -> None:
     read, unread = Trace(), Trace()
     for number in range(5000):
         for trace in (read, unread):
-            trace.note(number, "host", "what", (number, b"data"))
+            trace.record(number, "host", "what", (number, b"data"))
         if number % 7 == 0:
             read.hexdigest()
     assert read.hexdigest() == unread.hexdigest()

@@ -9,7 +9,7 @@ import pytest
 
 from pychain.sim.events import MAX_MARKS, Mark, Trace
 from pychain.sim.play import Run, play
-from pychain.sim.record import Record, RecordError, decode_record, difference, encode_record, record_of
+from pychain.sim.record import Record, RecordError, decode_record, describe_divergence, encode_record, record_of
 from pychain.sim.scenarios import SCENARIOS
 
 
@@ -24,12 +24,12 @@ def test_a_record_is_read_as_it_was_written() -> None:
 
 
 def test_the_same_run_again_is_identical() -> None:
-    assert difference(record_of(a_run()), record_of(a_run())) is None
+    assert describe_divergence(record_of(a_run()), record_of(a_run())) is None
 
 
 def test_another_run_differs_with_the_first_bytes_that_nodes_send() -> None:
     """Connections take the same time; their keys are drawn."""
-    apart = difference(record_of(a_run(1)), record_of(a_run(2)))
+    apart = describe_divergence(record_of(a_run(1)), record_of(a_run(2)))
     assert apart == "at 0.200000 s of virtual time, event 12"
 
 
@@ -40,7 +40,7 @@ def test_one_changed_mark_is_found_at_its_moment() -> None:
     place, (before, mark) = later[len(later) // 2]
     changed = [*record.marks]
     changed[place] = msgspec.structs.replace(mark, digest="0" * 16)
-    apart = difference(record, Record(head=record.head, marks=changed))
+    apart = describe_divergence(record, Record(head=record.head, marks=changed))
     assert apart == (
         f"between {before.virtual_ns / 1e9:.6f} s and {mark.virtual_ns / 1e9:.6f} s of virtual time, "
         f"event {mark.events:,}"
@@ -50,7 +50,7 @@ def test_one_changed_mark_is_found_at_its_moment() -> None:
 def test_a_run_that_ends_early_is_seen() -> None:
     record = record_of(a_run())
     last = record.marks[-2]
-    apart = difference(record, Record(head=record.head, marks=record.marks[:-1]))
+    apart = describe_divergence(record, Record(head=record.head, marks=record.marks[:-1]))
     assert apart is not None
     assert f"one ends after {last.events:,} events, one after {record.marks[-1].events:,}" in apart
 
@@ -73,7 +73,7 @@ def test_a_record_of_another_kind_is_refused() -> None:
 def noted(count: int) -> Trace:
     trace = Trace()
     for i in range(count):
-        trace.note(i * 10, "host", "what", b"data")
+        trace.record(i * 10, "host", "what", b"data")
     return trace
 
 
@@ -95,8 +95,8 @@ def test_marks_of_a_longer_run_are_those_of_a_shorter_one() -> None:
 
 def test_where_bytes_end_tells_traces_apart() -> None:
     one, other = Trace(), Trace()
-    one.note(0, "a", "b", b"1|x")
-    other.note(0, "a", "b|1", b"x")
+    one.record(0, "a", "b", b"1|x")
+    other.record(0, "a", "b|1", b"x")
     assert one.hexdigest() != other.hexdigest()
     assert one.marks != other.marks
     assert isinstance(one.marks[0], Mark)

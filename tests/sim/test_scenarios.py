@@ -11,7 +11,7 @@ import pytest
 
 from pychain.base.errors import ConfigError
 from pychain.chain.spec import packaged_spec
-from pychain.sim.play import Report, Value, play, told
+from pychain.sim.play import Report, Value, describe_error, play
 from pychain.sim.scenario import Scenario
 from pychain.sim.scenarios import SCENARIOS, scenario_named
 from pychain.sim.scenarios.churn import ChurnFigures
@@ -277,5 +277,5 @@ def test_an_error_names_its_file_wherever_that_lies() -> None:
         exec(own, {})
     with pytest.raises(ConfigError) as ours:
         packaged_spec("nowhere")
-    assert told(theirs.value) == "ValueError in own.py:1: no"
-    assert told(ours.value).startswith("ConfigError in chain/spec.py:")
+    assert describe_error(theirs.value) == "ValueError in own.py:1: no"
+    assert describe_error(ours.value).startswith("ConfigError in chain/spec.py:")

@@ -89,8 +89,8 @@ def test_the_guide_stays_near_what_was_new() -> None:
     guide = Guide(1)
     first = guide.next()
     assert first.genes == ""
-    assert guide.learn(first, ["a", "b"]) == 2
-    assert guide.learn(guide.next(), ["a"]) == 0
+    assert guide.record_run(first, ["a", "b"]) == 2
+    assert guide.record_run(guide.next(), ["a"]) == 0
     following = [guide.next() for _ in range(100)]
     bred = [each for each in following if each.genes]
     assert 25 < len(bred) < 75

@@ -11,7 +11,7 @@ from pychain.chain.target import work_from_bits
 from pychain.consensus.branch import median_time_past
 from pychain.consensus.rulebook import Rulebook
 from pychain.stamps.errors import StampError
-from pychain.stamps.headers import MAX_HEADERS, place_block
+from pychain.stamps.headers import MAX_HEADERS, verify_header_chain
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
 from tests.stamps.forged import BLOCK, BLOCKS, NOW, StampedChain
@@ -35,7 +35,7 @@ def test_a_block_is_placed_with_the_work_on_top_of_it(chain: StampedChain) -> No
     headers = [block.header for block in chain.blocks]
     works = [work_from_bits(header.bits) for header in headers]
     told: list[int] = []
-    placed = place_block(chain.rulebook, chain.headers, BLOCK, NOW, told.append)
+    placed = verify_header_chain(chain.rulebook, chain.headers, BLOCK, NOW, told.append)
     assert placed.header == headers[BLOCK - 1]
     assert placed.confirmations == BLOCKS - BLOCK + 1
     assert placed.work_on_top == sum(works[BLOCK - 1 :])
@@ -47,7 +47,7 @@ def test_a_block_is_placed_with_the_work_on_top_of_it(chain: StampedChain) -> No
 
 @pytest.mark.parametrize("height", [1, BLOCKS])
 def test_the_first_and_the_last_block_can_be_placed(chain: StampedChain, height: int) -> None:
-    assert place_block(chain.rulebook, chain.headers, height, NOW).header == chain.blocks[height - 1].header
+    assert verify_header_chain(chain.rulebook, chain.headers, height, NOW).header == chain.blocks[height - 1].header
 
 
 @pytest.mark.parametrize(
@@ -56,12 +56,12 @@ def test_the_first_and_the_last_block_can_be_placed(chain: StampedChain, height:
 def test_headers_that_do_not_reach_the_block_are_refused(chain: StampedChain, height: int, cut: int) -> None:
     raw = chain.headers[: len(chain.headers) - cut]
     with pytest.raises(StampError, match="do not reach block"):
-        place_block(chain.rulebook, raw, height, NOW)
+        verify_header_chain(chain.rulebook, raw, height, NOW)
 
 
 def test_more_headers_than_anybody_waits_for_are_refused_at_once(chain: StampedChain) -> None:
     with pytest.raises(StampError, match="at most 1,000,000 headers, this one 1,000,001"):
-        place_block(chain.rulebook, bytes(80 * (MAX_HEADERS + 1)), 1, NOW)
+        verify_header_chain(chain.rulebook, bytes(80 * (MAX_HEADERS + 1)), 1, NOW)
 
 
 @pytest.mark.parametrize(
@@ -73,10 +73,10 @@ def test_every_retarget_rule_is_applied(rule: str, params: dict[str, int], block
     network = Network(retarget=rule, retarget_params=params, genesis_bits=EASY_BITS)
     builder = ChainBuilder(network)
     raw = b"".join(block.header.raw for block in builder.chain(blocks))
-    assert place_block(builder.rulebook, raw, 1, NOW).confirmations == blocks
+    assert verify_header_chain(builder.rulebook, raw, 1, NOW).confirmations == blocks
     easier = solved(raw[-80:], bits=0x207FFFFE)
     with pytest.raises(StampError, match=f"header {blocks} of the proof breaks a rule: bad-diffbits"):
-        place_block(builder.rulebook, raw[:-80] + easier, 1, NOW)
+        verify_header_chain(builder.rulebook, raw[:-80] + easier, 1, NOW)
 
 
 @pytest.mark.parametrize(
@@ -96,28 +96,28 @@ def test_a_header_that_breaks_a_rule_is_named(
     start = 80 * (at - 1)
     raw = chain.headers[:start] + solved(chain.headers[start : start + 80], **changes) + chain.headers[start + 80 :]
     with pytest.raises(StampError, match=line):
-        place_block(chain.rulebook, raw, 1, NOW)
+        verify_header_chain(chain.rulebook, raw, 1, NOW)
 
 
 def test_a_header_without_its_work_is_refused(chain: StampedChain) -> None:
     last = chain.blocks[-1].header
     idle = new_header(last.version, last.prev_hash, last.merkle_root, last.time, last.bits, last.nonce ^ 1)
     with pytest.raises(StampError, match=f"header {BLOCKS} of the proof breaks a rule: high-hash"):
-        place_block(chain.rulebook, chain.headers[:-80] + idle.raw, 1, NOW)
+        verify_header_chain(chain.rulebook, chain.headers[:-80] + idle.raw, 1, NOW)
 
 
 def test_headers_in_another_order_are_refused(chain: StampedChain) -> None:
     raw = chain.headers
     with pytest.raises(StampError, match="header 4 of the proof does not follow"):
-        place_block(chain.rulebook, raw[:240] + raw[320:400] + raw[240:320] + raw[400:], 1, NOW)
+        verify_header_chain(chain.rulebook, raw[:240] + raw[320:400] + raw[240:320] + raw[400:], 1, NOW)
 
 
 def test_a_chain_with_less_work_than_the_network_is_known_to_have_is_another(chain: StampedChain) -> None:
-    work = place_block(chain.rulebook, chain.headers, 1, NOW).work
+    work = verify_header_chain(chain.rulebook, chain.headers, 1, NOW).work
     for least in (work, work + 1):
         rulebook = Rulebook(replace(chain.rulebook.spec, min_chain_work=least))
         if least == work:
-            place_block(rulebook, chain.headers, 1, NOW)
+            verify_header_chain(rulebook, chain.headers, 1, NOW)
         else:
             with pytest.raises(StampError, match="less work than the network 'stamps' is known to have"):
-                place_block(rulebook, chain.headers, 1, NOW)
+                verify_header_chain(rulebook, chain.headers, 1, NOW)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from pychain.stamps.errors import StampError
 from pychain.stamps.memo import TAG, Kind, Stamp, decode_memo, encode_memo
-from pychain.stamps.tree import MAX_STEPS, Side, Step, fold, leaf_hash, node_hash, root_and_paths
+from pychain.stamps.tree import MAX_STEPS, Side, Step, fold_path, leaf_hash, node_hash, root_and_paths
 
 LEAVES = [
     bytes.fromhex(text)
@@ -34,7 +34,9 @@ digests = st.binary(min_size=32, max_size=32)
 def test_roots_are_those_of_certificate_transparency(count: int) -> None:
     root, paths = root_and_paths(LEAVES[:count])
     assert root.hex() == ROOTS[count - 1]
-    assert [fold(leaf, path).hex() for leaf, path in zip(LEAVES, paths, strict=False)] == [ROOTS[count - 1]] * count
+    assert [fold_path(leaf, path).hex() for leaf, path in zip(LEAVES, paths, strict=False)] == [
+        ROOTS[count - 1]
+    ] * count
 
 
 @given(st.lists(digests, min_size=1, max_size=70))
@@ -42,7 +44,7 @@ def test_every_path_leads_to_the_root_in_few_steps(files: list[bytes]) -> None:
     root, paths = root_and_paths(files)
     assert len(paths) == len(files)
     for digest, path in zip(files, paths, strict=True):
-        assert fold(digest, path) == root
+        assert fold_path(digest, path) == root
         assert len(path) <= (len(files) - 1).bit_length() <= MAX_STEPS
 
 
@@ -50,9 +52,9 @@ def test_every_path_leads_to_the_root_in_few_steps(files: list[bytes]) -> None:
 def test_no_other_digest_has_the_path(files: list[bytes], data: st.DataObject) -> None:
     root, paths = root_and_paths(files)
     place = data.draw(st.integers(0, len(files) - 1))
-    assert fold(data.draw(digests.filter(lambda digest: digest != files[place])), paths[place]) != root
+    assert fold_path(data.draw(digests.filter(lambda digest: digest != files[place])), paths[place]) != root
     turned = tuple(Step(Side.LEFT if step.side is Side.RIGHT else Side.RIGHT, step.sibling) for step in paths[place])
-    assert fold(files[place], turned) != root
+    assert fold_path(files[place], turned) != root
 
 
 def test_a_node_does_not_pass_as_a_file() -> None:
@@ -61,7 +63,7 @@ def test_a_node_does_not_pass_as_a_file() -> None:
     root, _ = root_and_paths([bytes(32), bytes(range(32))])
     assert root == node_hash(left, right)
     for prefix in (b"", b"\0", b"\1"):
-        assert fold(sha256(prefix + left + right).digest(), ()) != root
+        assert fold_path(sha256(prefix + left + right).digest(), ()) != root
 
 
 @given(st.sampled_from(Kind), digests)

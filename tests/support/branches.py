@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from pychain.chain.header import Header
-from pychain.consensus.branch import times_of_last
+from pychain.consensus.branch import read_last_times
 
 
 def bare_header(time: int, bits: int) -> Header:
@@ -28,7 +28,7 @@ class SparseBranch:
 
     @property
     def last_times(self) -> Sequence[int]:
-        return times_of_last(self)
+        return read_last_times(self)
 
 
 def timed_branch(times: Sequence[int], bits: int | Sequence[int]) -> SparseBranch:

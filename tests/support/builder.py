@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pychain.chain.block import Block, decode_block
 from pychain.chain.header import Header, decode_header
 from pychain.chain.spec import ChainSpec, parse_spec
-from pychain.consensus.branch import times_of_last
+from pychain.consensus.branch import read_last_times
 from pychain.consensus.rulebook import Rulebook
 from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
 from pychain.testing.chainspec.network import Network
@@ -34,7 +34,7 @@ class HeaderBranch:
 
     @property
     def last_times(self) -> Sequence[int]:
-        return times_of_last(self)
+        return read_last_times(self)
 
 
 class ChainBuilder:

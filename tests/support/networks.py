@@ -10,7 +10,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.memory_store import MemoryStore
 from pychain.node.queries import Queries
 from pychain.node.requests import SetMining, SubmitTransfer
-from pychain.sim.checkers import books
+from pychain.sim.checkers import audit_accounts
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer
@@ -100,4 +100,4 @@ def audit(host: Host) -> None:
 def audit_books(queries: Queries, store: MemoryStore) -> None:
     """All balances and what is immature add up to what was issued, exactly, and a replay of the chain from genesis
     gives the same accounts."""
-    assert list(books(queries, store)) == []
+    assert list(audit_accounts(queries, store)) == []

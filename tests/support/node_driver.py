@@ -10,7 +10,7 @@ from pychain.chain.block import Block, decode_block
 from pychain.chain.spec import parse_spec
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.rules import RuleError
-from pychain.consensus.semantic import check_strictly, verify_blocks
+from pychain.consensus.semantic import check_strict_signatures, verify_blocks
 from pychain.ledger.memory_store import MemoryStore
 from pychain.node.config import NodeConfig
 from pychain.node.effects import (
@@ -102,7 +102,7 @@ class LoneNode:
                 results = verify_blocks(self.rulebook.spec, effect.raws, heights=effect.heights)
                 self._inbox.append(BlocksVerified(effect.job, tuple(results)))
             case VerifyTransfers():
-                valid = tuple(check_strictly(self.rulebook.spec, effect.transfers))
+                valid = tuple(check_strict_signatures(self.rulebook.spec, effect.transfers))
                 self._inbox.append(TransfersVerified(effect.job, valid))
             case ReadBlocks():
                 self._inbox.append(BlocksRead(effect.job, effect.blocks(self._block)))

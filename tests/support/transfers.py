@@ -7,7 +7,7 @@ from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import Transfer, signatures_of, signed_message
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import check_bounds
-from pychain.consensus.structure import known_at, parse_transfer
+from pychain.consensus.structure import parse_transfer, reject_if_inactive
 
 
 def check_transfer(spec: ChainSpec, raw: bytes, height: int = 1) -> None:
@@ -17,7 +17,7 @@ def check_transfer(spec: ChainSpec, raw: bytes, height: int = 1) -> None:
         read: Transfer | RuleError = parse_transfer(raw)
     except RuleError as error:
         read = error
-    transfer = known_at(spec, height, read)
+    transfer = reject_if_inactive(spec, height, read)
     if isinstance(transfer, RuleError):
         raise transfer
     check_bounds(transfer)

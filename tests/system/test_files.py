@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from pychain.system.files import make_directory, open_input, open_own, replaced, write_whole, written
+from pychain.system.files import atomic_replace, make_directory, open_input, open_internal, open_output, write_whole
 
 ROOT = os.geteuid() == 0
 
@@ -35,7 +35,7 @@ def test_a_file_appears_when_it_is_whole_and_an_error_changes_nothing(tmp_path: 
     path.write_bytes(b"before")
 
     def break_off() -> None:
-        with written(path) as out:
+        with open_output(path) as out:
             out.write(b"half")
             out.flush()
             assert path.read_bytes() == b"before"
@@ -44,7 +44,7 @@ def test_a_file_appears_when_it_is_whole_and_an_error_changes_nothing(tmp_path: 
     with pytest.raises(KeyboardInterrupt):
         break_off()
     assert path.read_bytes() == b"before"
-    with written(path) as out:
+    with open_output(path) as out:
         out.write(b"whole")
     assert path.read_bytes() == b"whole"
     assert os.listdir(tmp_path) == ["out"]
@@ -190,7 +190,7 @@ def test_a_rename_that_was_done_is_no_fault(tmp_path: Path, monkeypatch: pytest.
 
 def test_two_writers_of_one_file_never_mix(tmp_path: Path) -> None:
     def write_beside() -> None:
-        with replaced(tmp_path / "file") as slow:
+        with atomic_replace(tmp_path / "file") as slow:
             slow.write(b"slow")
             write_whole(tmp_path / "file", b"fast")
 
@@ -204,12 +204,12 @@ def test_files_of_the_program_s_own_never_follow_a_link(tmp_path: Path) -> None:
     victim.write_bytes(b"precious")
     link.symlink_to(victim)
     with pytest.raises(OSError, match="must be a file, not a link") as raised:
-        open_own(link, os.O_RDWR)
+        open_internal(link, os.O_RDWR)
     assert raised.value.errno == errno.ELOOP
-    with replaced(link) as out:
+    with atomic_replace(link) as out:
         out.write(b"new")
     assert not link.is_symlink()
     assert victim.read_bytes() == b"precious"
     os.mkfifo(tmp_path / "pipe")
     with pytest.raises(OSError, match="must be a file"):
-        open_own(tmp_path / "pipe", os.O_RDWR)
+        open_internal(tmp_path / "pipe", os.O_RDWR)

@@ -10,8 +10,8 @@ import pytest
 
 from pychain.base.errors import DecodeError
 from pychain.base.formats import refuse_repeated_keys
-from pychain.base.input import toml_of
-from pychain.base.text import file_stem, is_line, shell_path
+from pychain.base.input import parse_toml
+from pychain.base.text import file_stem, is_safe_line, shell_path
 from pychain.system.files import write_whole
 
 WALLET = json.dumps({"accounts": ["x" * 100_000], "format": "pychain-wallet", "version": 9})
@@ -55,11 +55,11 @@ def test_other_files_are_replaced(tmp_path: Path, content: bytes) -> None:
 @pytest.mark.parametrize("name", NAMES, ids=range(len(NAMES)))
 def test_a_name_is_harmless_in_advice_and_as_a_file_name(name: str) -> None:
     quoted = shell_path(name)
-    assert is_line(quoted)
+    assert is_safe_line(quoted)
     echoed = subprocess.run(["bash", "-c", f"printf %s {quoted}"], capture_output=True, check=True).stdout
     assert echoed.removeprefix(b"./") == name.encode("utf-8", "surrogateescape")
     stem = file_stem(name)
-    assert (Path(stem).name, is_line(stem), stem[0] in ".-") == (stem, True, False)
+    assert (Path(stem).name, is_safe_line(stem), stem[0] in ".-") == (stem, True, False)
     assert len(f"{stem}-{2**64}-99.json.part".encode()) <= 255
 
 
@@ -75,4 +75,4 @@ def test_a_repeated_key_is_named(text: str) -> None:
 
 def test_a_character_that_only_looks_like_a_blank_is_named() -> None:
     with pytest.raises(DecodeError, match=r"line 2 .* U\+00A0 \(no-break space\)"):
-        toml_of('a = "\u00a0"\nb =\u00a01\n')
+        parse_toml('a = "\u00a0"\nb =\u00a01\n')

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from pychain.system.signals import ENDING, heeded, on_first
+from pychain.system.signals import ENDING, on_first_signal, unignored_signals
 
 
 @pytest.fixture(autouse=True)
@@ -25,9 +25,9 @@ def _kept() -> Iterator[None]:
 def test_what_a_program_was_started_to_ignore_it_does_not_catch() -> None:
     for number in ENDING:
         signal.signal(number, signal.SIG_IGN)
-    assert heeded() == [signal.SIGTERM], "which always ends a program"
+    assert unignored_signals() == [signal.SIGTERM], "which always ends a program"
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
-    assert heeded() == [signal.SIGTERM, signal.SIGHUP]
+    assert unignored_signals() == [signal.SIGTERM, signal.SIGHUP]
 
 
 def test_the_second_signal_has_the_system_s_default() -> None:
@@ -36,7 +36,7 @@ def test_the_second_signal_has_the_system_s_default() -> None:
 
     async def wait() -> None:
         stopped = asyncio.Event()
-        on_first(stopped.set)
+        on_first_signal(stopped.set)
         os.kill(os.getpid(), signal.SIGINT)
         os.kill(os.getpid(), signal.SIGHUP)
         await stopped.wait()

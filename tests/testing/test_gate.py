@@ -17,7 +17,7 @@ GIVEN = {"nodes": 2, "blocks": 8, "transfers": 0}
 def served(steps: list[float]) -> tuple[str, list[int]]:
     """Advance a scenario by these steps, with a call to a node between them."""
     gate = Gate(lambda watch: play(SCENARIOS.named("partition"), 3, GIVEN, watch=watch))
-    runtime = VirtualNetwork(gate.world, move=gate.pass_for)
+    runtime = VirtualNetwork(gate.world, move=gate.run_for)
     net, heights = Network(runtime), []
     for step in steps:
         before_s = net.now_s

@@ -15,7 +15,7 @@ from pychain.base.errors import ConfigError
 from pychain.base.registry import Plugin
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.identity import identify
-from pychain.devnet.programs import examine, write_plain_spec
+from pychain.devnet.programs import detect_features, write_plain_spec
 from pychain.sim.participants import Participant
 from pychain.system.processes import isolated_python
 from pychain.testing.runtime import World
@@ -81,7 +81,7 @@ def test_an_older_installation_takes_part(tmp_path: Path) -> None:
     old.write_text(OLD.format(python=shlex.quote(sys.executable)))
     old.chmod(old.stat().st_mode | stat.S_IXUSR)
     write_plain_spec("dev", network)
-    program = examine(str(old), str(network))
+    program = detect_features(str(old), str(network))
     assert (program.is_plain, program.is_guarded) == (True, False)
     node = NodePlan(1, share=2, program=str(old))
     at = [Step(time="1500ms", stop=True)]
@@ -95,7 +95,7 @@ def test_an_older_installation_takes_part(tmp_path: Path) -> None:
 
 def test_a_program_that_is_no_node() -> None:
     with pytest.raises(DevnetError, match=r"not pychain 0\.2\.0"):
-        examine("true", "dev")
+        detect_features("true", "dev")
 
 
 def test_the_guard_ends_its_process_with_the_pipe() -> None:

@@ -15,7 +15,7 @@ from pychain.base.errors import ConfigError
 from pychain.chain.spec import packaged_spec
 from pychain.testing import Network
 from pychain.testing.report import Report, compare
-from pychain.testing.running import Run, disconnected
+from pychain.testing.running import Run, reorg_depth
 from pychain.testing.runtime import World
 from pychain.testing.schedule import (
     MAX_SCHEDULE_BYTES,
@@ -123,13 +123,13 @@ def test_a_reorganisation_from_the_middle_of_a_branch_counts() -> None:
     with testing.network(1, world="virtual") as net:
         hashes = net[0].mine(3)
         net.reorg(depth=2)
-        assert [disconnected(net[0], each) for each in hashes] == [0, 1, 2]
+        assert [reorg_depth(net[0], each) for each in hashes] == [0, 1, 2]
 
 
 def test_a_late_machine_mines_as_many_blocks() -> None:
     def mined(late_s: float) -> int:
         """Each pause takes this much longer than it was asked for."""
-        simulation = VirtualNetwork.connected(packaged_spec("dev"), 2, ((0, 1),), seed=1).simulation
+        simulation = VirtualNetwork.create(packaged_spec("dev"), 2, ((0, 1),), seed=1).simulation
         net = Network(VirtualNetwork(simulation, move=lambda seconds: simulation.run_for(seconds + late_s)))
         schedule = Schedule(nodes=2, blocks="500ms", transfers=0, at=[Step(time="20s", stop=True)])
         return sum(miner.found for miner in Run(schedule, net, 1).play().miners)

@@ -28,7 +28,7 @@ DRAFT = Draft(ALICE.public_key, 7, Payment(BOB.public_key, 5, 6, b"memo"))
 def test_what_is_written_is_read(sequence: int, amount: int, fee: int, memo: bytes) -> None:
     draft = Draft(ALICE.public_key, sequence, Payment(BOB.public_key, amount, fee, memo))
     assert decode_draft(SPEC, encode_draft(SPEC, draft)) == draft
-    signed = draft.signed(ALICE, SPEC.genesis_hash)
+    signed = draft.with_signature(ALICE, SPEC.genesis_hash)
     again = decode_draft(SPEC, encode_draft(SPEC, signed))
     assert again == signed
     assert again.transfer(SPEC.genesis_hash) == sign_transfer(ALICE, SPEC.genesis_hash, sequence, draft.payment)
@@ -36,13 +36,13 @@ def test_what_is_written_is_read(sequence: int, amount: int, fee: int, memo: byt
 
 def test_a_draft_is_signed_by_its_own_key_alone() -> None:
     with pytest.raises(WalletError, match="not the key of the account"):
-        DRAFT.signed(BOB, SPEC.genesis_hash)
+        DRAFT.with_signature(BOB, SPEC.genesis_hash)
     with pytest.raises(WalletError, match="not signed yet"):
         DRAFT.transfer(SPEC.genesis_hash)
 
 
 def test_a_signature_for_another_chain_does_not_hold() -> None:
-    signed = DRAFT.signed(ALICE, bytes(32))
+    signed = DRAFT.with_signature(ALICE, bytes(32))
     with pytest.raises(WalletError, match="is not valid"):
         signed.transfer(SPEC.genesis_hash)
     other = packaged_spec("test")
@@ -67,7 +67,7 @@ def test_a_cut_file_says_so(data: bytes, cause: str) -> None:
 
 @given(value=st.integers(0, 255), data=st.data())
 def test_a_changed_byte_changes_nothing_or_is_noticed(value: int, data: st.DataObject) -> None:
-    signed = DRAFT.signed(ALICE, SPEC.genesis_hash)
+    signed = DRAFT.with_signature(ALICE, SPEC.genesis_hash)
     mutated = bytearray(encode_draft(SPEC, signed))
     mutated[data.draw(st.integers(0, len(mutated) - 1))] = value
     try:

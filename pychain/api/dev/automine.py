@@ -6,7 +6,7 @@ import logging
 from typing import Literal
 
 from pychain.api.backend import Backend
-from pychain.api.errors import granted
+from pychain.api.errors import raise_if_refused
 from pychain.api.runtime import Task
 from pychain.api.services.generate import search_block
 from pychain.base.errors import PychainError
@@ -89,13 +89,13 @@ class Automine:
         """Mine and submit one block. Returns True if it became the tip. Failures are logged, not raised."""
         try:
             template = await self._backend.ask(GetTemplate())
-            granted(template)
+            raise_if_refused(template)
             assert isinstance(template, BlockTemplate)
             block, _ = await search_block(self._backend, template, recipient, TRIES)
             if block is None:
                 return self._log_failure(f"none was found in {TRIES} hashes")
             refused = await self._backend.ask(SubmitBlock(block.raw))
-            granted(refused)
+            raise_if_refused(refused)
         except (PychainError, OSError) as error:
             return self._log_failure(str(error))
         self._failure = ""

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from pychain.api.backend import Backend
-from pychain.api.http.message import JSON, Handler, Header, Outcome, Request, Response, Sink, line
+from pychain.api.http.message import JSON, Handler, Header, Outcome, Request, Response, Sink, text_response
 from pychain.api.jsonrpc import OPERATOR
 from pychain.base.entropy import Random
 from pychain.base.errors import ConfigError
@@ -84,15 +84,15 @@ class CutAnswer:
         self._body = response.body[: len(response.body) // 2]
         self.headers: tuple[Header, ...] = response.headers
 
-    def opened(self, sink: Sink) -> None:
+    def on_open(self, sink: Sink) -> None:
         """Write the truncated body and abort the connection."""
         sink.write(self._body)
         sink.abort()
 
-    def paused(self, paused: bool) -> None:
+    def on_pause(self, paused: bool) -> None:
         """Do nothing, because there is no more data to hold back."""
 
-    def gone(self) -> None:
+    def on_close(self) -> None:
         """Do nothing, because there is nothing to release."""
 
 
@@ -106,14 +106,14 @@ class ApiFaults:
         self._config = NONE
         self._planned: deque[Fate] = deque()
 
-    def choose(self, config: Misbehaviour) -> None:
+    def configure(self, config: Misbehaviour) -> None:
         """Use these faults from the next request on, and forget the responses that were kept for replay."""
         self._config, self._planned = config, deque(config.next)
         self._first_responses.clear()
         if config.seed is not None:
             self._random = Random(config.seed)
 
-    def over(self, handler: Handler) -> Handler:
+    def wrap_handler(self, handler: Handler) -> Handler:
         """Returns a handler that calls `handler` and injects the faults that are configured at the time of the
         request.
         """
@@ -135,7 +135,7 @@ class ApiFaults:
         outcome = handler(request)
         answer = await outcome if isinstance(outcome, Awaitable) else outcome
         if not isinstance(answer, Response):
-            return CutAnswer(line(HTTPStatus.OK, "")) if "drop" in fates else answer
+            return CutAnswer(text_response(HTTPStatus.OK, "")) if "drop" in fates else answer
         first = self._first_response(request, answer)
         answer = first if "stale" in fates else answer
         return CutAnswer(answer) if "drop" in fates else answer
@@ -182,6 +182,6 @@ def _injected_error(request: Request) -> Response:
     """Build an injected HTTP 500 response: a JSON-RPC error for a POST request, and plain text for any other."""
     text = "internal error: the node misbehaves on purpose"
     if request.method != b"POST":
-        return line(HTTPStatus.INTERNAL_SERVER_ERROR, text)
+        return text_response(HTTPStatus.INTERNAL_SERVER_ERROR, text)
     body = msgspec.json.encode({"jsonrpc": "2.0", "error": {"code": -32603, "message": text}, "id": None})
     return Response(HTTPStatus.INTERNAL_SERVER_ERROR, body, (JSON,))

@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from pychain.api.backend import Backend
-from pychain.api.errors import granted
+from pychain.api.errors import raise_if_refused
 from pychain.api.services.generate import search_block
 from pychain.base.errors import PychainError
 from pychain.chain.block import Block, decode_block
@@ -88,7 +88,7 @@ class _Branch:
         self.state.changes.update(connection.changes)
         self._rewards.append(reward_of(connection.coinbase))
         answer = await self._backend.ask(SubmitBlock(block.raw))
-        granted(answer)
+        raise_if_refused(answer)
         entry = queries.entry(block.hash)
         if answer not in (None, INCONCLUSIVE) or entry is None:
             raise ReorgError(f"a block of the new branch was refused: {answer!s}")

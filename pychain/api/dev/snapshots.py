@@ -71,7 +71,7 @@ class Snapshots:
         self._reverting = False
         self._free = backend.signal()
 
-    def take(self) -> int:
+    def create(self) -> int:
         """Take a snapshot of the current state and return its number."""
         pending = tuple(each.transfer.raw for each in self._queries.mempool.entries())
         if self._last is None:

@@ -13,7 +13,7 @@ from typing import Protocol
 
 from pychain.api.backend import Backend
 from pychain.api.events.ring import Ring
-from pychain.api.events.views import tellings
+from pychain.api.events.views import to_api_events
 from pychain.api.runtime import Task
 from pychain.base.time import NS, seconds
 from pychain.node.events import Event
@@ -36,11 +36,11 @@ _LISTENERS_PER_CLOCK_READ = 16
 class Listener(Protocol):
     """A receiver of events."""
 
-    def tell(self) -> None:
+    def send_pending(self) -> None:
         """Send the events that this listener has not received yet, until its connection is full."""
         ...
 
-    def beat(self, now_ns: int) -> None:
+    def send_heartbeat(self, now_ns: int) -> None:
         """Send a keep-alive comment, or abort the connection if it has stalled."""
         ...
 
@@ -84,7 +84,7 @@ class Broadcaster:
 
     def _on_event(self, event: Event) -> None:
         """Add the public form of a node event to the ring, and wake the sending task if there are listeners."""
-        for kind, make in tellings(event, self._queries):
+        for kind, make in to_api_events(event, self._queries):
             self.ring.add(kind, make)
         if self.listeners:
             self._wakeup.set()
@@ -102,10 +102,10 @@ class Broadcaster:
             if left_ns > 0 and await self._wakeup.wait(left_ns / NS):
                 await self.clock.sleep(GATHER_S)
                 self._wakeup.clear()
-                await self._for_each_listener(lambda listener: listener.tell())
+                await self._for_each_listener(lambda listener: listener.send_pending())
             else:
                 next_beat_ns += seconds(HEARTBEAT_S)
-                await self._for_each_listener(lambda listener: listener.beat(self.clock.mono_ns()))
+                await self._for_each_listener(lambda listener: listener.send_heartbeat(self.clock.mono_ns()))
         self._wakeup.clear()
 
     async def _for_each_listener(self, do: Callable[[Listener], None]) -> None:

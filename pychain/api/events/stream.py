@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
-from pychain.api.endpoint import fields_of, problem
+from pychain.api.endpoint import error_response, parse_query
 from pychain.api.errors import RpcError, out_of_range
 from pychain.api.events.broadcast import STALL_S, Broadcaster
 from pychain.api.events.views import KINDS, Kind
-from pychain.api.http.message import SNIFF_NOT, Header, Request, Response, Sink, line
+from pychain.api.http.message import NO_SNIFF, Header, Request, Response, Sink, text_response
 from pychain.base.time import seconds
 
 _HEADERS: tuple[Header, ...] = (
     (b"content-type", b"text/event-stream"),
     (b"cache-control", b"no-store"),
     (b"x-accel-buffering", b"no"),  # proxies that buffer responses would delay the events
-    SNIFF_NOT,
+    NO_SNIFF,
 )
 _RETRY = b"retry: 2000\n"
 """How soon a browser reconnects after a broken connection, in milliseconds."""
@@ -61,7 +61,7 @@ class EventStream:
 
     # --- called by the connection
 
-    def opened(self, sink: Sink) -> None:
+    def on_open(self, sink: Sink) -> None:
         """Write the greeting or a reset, register with the broadcaster, and send the events that the client missed."""
         self._sink = sink
         # After a gap, send no new id before the reset. A client that reconnected in between would miss the gap.
@@ -69,21 +69,21 @@ class EventStream:
             _RETRY + b"\n" + self._render_reset() if self._has_gap else greeting(self._position, self._needs_data)
         )
         self._broadcaster.join(self)
-        self.tell()
+        self.send_pending()
 
-    def paused(self, paused: bool) -> None:
+    def on_pause(self, paused: bool) -> None:
         """Record when the client stopped reading, or catch up if it has resumed."""
         self._paused_since_ns = self._broadcaster.clock.mono_ns() if paused else None
         if not paused:
-            self.tell()
+            self.send_pending()
 
-    def gone(self) -> None:
+    def on_close(self) -> None:
         self._sink = None
         self._broadcaster.leave(self)
 
     # --- called by the broadcaster
 
-    def tell(self) -> None:
+    def send_pending(self) -> None:
         """Send the events that this listener has not received yet, until its connection is full.
 
         A listener that has fallen out of the ring is disconnected if it is not reading, and gets a `reset` otherwise.
@@ -104,7 +104,7 @@ class EventStream:
             if chunk.data:
                 self._sink.write(chunk.data)
 
-    def beat(self, now_ns: int) -> None:
+    def send_heartbeat(self, now_ns: int) -> None:
         """Send a keep-alive comment, or abort the connection if the client has not read for `STALL_S`."""
         if self._sink is None:
             return
@@ -142,9 +142,9 @@ class Events:
         try:
             kinds, last_event_id = _parse_query(request)
         except RpcError as error:
-            return problem(error)
+            return error_response(error)
         if self._broadcaster.is_full:
-            return line(HTTPStatus.SERVICE_UNAVAILABLE, "too many listeners", (b"retry-after", b"10"))
+            return text_response(HTTPStatus.SERVICE_UNAVAILABLE, "too many listeners", (b"retry-after", b"10"))
         header = request.headers.get(b"last-event-id")
         return EventStream(
             self._broadcaster,
@@ -157,7 +157,7 @@ class Events:
 def _parse_query(request: Request) -> tuple[tuple[Kind, ...], str | None]:
     """Returns the event kinds and the last event id from the request's query. Raises RpcError for unknown names."""
     _, _, query = request.target.decode("ascii", "replace").partition("?")
-    fields = fields_of(query)
+    fields = parse_query(query)
     wanted = [name.strip() for name in fields.pop("types", ",".join(KINDS)).split(",")]
     last_event_id = fields.pop("last_event_id", None)
     for name in fields:

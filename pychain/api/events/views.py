@@ -93,10 +93,10 @@ EventView = TipEvent | ReorgEvent | TxEvent | PeerEvent
 VIEWS = (TipEvent, ReorgEvent, TxEvent, PeerEvent)
 
 
-Telling = tuple[Kind, Callable[[], EventView]]
+LazyEvent = tuple[Kind, Callable[[], EventView]]
 
 
-def tellings(event: Event, queries: Queries) -> Iterator[Telling]:
+def to_api_events(event: Event, queries: Queries) -> Iterator[LazyEvent]:
     """Convert a node event into the events for listeners, as pairs of a kind and a function that builds the data.
 
     Internal events yield nothing. The data is built only if somebody listens, so the functions must not depend on

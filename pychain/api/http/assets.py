@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from http import HTTPStatus
 from typing import Protocol
 
-from pychain.api.http.message import SNIFF_NOT, Files, Header, Request, Response, RouteDef
+from pychain.api.http.message import NO_SNIFF, Files, Header, Request, Response, RouteDef
 
 _TYPES = {
     "css": b"text/css; charset=utf-8",
@@ -35,7 +35,7 @@ _POLICY: tuple[Header, ...] = (
     (b"referrer-policy", b"no-referrer"),
     (b"cross-origin-opener-policy", b"same-origin"),
     (b"cross-origin-resource-policy", b"same-origin"),
-    SNIFF_NOT,
+    NO_SNIFF,
 )
 INDEX = "index.html"
 
@@ -71,7 +71,7 @@ class Asset:
 
     def serve(self, request: Request) -> Response:
         """Returns the file, or 304 if the client already has this version."""
-        return self._unchanged if request.has_current(self._tag) else self._whole
+        return self._unchanged if request.matches_etag(self._tag) else self._whole
 
 
 def load_assets(directory: ResourcePath, at: str) -> Iterator[RouteDef]:

@@ -21,11 +21,11 @@ from typing import Protocol, cast
 
 import httptools
 
-from pychain.api.http.heads import end_first_line, head_of_body, split_target
-from pychain.api.http.message import App, Outcome, Request, Response, Route, Stream, line
+from pychain.api.http.heads import end_first_line, framing_head, split_target
+from pychain.api.http.message import App, Outcome, Request, Response, Route, Stream, text_response
 from pychain.api.http.render import CLOSE, KEEP_ALIVE, LAST_CHUNK, render, render_chunk, render_stream_head
 from pychain.api.http.routes import too_large
-from pychain.base.hosts import subscriber
+from pychain.base.hosts import subscriber_network
 
 _log = logging.getLogger(__name__)
 
@@ -51,9 +51,9 @@ class Owner(Protocol):
     tick: int
     responses: dict[int, int]
 
-    def admits(self, connection: Connection) -> bool: ...
+    def acquire_slot(self, connection: Connection) -> bool: ...
 
-    def left(self, connection: Connection) -> None: ...
+    def release_slot(self, connection: Connection) -> None: ...
 
 
 class Connection(asyncio.Protocol):
@@ -80,7 +80,7 @@ class Connection(asyncio.Protocol):
         self._closing = False
         self._paused_reading = False
         self._write_paused = False
-        self.owes_since: int | None = None
+        self.incomplete_since: int | None = None
         self.idle_since: int | None = None
         self.is_half_closed = False
         # The request that is being read
@@ -101,7 +101,7 @@ class Connection(asyncio.Protocol):
     @property
     def host(self) -> str:
         """The client's IP address or IPv6 /64 for connection limits, or an empty string for loopback."""
-        return self._remote and subscriber(self._remote)
+        return self._remote and subscriber_network(self._remote)
 
     # --- called by the transport
 
@@ -110,9 +110,9 @@ class Connection(asyncio.Protocol):
         remote = str((transport.get_extra_info("peername") or ("",))[0])
         self._remote = "" if remote.startswith("127.") or remote == "::1" else remote
         self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
-        self.owes_since = self._owner.tick
-        if not self._owner.admits(self):
-            self._refuse(line(HTTPStatus.SERVICE_UNAVAILABLE, "too many connections"))
+        self.incomplete_since = self._owner.tick
+        if not self._owner.acquire_slot(self):
+            self._refuse(text_response(HTTPStatus.SERVICE_UNAVAILABLE, "too many connections"))
 
     def data_received(self, data: bytes) -> None:
         """Parse received bytes, and close the connection if they are not HTTP or the head is too long."""
@@ -122,9 +122,9 @@ class Connection(asyncio.Protocol):
             self._head_bytes += len(data)
         is_http = self._parse(data)
         if self._in_head and self._head_bytes > MAX_HEAD_BYTES:
-            self._refuse(line(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, "the request headers are too long"))
+            self._refuse(text_response(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, "the request headers are too long"))
         elif not is_http:
-            self._refuse(line(HTTPStatus.BAD_REQUEST, "this is not an HTTP/1.1 request"))
+            self._refuse(text_response(HTTPStatus.BAD_REQUEST, "this is not an HTTP/1.1 request"))
         elif len(self._queue) > MAX_PIPELINED:
             self._pause_reading()
 
@@ -141,7 +141,7 @@ class Connection(asyncio.Protocol):
                 # same framing makes the parser read that body.
                 data = data[stopped.args[0] :]
                 if self._upgrade_offered:
-                    data = (head_of_body(self._headers) or b"") + data
+                    data = (framing_head(self._headers) or b"") + data
                 elif self._closing:
                     return True
             except httptools.HttpParserError:
@@ -157,7 +157,7 @@ class Connection(asyncio.Protocol):
             return False
         self.is_half_closed = True
         self._reading = False  # A partly received request can never complete.
-        self._incoming = self.owes_since = None
+        self._incoming = self.incomplete_since = None
         # HTTP/1.0 clients cannot be probed, so the idle timeout limits their wait.
         if self._parser.get_http_version() == "1.0":
             self.idle_since = self._owner.tick
@@ -174,7 +174,7 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         """Release the connection's slot, cancel its long poll and close its stream."""
-        self._owner.left(self)
+        self._owner.release_slot(self)
         self._closing = True
         self._queue.clear()
         # Only calls that may wait for ever are cancelled. Other calls run to their end.
@@ -183,13 +183,13 @@ class Connection(asyncio.Protocol):
         self._current = None
         if self._stream is not None:
             stream, self._stream = self._stream, None
-            stream.gone()
+            stream.on_close()
 
     def pause_writing(self) -> None:
         """Apply backpressure when the write buffer is full: pause the stream, or stop reading requests."""
         self._write_paused = True
         if self._stream is not None:
-            self._stream.paused(True)
+            self._stream.on_pause(True)
         else:
             self._pause_reading()
 
@@ -197,7 +197,7 @@ class Connection(asyncio.Protocol):
         """Resume the stream or the queued requests after the write buffer has drained."""
         self._write_paused = False
         if self._stream is not None:
-            self._stream.paused(False)
+            self._stream.on_pause(False)
         else:
             self._serve_queue()
 
@@ -211,7 +211,7 @@ class Connection(asyncio.Protocol):
         self._target = b""
         self._headers = {}
         self._incoming = None
-        self.owes_since = self._owner.tick
+        self.incomplete_since = self._owner.tick
         self.idle_since = None
 
     def on_url(self, url: bytes) -> None:
@@ -241,7 +241,7 @@ class Connection(asyncio.Protocol):
         method, keep_alive = parser.get_method(), parser.should_keep_alive()
         if parser.should_upgrade():  # We support only HTTP/1.1, so the offer is ignored.
             keep_alive = keep_alive and method != b"CONNECT"
-            self._upgrade_offered = method != b"CONNECT" and head_of_body(self._headers) is not None
+            self._upgrade_offered = method != b"CONNECT" and framing_head(self._headers) is not None
         if not self._target.startswith(b"/"):
             host, self._target = split_target(self._target)
             if host is not None and self._headers.get(b"host") != b"":
@@ -286,7 +286,7 @@ class Connection(asyncio.Protocol):
             return
         self._reading = False
         self._head_bytes = 0
-        self.owes_since = None
+        self.incomplete_since = None
         request = self._incoming
         if request is not None:
             self._incoming = None
@@ -358,7 +358,7 @@ class Connection(asyncio.Protocol):
         self._queue.clear()
         if with_body:
             self._stream = outcome
-            outcome.opened(self)
+            outcome.on_open(self)
         else:
             self._current = None
             self._closing = True
@@ -405,7 +405,7 @@ class Connection(asyncio.Protocol):
 
     # --- for handlers, streams and the server
 
-    def waits(self, waiting: bool) -> None:
+    def set_waiting(self, waiting: bool) -> None:
         """Set whether the current handler may wait for ever. Such a handler is cancelled if the client disconnects."""
         self._caller_waits = waiting
         if waiting and self._transport.is_closing() and self._task is not None:
@@ -440,4 +440,4 @@ class Connection(asyncio.Protocol):
 def _internal_error(error: Exception) -> Response:
     """Log a handler's unexpected exception and return a 500 response."""
     _log.error("internal error in the HTTP server", exc_info=error)
-    return line(HTTPStatus.INTERNAL_SERVER_ERROR, "internal error (see the node's log)")
+    return text_response(HTTPStatus.INTERNAL_SERVER_ERROR, "internal error (see the node's log)")

@@ -90,7 +90,7 @@ class Credential(NamedTuple):
     salt: str
     digest: str
 
-    def fits(self, password: bytes) -> bool:
+    def matches(self, password: bytes) -> bool:
         """Returns True if `password` is the stored password. The comparison takes constant time."""
         return hmac.compare_digest(_digest(self.salt, password), self.digest)
 
@@ -148,7 +148,7 @@ class BasicAuth:
         except (binascii.Error, ValueError):
             return False
         known = self._users.get(name)
-        fits = (known or _NOBODY).fits(password)  # an unknown name takes as long as a wrong password
+        fits = (known or _NOBODY).matches(password)  # an unknown name takes as long as a wrong password
         return fits and known is not None
 
 

@@ -21,7 +21,7 @@ def end_first_line(data: bytes) -> bytes:
     return line.removesuffix(b"\r") + b"\r\n" + rest if newline else line
 
 
-def head_of_body(headers: dict[bytes, bytes]) -> bytes | None:
+def framing_head(headers: dict[bytes, bytes]) -> bytes | None:
     """Returns a synthetic request head with only the body framing of `headers`, or None if they announce no body.
 
     A client may offer an upgrade with its request (RFC 9110, 7.8), as Java's HttpClient and `curl --http2` do. The
@@ -47,6 +47,6 @@ def split_target(target: bytes) -> tuple[bytes | None, bytes]:
     return None, target
 
 
-def decoded_unreserved(target: bytes) -> bytes:
+def decode_unreserved(target: bytes) -> bytes:
     """Decode percent-encoded letters, digits and `-._~`, which never changes a URL's meaning (RFC 3986, 6.2.2.2)."""
     return _UNRESERVED.sub(lambda found: bytes.fromhex(found[1].decode()), target)

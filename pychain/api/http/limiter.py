@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from pychain.base.hosts import subscriber
+from pychain.base.hosts import subscriber_network
 from pychain.base.time import NS
 
 BURST_S = 2
@@ -30,7 +30,7 @@ class RateLimiter:
 
         A bucket is stored as the time at which it will be full again.
         """
-        key = subscriber(remote)
+        key = subscriber_network(remote)
         # Popping and reinserting the key keeps the dict in order of last use.
         until = max(self._full_at_ns.pop(key, 0), now_ns) + self._gap_ns
         allowed = until <= now_ns + BURST_S * NS

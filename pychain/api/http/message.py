@@ -12,14 +12,14 @@ Header = tuple[bytes, bytes]
 
 JSON: Header = (b"content-type", b"application/json")
 TEXT: Header = (b"content-type", b"text/plain; charset=utf-8")
-SNIFF_NOT: Header = (b"x-content-type-options", b"nosniff")
+NO_SNIFF: Header = (b"x-content-type-options", b"nosniff")
 """Stops browsers from guessing a content type other than the declared one."""
 
 
 class Caller(Protocol):
     """The client of a request, as a handler sees it."""
 
-    def waits(self, waiting: bool) -> None:
+    def set_waiting(self, waiting: bool) -> None:
         """Set whether the handler may wait for ever. The server cancels such a handler if the client disconnects."""
         ...
 
@@ -43,7 +43,7 @@ class Request(Struct, gc=False):
     body: bytes = b""
     route: Route | None = None
 
-    def has_current(self, tag: bytes) -> bool:
+    def matches_etag(self, tag: bytes) -> bool:
         """Returns True if If-None-Match is `*` or lists the ETag `tag`, weak or strong (RFC 9110, 13.1.2)."""
         held = self.headers.get(b"if-none-match")
         if held is None or held == tag:
@@ -79,11 +79,11 @@ class Stream(Protocol):
     @property
     def headers(self) -> tuple[Header, ...]: ...
 
-    def opened(self, sink: Sink) -> None: ...
+    def on_open(self, sink: Sink) -> None: ...
 
-    def paused(self, paused: bool) -> None: ...
+    def on_pause(self, paused: bool) -> None: ...
 
-    def gone(self) -> None:
+    def on_close(self) -> None:
         """Handle the closing of the connection by either side."""
         ...
 
@@ -144,6 +144,6 @@ class App(Protocol):
     def route(self, request: Request) -> Route: ...
 
 
-def line(status: HTTPStatus, text: str, *headers: Header) -> Response:
+def text_response(status: HTTPStatus, text: str, *headers: Header) -> Response:
     """Build a response whose body is one line of plain text."""
     return Response(status.value, text.encode() + b"\n", (TEXT, *headers))

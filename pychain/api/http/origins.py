@@ -82,8 +82,8 @@ class _CorsStream:
 
     def __init__(self, stream: Stream, headers: tuple[Header, ...]) -> None:
         self.headers = (*stream.headers, *headers, _EXPOSED_HEADERS)
-        self.paused, self.gone = stream.paused, stream.gone
+        self.on_pause, self.on_close = stream.on_pause, stream.on_close
         self._stream = stream
 
-    def opened(self, sink: Sink) -> None:
-        self._stream.opened(sink)
+    def on_open(self, sink: Sink) -> None:
+        self._stream.on_open(sink)

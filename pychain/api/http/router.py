@@ -12,7 +12,7 @@ from http import HTTPStatus
 
 from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard
 from pychain.api.http.limiter import RateLimiter
-from pychain.api.http.message import JSON, Request, Response, Route, line
+from pychain.api.http.message import JSON, Request, Response, Route, text_response
 from pychain.api.http.routes import NOT_JSON, Routes, is_acceptable
 
 FAILED_LOGIN_DELAY_S = 0.25
@@ -71,16 +71,16 @@ class Router(Routes):
 def _host_not_allowed(host: bytes) -> Response:
     """Build the 403 response for a Host that is not allowed. The untrusted value is shortened and escaped."""
     shown = ascii(host[:MAX_HOST_BYTES].decode("latin-1"))
-    return line(
+    return text_response(
         HTTPStatus.FORBIDDEN, f"Host {shown} is not allowed. Add its name to api_allowed_hosts in pychain.toml."
     )
 
 
-_NO_HOST = line(HTTPStatus.BAD_REQUEST, "a request needs one Host header")
-_TOO_MANY = line(
+_NO_HOST = text_response(HTTPStatus.BAD_REQUEST, "a request needs one Host header")
+_TOO_MANY = text_response(
     HTTPStatus.TOO_MANY_REQUESTS, "too many requests; api_rate_limit sets the limit", (b"retry-after", b"1")
 )
-_LOGIN = line(
+_LOGIN = text_response(
     HTTPStatus.UNAUTHORIZED,
     "user and password are missing or wrong. Use those in the file .cookie in the node's data directory",
     (b"www-authenticate", b'Basic realm="pychain"'),

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from http import HTTPStatus
 from typing import NamedTuple
 
-from pychain.api.http.heads import decoded_unreserved
-from pychain.api.http.message import Request, Response, Route, RouteDef, line
+from pychain.api.http.heads import decode_unreserved
+from pychain.api.http.message import Request, Response, Route, RouteDef, text_response
 
 
 class Endpoint(NamedTuple):
@@ -42,10 +42,10 @@ class Routes:
         """Returns the endpoint for a request, or a 404 or 405 response if there is no match."""
         endpoints = self._exact.get(request.target) or self._find_inexact(request)
         if endpoints is None:
-            return line(HTTPStatus.NOT_FOUND, "there is no resource at this path. See /docs")
+            return text_response(HTTPStatus.NOT_FOUND, "there is no resource at this path. See /docs")
         endpoint = endpoints.get(request.method)
         if endpoint is None:
-            return line(
+            return text_response(
                 HTTPStatus.METHOD_NOT_ALLOWED, "this method is not allowed here", (b"allow", b", ".join(endpoints))
             )
         return endpoint
@@ -57,7 +57,7 @@ class Routes:
         `request.target` in place.
         """
         if b"%" in request.target:
-            request.target = decoded_unreserved(request.target)
+            request.target = decode_unreserved(request.target)
         path = request.target.partition(b"?")[0]
         exact = self._exact.get(path) or self._exact.get(path.removesuffix(b"/"))
         if exact is not None:
@@ -83,9 +83,11 @@ def is_acceptable(request: Request, route: Route) -> bool:
     return headers.get(b"content-type", b"").partition(b";")[0].strip().lower() == b"application/json"
 
 
-NOT_JSON = line(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "the Content-Type of a web page's call must be application/json")
+NOT_JSON = text_response(
+    HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "the Content-Type of a web page's call must be application/json"
+)
 
 
 def too_large(limit: int) -> Response:
     """Build the 413 response for a body that exceeds `limit` bytes."""
-    return line(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a request here has at most {limit} bytes")
+    return text_response(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a request here has at most {limit} bytes")

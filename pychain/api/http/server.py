@@ -48,7 +48,7 @@ class HttpServer:
         self._server = await loop.create_server(lambda: Connection(self), sock=listener, backlog=BACKLOG)
         self._sweeper = loop.call_later(SWEEP_S, self._sweep)
 
-    def admits(self, connection: Connection) -> bool:
+    def acquire_slot(self, connection: Connection) -> bool:
         """Give a new connection a slot. Returns False if the server is full or the client's host has used its quota."""
         host = connection.host
         has_share = not host or self._hosts.get(host, 0) < max(1, self._max_connections // HOST_SHARE)
@@ -58,7 +58,7 @@ class HttpServer:
         self._hosts[host] = self._hosts.get(host, 0) + 1
         return True
 
-    def left(self, connection: Connection) -> None:
+    def release_slot(self, connection: Connection) -> None:
         """Free the slot of a closed connection."""
         host = self.connections.pop(connection, None)
         if host is not None:
@@ -92,7 +92,7 @@ class HttpServer:
         for connection in list(self.connections):
             if connection.is_half_closed:
                 connection.probe()
-            if connection.owes_since is not None and connection.owes_since < overdue:
+            if connection.incomplete_since is not None and connection.incomplete_since < overdue:
                 connection.abort()
             elif connection.idle_since is not None and connection.idle_since < idle:
                 connection.close()

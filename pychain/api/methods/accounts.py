@@ -16,7 +16,7 @@ from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError
 from pychain.api.method import Group
 from pychain.api.methods.lookups import key_of, payable_key
-from pychain.api.render import rendered
+from pychain.api.render import encode_in_thread
 from pychain.api.services.statehash import state_hash
 from pychain.api.types import Address, Amount, Count, HashHex, Height
 from pychain.api.views.history import Confirmed, HistoryView, history_view, pending_history_view
@@ -26,7 +26,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.block import transactions_at
 from pychain.chain.condition import decode_condition
 from pychain.chain.hashes import hash_hex, parse_hash_hex
-from pychain.consensus.subsidy import issued
+from pychain.consensus.subsidy import supply_at
 from pychain.ledger.pending import Pending
 from pychain.ledger.store import TransactionPlace
 from pychain.node.queries import Queries
@@ -98,7 +98,7 @@ class StateHashView(Struct, kw_only=True):
     issued: Amount
 
 
-@group.method(errors=NO_ADDRESS, settled=True, example=("dpyc1...",))
+@group.method(errors=NO_ADDRESS, consistent=True, example=("dpyc1...",))
 def getaccount(context: Context, address: AddressOrCondition) -> AccountView:
     """Returns an account's balance and the sequence (nonce) for its next transfer.
 
@@ -134,7 +134,7 @@ def _account_of(context: Context, text: str) -> bytes:
         raise RpcError(Code.INVALID_ADDRESS_OR_KEY, f"Invalid condition: {error}") from None
 
 
-@group.method(errors={Code.MISC_ERROR: "the tip changed during every attempt to scan the state"}, settled=True)
+@group.method(errors={Code.MISC_ERROR: "the tip changed during every attempt to scan the state"}, consistent=True)
 async def getstatehash(context: Context) -> StateHashView:
     """Returns a hash of all accounts, for comparing nodes.
 
@@ -150,7 +150,7 @@ async def getstatehash(context: Context) -> StateHashView:
         statehash=state.digest.hex(),
         accounts=state.accounts,
         supply=state.balance + queries.immature(),
-        issued=issued(queries.spec, tip.height),
+        issued=supply_at(queries.spec, tip.height),
     )
 
 
@@ -168,7 +168,7 @@ def validateaddress(context: Context, address: Annotated[str, Meta(max_length=10
     errors={
         Code.INVALID_ADDRESS_OR_KEY: "the address is not valid on this network, or `before` is not in the active chain",
     },
-    settled=True,
+    consistent=True,
     example=("dpyc1...", 10),
 )
 async def getaccounthistory(
@@ -226,7 +226,7 @@ async def account_history(
         views, pruned = _read_history(backend.read_body, hrp, key, blocks)
         return shape([pending_history_view(hrp, key, each) for each in waiting] + views, pruned)
 
-    return await rendered(backend, page)
+    return await encode_in_thread(backend, page)
 
 
 def _incoming_transfers(queries: Queries, key: bytes, limit: int) -> list[Pending]:
@@ -240,7 +240,7 @@ def _pending_transfers(queries: Queries, key: bytes) -> list[Pending]:
     return sorted(waiting, key=lambda each: (each.since, each.transfer.sequence, each.transfer.txid), reverse=True)
 
 
-@group.method(errors=NO_ADDRESS, settled=True, example=("dpyc1...",))
+@group.method(errors=NO_ADDRESS, consistent=True, example=("dpyc1...",))
 def getaccountpending(context: Context, address: Address) -> list[PendingPaymentView]:
     """Returns the pending transfers that an account has sent, in sequence order.
 

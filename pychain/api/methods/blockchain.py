@@ -8,10 +8,10 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pychain.api.context import Context
-from pychain.api.errors import Code, RpcError, granted, out_of_range
+from pychain.api.errors import Code, RpcError, out_of_range, raise_if_refused
 from pychain.api.method import Group
-from pychain.api.methods.lookups import body, known_block
-from pychain.api.render import rendered
+from pychain.api.methods.lookups import load_block, require_block
+from pychain.api.render import encode_in_thread
 from pychain.api.services.blockstats import BlockStats, block_stats
 from pychain.api.services.verify import MAX_LEVEL, check_chain
 from pychain.api.services.waiting import wait_for_tip
@@ -211,7 +211,7 @@ def getblockhash(context: Context, height: Height) -> HashHex:
 @group.method(errors=BLOCK_UNKNOWN, example=("00" * 32,))
 def getblockheader(context: Context, blockhash: HashHex, verbose: bool = True) -> HeaderView | str:
     """Returns a block header and its position in the chain, or its 80 bytes in hex if `verbose` is false."""
-    entry = known_block(context, blockhash)
+    entry = require_block(context, blockhash)
     return header_view(context.queries, entry) if verbose else entry.header.raw.hex()
 
 
@@ -245,12 +245,12 @@ async def getblock(
     Verbosity 0 returns the serialised block in hex. Verbosity 1 returns an object with txids, and 2 or 3 an object with
     decoded transactions.
     """
-    entry = known_block(context, blockhash)
-    raw = await body(context, entry)
+    entry = require_block(context, blockhash)
+    raw = await load_block(context, entry)
     if not verbosity:
         return raw.hex()
     header, hrp = header_view(context.queries, entry), context.spec.hrp
-    return await rendered(
+    return await encode_in_thread(
         context.backend, lambda: block_view(hrp, header, decode_block(raw), whole=int(verbosity) >= 2)
     )
 
@@ -289,14 +289,14 @@ async def getblockstats(
         if entry is None:
             raise RpcError(Code.INVALID_PARAMETER, f"Target block height {hash_or_height} after current tip")
     else:
-        entry = known_block(context, hash_or_height)
+        entry = require_block(context, hash_or_height)
     known = BlockStats.__struct_fields__
     for name in stats or ():
         if name not in known:
             raise RpcError(Code.INVALID_PARAMETER, f"Invalid selected statistic '{name[:64]}'")
-    raw = await body(context, entry)
+    raw = await load_block(context, entry)
     median_time = queries.median_time(entry)
-    found = await context.backend.aside(lambda: block_stats(queries.spec, raw, entry.height, median_time))
+    found = await context.backend.run_in_thread(lambda: block_stats(queries.spec, raw, entry.height, median_time))
     return BlockStats(**{name: getattr(found, name) for name in stats}) if stats else found
 
 
@@ -316,7 +316,7 @@ async def getchaintxstats(
     blocks are left out.
     """
     queries = context.queries
-    last = queries.tip if blockhash is None else known_block(context, blockhash)
+    last = queries.tip if blockhash is None else require_block(context, blockhash)
     if not queries.is_active(last):
         raise RpcError(Code.INVALID_PARAMETER, "Block is not in main chain")
     if nblocks is None:
@@ -425,8 +425,8 @@ async def waitforblock(
 )
 async def invalidateblock(context: Context, blockhash: HashHex) -> None:
     """Marks a block and its descendants as invalid until `reconsiderblock`. Returns after the tip has been updated."""
-    answer = await context.ask(InvalidateBlock(known_block(context, blockhash).hash))
-    granted(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
+    answer = await context.ask(InvalidateBlock(require_block(context, blockhash).hash))
+    raise_if_refused(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
 
 
 @group.method(errors=BLOCK_UNKNOWN, example=("00" * 32,))
@@ -435,15 +435,15 @@ async def reconsiderblock(context: Context, blockhash: HashHex) -> None:
 
     A pruned node cannot switch to a branch that forks below its pruned blocks. It reports this in `warnings`.
     """
-    answer = await context.ask(ReconsiderBlock(known_block(context, blockhash).hash))
-    granted(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
+    answer = await context.ask(ReconsiderBlock(require_block(context, blockhash).hash))
+    raise_if_refused(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
 
 
 @group.method(errors=BLOCK_UNKNOWN, example=("00" * 32,))
 async def preciousblock(context: Context, blockhash: HashHex) -> None:
     """Prefers a block over others with the same work, as if it had arrived first, until the next call or a restart."""
-    answer = await context.ask(PreciousBlock(known_block(context, blockhash).hash))
-    granted(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
+    answer = await context.ask(PreciousBlock(require_block(context, blockhash).hash))
+    raise_if_refused(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
 
 
 @group.method()

@@ -7,12 +7,12 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 
 from pychain.api.context import Context
-from pychain.api.errors import Code, RpcError, granted
-from pychain.api.method import Group, table
+from pychain.api.errors import Code, RpcError, raise_if_refused
+from pychain.api.method import Group, method_table
 from pychain.api.methods import accounts, blockchain, dev, fees, mempool, mining, network
-from pychain.api.render import rendered
+from pychain.api.render import encode_in_thread
 from pychain.api.types import Height
-from pychain.api.unknown_methods import substitute
+from pychain.api.unknown_methods import advice_for_unknown
 from pychain.base.text import MAX_NAME
 from pychain.base.time import NS
 from pychain.node.requests import AwaitRest
@@ -48,11 +48,11 @@ def help(context: Context, command: str | None = None) -> str:
     """Lists all methods, or describes the parameters, result and errors of the method `command`."""
     from pychain.api.reference.describe import method_text, overview_text  # Imported late, to start faster.
 
-    methods = table(GROUPS, dev=context.spec.dev)
+    methods = method_table(GROUPS, dev=context.spec.dev)
     if not command:
         return overview_text(GROUPS, methods)
     if command not in methods:
-        instead = substitute(command, methods)
+        instead = advice_for_unknown(command, methods)
         raise RpcError(Code.METHOD_NOT_FOUND, f"help: unknown method '{command[:MAX_NAME]}': {instead}")
     return method_text(methods[command])
 
@@ -60,14 +60,14 @@ def help(context: Context, command: str | None = None) -> str:
 @group.method(name="rpc.discover")
 async def discover(context: Context) -> dict[str, Any]:
     """Returns the OpenRPC document that describes all methods of this node."""
-    return await rendered(context.backend, lambda: openrpc(context.spec.dev))
+    return await encode_in_thread(context.backend, lambda: openrpc(context.spec.dev))
 
 
 def openrpc(dev: bool) -> dict[str, Any]:
     """Build the OpenRPC document, with the development methods if `dev` is True. Takes about 20 ms, so use a thread."""
     from pychain.api.reference.schemas import openrpc_document  # Imported late, to start faster.
 
-    return openrpc_document(table(GROUPS, dev=dev))
+    return openrpc_document(method_table(GROUPS, dev=dev))
 
 
 @group.method()
@@ -97,7 +97,7 @@ async def syncwithvalidationinterfacequeue(context: Context) -> None:
 
     It is meant for tests, as in Bitcoin Core.
     """
-    granted(await context.ask(AwaitRest()))
+    raise_if_refused(await context.ask(AwaitRest()))
 
 
 @group.method()

@@ -13,10 +13,10 @@ from msgspec import UNSET, Meta, UnsetType, field, structs
 
 from pychain.api.context import Context
 from pychain.api.errors import RpcError
-from pychain.api.method import Group, Method, table
+from pychain.api.method import Group, Method, method_table
 from pychain.api.methods import blockchain, control, mempool, network
 from pychain.api.methods.blockchain import ChainInfo
-from pychain.api.methods.lookups import known_block
+from pychain.api.methods.lookups import require_block
 from pychain.api.methods.mempool import Acceptance, TestedTransfers
 from pychain.api.methods.network import NetworkInfo
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, MaxFeeRate
@@ -91,7 +91,7 @@ def getblockchaininfo(context: Context) -> CoreChainInfo:
 @group.method()
 async def getblockheader(context: Context, blockhash: HashHex, verbose: bool = True) -> CoreHeader | str:
     """Returns a block header with Bitcoin Core's field `nTx`, which requires reading the block."""
-    entry = known_block(context, blockhash)
+    entry = require_block(context, blockhash)
     if not verbose:
         return entry.header.raw.hex()
     view = header_view(context.queries, entry)
@@ -102,7 +102,7 @@ async def getblockheader(context: Context, blockhash: HashHex, verbose: bool = T
     return CoreHeader(**structs.asdict(view), tx_count=0 if raw is None else Reader(raw, HEADER_BYTES).compact_size())
 
 
-@group.method(aliases={"verbosity": "verbose"}, settled=True)
+@group.method(aliases={"verbosity": "verbose"}, consistent=True)
 async def getrawtransaction(
     context: Context,
     txid: HashHex,
@@ -167,4 +167,4 @@ def help(context: Context, command: str | None = None) -> str:
 
 def as_core(methods: Mapping[str, Method]) -> dict[str, Method]:
     """Returns a copy of a method table in which this module's variants replace the methods of the same names."""
-    return {**methods, **table([group], dev=False)}
+    return {**methods, **method_table([group], dev=False)}

@@ -12,7 +12,7 @@ from pychain.api.dev.faults import Fates, Misbehaviour, Share
 from pychain.api.dev.reorg import MAX_DEPTH, reorganise
 from pychain.api.errors import Code, RpcError, out_of_range
 from pychain.api.method import Group
-from pychain.api.methods.lookups import from_hex, parsed_transfer, payable_key
+from pychain.api.methods.lookups import from_hex, payable_key, require_transfer
 from pychain.api.methods.mempool import droptransaction
 from pychain.api.methods.mining import BAD_ADDRESS, generatetoaddress
 from pychain.api.types import Address, Amount, ClockTime, HashHex, Hex
@@ -85,7 +85,7 @@ def dev_snapshot(context: Context) -> SnapshotId:
     Snapshots are kept in memory and are lost when the node stops. A new node counts from 1. After a restart the first
     number is random, so that `dev_revert` does not mistake an earlier number for a new one.
     """
-    return context.snapshots.take()
+    return context.snapshots.create()
 
 
 @group.method(errors={Code.MISC_ERROR: "new blocks keep arriving, or the required blocks are pruned"}, example=(1,))
@@ -119,7 +119,7 @@ def dev_misbehave(
         faults = msgspec.convert({**chosen, "next": next, "method": method, "seed": seed}, Misbehaviour)
     except msgspec.ValidationError as error:
         raise out_of_range(str(error)) from None
-    context.faults.choose(faults)
+    context.faults.configure(faults)
     return faults
 
 
@@ -144,7 +144,7 @@ async def dev_reorg(
     pass signed transfers in `replace`. Each replaces the transfer with the same sender and sequence. Peers follow the
     new branch because it has more work. No block is marked invalid.
     """
-    transfers = [parsed_transfer(from_hex(text, "TX")) for text in replace]
+    transfers = [require_transfer(from_hex(text, "TX")) for text in replace]
     done = await reorganise(context.backend, depth, add, [parse_hash_hex(txid) for txid in drop], transfers)
     return Reorganisation(blocks=list(map(hash_hex, done.blocks)), left_out=list(map(hash_hex, done.left_out)))
 

@@ -19,7 +19,7 @@ from pychain.wallet.errors import WalletError
 from pychain.wallet.payment import check_recipient
 
 
-def known_block(context: Context, blockhash: HashHex) -> Entry:
+def require_block(context: Context, blockhash: HashHex) -> Entry:
     """Returns the block tree entry for a hash, on any branch. Raises RpcError if the block is unknown."""
     entry = context.queries.entry(parse_hash_hex(blockhash))
     if entry is None:
@@ -27,7 +27,7 @@ def known_block(context: Context, blockhash: HashHex) -> Entry:
     return entry
 
 
-async def body(context: Context, entry: Entry) -> bytes:
+async def load_block(context: Context, entry: Entry) -> bytes:
     """Returns a serialised block from memory or disk. Raises RpcError if it is pruned or not downloaded yet."""
     raw = context.queries.raw_block(entry) or await context.backend.body(entry.hash)
     if raw is None:
@@ -65,7 +65,7 @@ def from_hex(text: Hex, what: str) -> bytes:
         ) from None
 
 
-def parsed_transfer(raw: bytes) -> Transfer:
+def require_transfer(raw: bytes) -> Transfer:
     """Parse a transfer and check its structure, but not its signature. Raises RpcError if it is malformed."""
     try:
         return parse_transfer(raw)

@@ -12,24 +12,24 @@ from pychain import native
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, not_found
 from pychain.api.method import Group
-from pychain.api.methods.lookups import body, from_hex, known_block
-from pychain.api.render import rendered_items
+from pychain.api.methods.lookups import from_hex, load_block, require_block
+from pychain.api.render import encode_items_in_thread
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, EXCEEDED, MaxFeeRate, check_fee_rate
 from pychain.api.types import Amount, Bytes, FeeRate, HashHex, Hex, Ignored
 from pychain.api.views.transactions import (
     CoinbaseView,
     PendingView,
     TransferView,
-    located,
     pending_view,
     transaction_view,
+    with_chain_position,
 )
 from pychain.base.errors import DecodeError
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex, parse_hash_hex
 from pychain.chain.transaction import Transfer, decode_transaction, recipient_of
 from pychain.consensus.rules import Rule, RuleError
-from pychain.consensus.semantic import check_strictly
+from pychain.consensus.semantic import check_strict_signatures
 from pychain.consensus.structure import parse_transfer
 from pychain.ledger.mempool import Policy
 from pychain.ledger.pending import Pending
@@ -98,7 +98,7 @@ class TransferStatus(Struct, kw_only=True):
 @group.method(
     errors={Code.INVALID_ADDRESS_OR_KEY: "the transaction is not in the mempool, the active chain or the given block"},
     aliases={"verbosity": "verbose"},
-    settled=True,
+    consistent=True,
     example=("00" * 32, True),
 )
 async def getrawtransaction(
@@ -121,7 +121,7 @@ async def getrawtransaction(
         place, raw = await _find_mined(context, wanted, blockhash)
     if not verbose:
         return raw.hex()
-    return located(transaction_view(queries.spec.hrp, decode_transaction(raw)), queries, place)
+    return with_chain_position(transaction_view(queries.spec.hrp, decode_transaction(raw)), queries, place)
 
 
 @group.method(
@@ -157,7 +157,7 @@ async def sendrawtransaction(
     raise _rejection_error(context, raw, refused)
 
 
-@group.method(settled=True, example=("00" * 32,))
+@group.method(consistent=True, example=("00" * 32,))
 def gettransferstatus(context: Context, txid: HashHex) -> TransferStatus:
     """Returns whether a transfer is pending, mined, dropped or unknown, and the reason if it was dropped.
 
@@ -234,13 +234,13 @@ def getmempoolinfo(context: Context) -> MempoolInfo:
     )
 
 
-@group.method(errors=NOT_PENDING, settled=True, example=("00" * 32,))
+@group.method(errors=NOT_PENDING, consistent=True, example=("00" * 32,))
 def getmempoolentry(context: Context, txid: HashHex) -> PendingView:
     """Returns the size, fee, sender and arrival time of a pending transfer."""
     return pending_view(context.spec.hrp, _get_pending(context, txid))
 
 
-@group.method(errors=NOT_PENDING, settled=True, example=("00" * 32,))
+@group.method(errors=NOT_PENDING, consistent=True, example=("00" * 32,))
 async def getmempoolancestors(
     context: Context, txid: HashHex, verbose: bool = False
 ) -> list[HashHex] | dict[HashHex, PendingView]:
@@ -250,7 +250,7 @@ async def getmempoolancestors(
     return await _list_pending(context, [each for each in queue if each.transfer.sequence < transfer.sequence], verbose)
 
 
-@group.method(errors=NOT_PENDING, settled=True, example=("00" * 32,))
+@group.method(errors=NOT_PENDING, consistent=True, example=("00" * 32,))
 async def getmempooldescendants(
     context: Context, txid: HashHex, verbose: bool = False
 ) -> list[HashHex] | dict[HashHex, PendingView]:
@@ -261,7 +261,7 @@ async def getmempooldescendants(
 
 
 @group.method(
-    errors={Code.INVALID_PARAMETER: "`verbose` and `mempool_sequence` are both true"}, settled=True, example=(True,)
+    errors={Code.INVALID_PARAMETER: "`verbose` and `mempool_sequence` are both true"}, consistent=True, example=(True,)
 )
 async def getrawmempool(
     context: Context, verbose: bool = False, mempool_sequence: bool = False
@@ -287,7 +287,7 @@ async def _find_mined(context: Context, txid: bytes, blockhash: HashHex | None) 
     """
     queries = context.queries
     if blockhash is not None:
-        entry = known_block(context, blockhash)
+        entry = require_block(context, blockhash)
     else:
         place = queries.transaction(txid)
         known = None if place is None else queries.entry(place.block_hash)
@@ -296,8 +296,8 @@ async def _find_mined(context: Context, txid: bytes, blockhash: HashHex | None) 
                 Code.INVALID_ADDRESS_OR_KEY, "No such mempool or blockchain transaction (of the active chain)"
             )
         entry = known
-    raw = await body(context, entry)
-    block = await context.backend.aside(lambda: decode_block(raw))
+    raw = await load_block(context, entry)
+    block = await context.backend.run_in_thread(lambda: decode_block(raw))
     for position, known_txid in enumerate(block.txid_list()):
         if known_txid == txid:
             return (entry, position), block.transaction(position).raw
@@ -337,7 +337,9 @@ def _get_pending(context: Context, txid: HashHex) -> Pending:
 
 async def _txids(context: Context, entries: list[Pending]) -> list[HashHex]:
     """Returns the txids of pending transfers as pre-encoded JSON."""
-    return await rendered_items(context.backend, entries, lambda some: [hash_hex(each.transfer.txid) for each in some])
+    return await encode_items_in_thread(
+        context.backend, entries, lambda some: [hash_hex(each.transfer.txid) for each in some]
+    )
 
 
 async def _list_pending(
@@ -347,7 +349,7 @@ async def _list_pending(
     if not verbose:
         return await _txids(context, entries)
     hrp = context.spec.hrp
-    return await rendered_items(
+    return await encode_items_in_thread(
         context.backend,
         entries,
         lambda some: {hash_hex(each.transfer.txid): pending_view(hrp, each) for each in some},
@@ -386,5 +388,5 @@ def _check_fee(transfer: Transfer, maxfeerate: MaxFeeRate) -> Refused | None:
 
 def _is_signed(context: Context, transfer: Transfer) -> bool:
     """Returns True if the transfer passes the strict signature check."""
-    (is_valid,) = check_strictly(context.spec, (transfer,))
+    (is_valid,) = check_strict_signatures(context.spec, (transfer,))
     return is_valid

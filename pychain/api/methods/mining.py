@@ -8,12 +8,12 @@ from typing import Annotated, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pychain.api.context import Context
-from pychain.api.errors import Code, RpcError, granted
+from pychain.api.errors import Code, RpcError, raise_if_refused
 from pychain.api.method import Group
-from pychain.api.methods.lookups import from_hex, parsed_transfer, payable_key
-from pychain.api.render import rendered
+from pychain.api.methods.lookups import from_hex, payable_key, require_transfer
+from pychain.api.render import encode_in_thread
 from pychain.api.services.generate import search_block
-from pychain.api.services.proposal import judge_proposal
+from pychain.api.services.proposal import check_proposal
 from pychain.api.services.waiting import long_poll_id, wait_for_template
 from pychain.api.types import Address, Bits, Count, Difficulty, HashHex, Height, Hex, Ignored, Target
 from pychain.api.views.stratum import StratumInfo
@@ -187,7 +187,7 @@ async def getblocktemplate(
     """
     request = template_request or TemplateRequest()
     if request.mode == "proposal":
-        return await judge_proposal(context.backend, _parse_block_hex(request.data or ""))
+        return await check_proposal(context.backend, _parse_block_hex(request.data or ""))
     queries = context.queries
     recipient = queries.mining_to if request.address is None else payable_key(context, request.address)
     if recipient is None and queries.spec.dev:
@@ -202,7 +202,7 @@ async def getblocktemplate(
     context.mined_on = template.prev_hash
     poll_id = long_poll_id(context.backend, template.prev_hash)
     coinbase = template.coinbase(recipient, context.backend.entropy.bytes(MIN_EXTRA_BYTES))
-    return await rendered(
+    return await encode_in_thread(
         context.backend, lambda: template_view(template, coinbase, poll_id, queries.next_rules.max_block_bytes)
     )
 
@@ -314,7 +314,7 @@ async def generateblock(
 async def _get_template(context: Context) -> BlockTemplate:
     """Request a block template from the node. Raises RpcError if the node refuses."""
     template = await context.ask(GetTemplate())
-    granted(template)
+    raise_if_refused(template)
     assert isinstance(template, BlockTemplate)
     return template
 
@@ -332,7 +332,7 @@ def _parse_block_hex(text: Hex) -> bytes:
 async def _submit(context: Context, raw: bytes, *, is_paced: bool = False) -> str | None:
     """Submit a block to the node. Returns None if it became the tip, and the BIP 22 reason otherwise."""
     answer = await context.ask(SubmitBlock(raw, is_paced))
-    granted(answer)
+    raise_if_refused(answer)
     assert answer is None or isinstance(answer, str)
     return answer
 
@@ -353,7 +353,7 @@ def _resolve_transfer(context: Context, text: Hex) -> Transfer:
         if pending is None:
             raise RpcError(Code.INVALID_ADDRESS_OR_KEY, f"Transaction {text} not in mempool")
         return pending.transfer
-    return parsed_transfer(raw)
+    return require_transfer(raw)
 
 
 def network_hash_rate(tip: Entry, blocks: int = HASH_RATE_BLOCKS) -> float:

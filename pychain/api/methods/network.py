@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 
 from pychain import __version__
 from pychain.api.context import Context
-from pychain.api.errors import Code, RpcError, granted
+from pychain.api.errors import Code, RpcError, raise_if_refused
 from pychain.api.method import Group
 from pychain.api.types import Bytes, Count, FeeRate, UnixTime, Warnings
 from pychain.api.views.peers import AddressNetwork, PeerId, PeerView, network_of, peer_view, time_offset
@@ -25,7 +25,7 @@ from pychain.node.requests import (
     SetNetworking,
     TryPeer,
 )
-from pychain.p2p.address_table import Known
+from pychain.p2p.address_table import AddressInfo
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import DEFAULT_BAN_S, PROTOCOL_VERSION
 from pychain.p2p.netaddress import AddressError
@@ -256,7 +256,7 @@ async def addnode(context: Context, node: PeerText, command: _Command, v2transpo
         "no-proxy": Code.INVALID_PARAMETER,
         "no-libp2p": Code.INVALID_PARAMETER,
     }
-    granted(await context.ask(request), codes)
+    raise_if_refused(await context.ask(request), codes)
 
 
 def _peer_request(endpoint: Endpoint, command: _Command) -> Request:
@@ -292,7 +292,7 @@ async def disconnectnode(context: Context, address: PeerText | None = None, node
         nodeid = next((peer.peer_id for peer in context.queries.peers() if peer.address.host_port == address), None)
     if nodeid is None:
         raise RpcError(Code.NODE_NOT_CONNECTED, "Node not found in connected nodes")
-    granted(await context.ask(DisconnectPeer(nodeid)), {"not-found": Code.NODE_NOT_CONNECTED})
+    raise_if_refused(await context.ask(DisconnectPeer(nodeid)), {"not-found": Code.NODE_NOT_CONNECTED})
 
 
 @group.method(
@@ -320,7 +320,7 @@ async def setban(
         if duration_s <= 0:
             raise RpcError(Code.INVALID_PARAMETER, "Error: Absolute timestamp is in the past")
     codes = {"bad-host": Code.INVALID_IP_OR_SUBNET, "not-found": Code.INVALID_IP_OR_SUBNET}
-    granted(await context.ask(Ban(subnet, duration_s)), codes)
+    raise_if_refused(await context.ask(Ban(subnet, duration_s)), codes)
 
 
 @group.method()
@@ -384,7 +384,7 @@ def _added_node(address: str, peers: list[Peer]) -> AddedNode:
     )
 
 
-def _node_address(known: Known) -> NodeAddress:
+def _node_address(known: AddressInfo) -> NodeAddress:
     address = known.address
     return NodeAddress(
         time=known.last_seen,

@@ -15,7 +15,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from pychain.api.context import Context
-from pychain.api.http.message import SNIFF_NOT, Counters, Request, Response
+from pychain.api.http.message import NO_SNIFF, Counters, Request, Response
 from pychain.api.metrics.families import families
 
 
@@ -31,8 +31,8 @@ class Exposition:
         encode, content_type = choose_encoder(request.headers.get(b"accept", b"").decode("latin-1"))
         machine = self._context.machine
         gathered = _FixedCollector([*families(self._context, self._counters), *machine.process_metrics()])
-        body = await self._context.backend.aside(lambda: encode(gathered))
-        return Response(HTTPStatus.OK, body, ((b"content-type", content_type.encode()), SNIFF_NOT))
+        body = await self._context.backend.run_in_thread(lambda: encode(gathered))
+        return Response(HTTPStatus.OK, body, ((b"content-type", content_type.encode()), NO_SNIFF))
 
 
 @dataclass(frozen=True, eq=False)

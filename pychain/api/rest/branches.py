@@ -14,7 +14,7 @@ from pychain.api.events.views import ReorgEvent, reorg_view
 from pychain.api.methods import blockchain
 from pychain.api.methods.blockchain import ChainTipView
 from pychain.api.types import HashHex, Height, UnixTime
-from pychain.api.views.blocks import previous
+from pychain.api.views.blocks import parent_hash_hex
 from pychain.chain.hashes import hash_hex
 from pychain.ledger.tree import Entry
 from pychain.node.queries import BranchStatus, Queries
@@ -92,7 +92,7 @@ def tree(
 def _block(queries: Queries, entry: Entry) -> TreeBlock:
     return TreeBlock(
         hash=hash_hex(entry.hash),
-        previousblockhash=previous(entry),
+        previousblockhash=parent_hash_hex(entry),
         height=entry.height,
         time=entry.header.time,
         status=queries.status(entry),

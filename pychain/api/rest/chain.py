@@ -11,8 +11,8 @@ from pychain.api.context import Context
 from pychain.api.endpoint import BYTES_MEDIA, Resources
 from pychain.api.errors import not_found
 from pychain.api.methods.blockchain import BLOCK_UNKNOWN
-from pychain.api.methods.lookups import body
-from pychain.api.render import rendered
+from pychain.api.methods.lookups import load_block
+from pychain.api.render import encode_in_thread
 from pychain.api.types import (
     Address,
     Amount,
@@ -24,7 +24,7 @@ from pychain.api.types import (
     Height,
     UnixTime,
 )
-from pychain.api.views.blocks import HeaderView, header_view, previous
+from pychain.api.views.blocks import HeaderView, header_view, parent_hash_hex
 from pychain.api.views.targets import bits_hex, difficulty
 from pychain.api.views.transactions import CoinbaseView, TransferView, transaction_view
 from pychain.chain.address import encode_address
@@ -134,15 +134,15 @@ async def block(
 ) -> BlockDetail:
     """Returns a block with a page of its transactions. Give a hash on any branch, or a height in the active chain."""
     entry = entry_of(context, block)
-    raw = await body(context, entry)
+    raw = await load_block(context, entry)
     header, hrp = _header(context, entry), context.spec.hrp
-    return await rendered(context.backend, lambda: _detail(hrp, header, raw, offset, limit))
+    return await encode_in_thread(context.backend, lambda: _detail(hrp, header, raw, offset, limit))
 
 
 @chain.get("/block/{block}/raw", media=BYTES_MEDIA, errors=BLOCK_UNKNOWN, example=("0",))
 async def raw_block(context: Context, block: BlockName) -> bytes:
     """Returns a serialised block."""
-    return await body(context, entry_of(context, block))
+    return await load_block(context, entry_of(context, block))
 
 
 @chain.get("/header/{block}", errors=BLOCK_UNKNOWN, example=("0",))
@@ -169,7 +169,7 @@ async def series(
     samples = [_sample(entry, before) for before, entry in pairwise(entries)]
     if contents:
         for entry, sample in zip(entries[1:], samples, strict=True):
-            content = await context.contents.of(entry)
+            content = await context.contents.get_summary(entry)
             if content is not None:
                 sample.transactions, sample.size = content.transactions, content.size
                 sample.fees = max(0, content.reward - subsidy(context.spec, entry.height))
@@ -189,11 +189,11 @@ def entry_of(context: Context, name: BlockName) -> Entry:
 
 async def _summary(context: Context, entry: Entry) -> BlockSummary:
     """Build a block's row in a list. Fields that need the body are left out if it is not stored."""
-    content = await context.contents.of(entry)
+    content = await context.contents.get_summary(entry)
     summary = BlockSummary(
         hash=hash_hex(entry.hash),
         height=entry.height,
-        previousblockhash=previous(entry),
+        previousblockhash=parent_hash_hex(entry),
         time=entry.header.time,
         bits=bits_hex(entry.header.bits),
         difficulty=difficulty(entry.header.bits),

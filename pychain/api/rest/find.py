@@ -9,10 +9,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pychain.api.context import Context
 from pychain.api.endpoint import Resources
-from pychain.api.services.search import MAX_MATCHES, MIN_HEX_DIGITS, Part
+from pychain.api.services.search import MAX_MATCHES, MIN_HEX_DIGITS, Abbreviation
 from pychain.api.types import Address, HashHex, Height
 from pychain.base.errors import DecodeError
-from pychain.base.input import pasted
+from pychain.base.input import clean_pasted
 from pychain.chain.address import decode_address, encode_address
 from pychain.chain.hashes import HASH_BYTES, hash_hex, parse_hash_hex
 from pychain.ledger.tree import Entry
@@ -48,7 +48,7 @@ class Found(Struct, kw_only=True):
     matches: Annotated[list[Match], Meta(description="up to 8 matches, if there are several")] | UnsetType = UNSET
 
 
-@find.get("/search", settled=True, example=("0",))
+@find.get("/search", consistent=True, example=("0",))
 async def search(context: Context, q: Annotated[str, Meta(max_length=256, description="the text to find")]) -> Found:
     """Finds a block, transaction or account by its height, hash, txid or address.
 
@@ -56,7 +56,7 @@ async def search(context: Context, q: Annotated[str, Meta(max_length=256, descri
     more characters, or leave out its middle (`3f9a...07c2`). An abbreviated txid is searched only in the mempool and
     the last 1,000 blocks.
     """
-    text = pasted(q)
+    text = clean_pasted(q)
     height = _HEIGHT.fullmatch(text)
     entry = None if height is None else _block_at_height(context, re.sub("[^0-9]", "", height[1]))
     if entry is not None:
@@ -88,7 +88,7 @@ def _by_hash(context: Context, wanted: bytes) -> list[Match]:
 async def _by_abbreviation(context: Context, name: str) -> list[Match]:
     """Returns the blocks, transactions or accounts that match an abbreviated hash or address."""
     beginning, *ends = _GAP.split(name, maxsplit=1)
-    part = Part(beginning, "".join(ends))
+    part = Abbreviation(beginning, "".join(ends))
     if _HEX.fullmatch(part.beginning + part.end):
         if max(map(len, part)) < MIN_HEX_DIGITS:
             return []

@@ -121,7 +121,7 @@ class MempoolView(MempoolInfo, kw_only=True):
     transactions: list[PendingTransfer]
 
 
-@ledger.get("/tx/{txid}", errors=NO_TRANSACTION, settled=True, example=("00" * 32,))
+@ledger.get("/tx/{txid}", errors=NO_TRANSACTION, consistent=True, example=("00" * 32,))
 async def tx(
     context: Context, txid: HashHex, include_dropped: bool = False
 ) -> TransferView | DroppedTransfer | CoinbaseView:
@@ -139,7 +139,7 @@ async def tx(
     return view
 
 
-@ledger.get("/tx/{txid}/raw", media=BYTES_MEDIA, errors=NO_TRANSACTION, settled=True, example=("00" * 32,))
+@ledger.get("/tx/{txid}/raw", media=BYTES_MEDIA, errors=NO_TRANSACTION, consistent=True, example=("00" * 32,))
 async def raw_tx(context: Context, txid: HashHex) -> bytes:
     """Returns a serialised transaction."""
     dropped = context.records.find_dropped(parse_hash_hex(txid))
@@ -150,13 +150,13 @@ async def raw_tx(context: Context, txid: HashHex) -> bytes:
     return bytes.fromhex(text)
 
 
-@ledger.get("/account/{address}", errors=NO_ADDRESS, settled=True, example=("dpyc1...",))
+@ledger.get("/account/{address}", errors=NO_ADDRESS, consistent=True, example=("dpyc1...",))
 def account(context: Context, address: Address) -> AccountView:
     """Returns an account's balance and next sequence (nonce). An address that has never been paid has zeros."""
     return accounts.getaccount(context, address)
 
 
-@ledger.get("/account/{address}/history", errors=NO_ADDRESS, settled=True, example=("dpyc1...",))
+@ledger.get("/account/{address}/history", errors=NO_ADDRESS, consistent=True, example=("dpyc1...",))
 async def history(
     context: Context,
     address: Address,
@@ -185,7 +185,7 @@ async def address_code(context: Context, address: Address) -> bytes:
     It is encoded in upper case, which makes the code smaller.
     """
     text = encode_address(context.spec.hrp, key_of(context, address)).upper()
-    return await context.backend.aside(lambda: qr_code(text))
+    return await context.backend.run_in_thread(lambda: qr_code(text))
 
 
 @ledger.get("/accounts")
@@ -200,7 +200,7 @@ async def richest(context: Context, limit: Annotated[int, Meta(ge=1, le=MAX_RICH
     )
 
 
-@ledger.get("/mempool", settled=True)
+@ledger.get("/mempool", consistent=True)
 async def mempool_view(
     context: Context,
     offset: Annotated[int, Meta(ge=0, le=MAX_PENDING_SHOWN)] = 0,
@@ -210,18 +210,18 @@ async def mempool_view(
     info = mempool.getmempoolinfo(context)
     projected = _projected_views(await context.projection.blocks(), context.projection.interval_s())
     entries = list(context.queries.mempool.entries())
-    return await context.backend.aside(
+    return await context.backend.run_in_thread(
         lambda: _build_mempool_view(context.spec.hrp, info, projected, entries, offset, limit)
     )
 
 
-@ledger.get("/mempool/{txid}", errors=NOT_PENDING, settled=True, example=("00" * 32,))
+@ledger.get("/mempool/{txid}", errors=NOT_PENDING, consistent=True, example=("00" * 32,))
 async def waiting(context: Context, txid: HashHex) -> WaitingTransfer:
     """Returns a transfer in the mempool, with an estimate of when it will be mined."""
     pending = context.queries.pending.get(parse_hash_hex(txid))
     if pending is None:
         raise not_found("Transaction not in mempool")
-    place = await context.projection.place(pending.transfer.txid)
+    place = await context.projection.block_number_of(pending.transfer.txid)
     return WaitingTransfer(
         **structs.asdict(_pending_transfer_view(context.spec.hrp, pending)),
         projectedblock=place,

@@ -23,7 +23,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.wallet.keys import dev_key
 
-surroundings = Resources("Node and network")
+node_resources = Resources("Node and network")
 
 
 class SyncView(Struct, kw_only=True):
@@ -80,7 +80,7 @@ class Status(Struct, kw_only=True):
     development: Development | UnsetType = UNSET
 
 
-@surroundings.get("/status")
+@node_resources.get("/status")
 def status(context: Context) -> Status:
     """Returns a summary of the node's tip, sync progress, peers, mempool and mining."""
     queries, spec = context.queries, context.spec
@@ -129,25 +129,25 @@ def _development(context: Context) -> Development:
     )
 
 
-@surroundings.get("/peers")
+@node_resources.get("/peers")
 def peers(context: Context) -> list[PeerView]:
     """Returns the state, traffic and latency of every peer connection."""
     return network.getpeerinfo(context)
 
 
-@surroundings.get("/network")
+@node_resources.get("/network")
 def network_view(context: Context) -> NetworkInfo:
     """Returns the node's version, addresses and connection counts."""
     return network.getnetworkinfo(context)
 
 
-@surroundings.get("/mining/stratum")
+@node_resources.get("/mining/stratum")
 def stratum(context: Context) -> StratumInfo:
     """Returns the Stratum miners and their shares."""
     return context.stratum_info()
 
 
-@surroundings.get("/mining")
+@node_resources.get("/mining")
 def mining_view(context: Context) -> MiningInfo:
     """Returns the difficulty, the estimated network hash rate and the state of this node's miner."""
     return mining.getmininginfo(context)

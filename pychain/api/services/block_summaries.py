@@ -19,7 +19,7 @@ class BlockContents:
         self._backend = backend
         self._known: OrderedDict[bytes, BlockContent] = OrderedDict()
 
-    async def of(self, entry: Entry) -> BlockContent | None:
+    async def get_summary(self, entry: Entry) -> BlockContent | None:
         """Returns a block's summary, reading the block on a cache miss. Returns None if its body is not stored."""
         known = self._known.get(entry.hash)
         if known is not None:
@@ -29,7 +29,7 @@ class BlockContents:
         raw = queries.raw_block(entry) or await self._backend.body(entry.hash)
         if raw is None:
             return None
-        content = await self._backend.aside(lambda: block_content(queries.spec.hrp, raw))
+        content = await self._backend.run_in_thread(lambda: block_content(queries.spec.hrp, raw))
         self._known[entry.hash] = content
         if len(self._known) > MAX_CONTENTS:
             self._known.popitem(last=False)

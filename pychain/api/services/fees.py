@@ -91,7 +91,7 @@ class FeeEstimator:
         offers = await self._pending_offers()
         return max(
             recent_rate(floors, target, limits.relay_fee),
-            await self._backend.aside(lambda: overtaking_rate(offers, room, limits.relay_fee)),
+            await self._backend.run_in_thread(lambda: overtaking_rate(offers, room, limits.relay_fee)),
             queries.mempool.sufficient_rate(),
         )
 
@@ -118,7 +118,7 @@ class FeeEstimator:
         """Compute the minimum fee rate of a serialised block on a worker thread."""
         queries = self._backend.queries
         max_bytes, relay_fee = rules_at(queries.spec, height).max_block_bytes, queries.mempool.limits.relay_fee
-        return await self._backend.aside(lambda: block_floor(decode_block(raw), max_bytes, relay_fee))
+        return await self._backend.run_in_thread(lambda: block_floor(decode_block(raw), max_bytes, relay_fee))
 
     async def _pending_offers(self) -> list[Offer]:
         """Returns the mempool's offers, highest rate first. Rescans if the mempool has changed and the scan is old."""
@@ -129,5 +129,5 @@ class FeeEstimator:
                 return self._offers
         self._last_scan = (mempool.revision, now_ns)
         entries = list(mempool.entries())
-        self._offers = await self._backend.aside(lambda: offers_of(entries))
+        self._offers = await self._backend.run_in_thread(lambda: offers_of(entries))
         return self._offers

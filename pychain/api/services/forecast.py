@@ -28,7 +28,7 @@ class SyncForecast:
         self._mono_ns = mono_ns
         self._samples: deque[tuple[int, float]] = deque(maxlen=SAMPLES)
 
-    def note(self, event: Event) -> None:
+    def on_event(self, event: Event) -> None:
         """Sample the sync progress if the event is a new tip and the last sample is old enough."""
         if not isinstance(event, NewTip):
             return

@@ -28,7 +28,7 @@ async def search_block(backend: Backend, template: BlockTemplate, recipient: byt
     """
     stop = native.StopFlag()
     try:
-        return await backend.aside(lambda: search(backend.entropy, template, recipient, max_tries, stop))
+        return await backend.run_in_thread(lambda: search(backend.entropy, template, recipient, max_tries, stop))
     finally:
         stop.set()
 

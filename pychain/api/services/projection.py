@@ -47,7 +47,7 @@ class Projection:
             return float(queries.spec.spacing_s)
         return max(0, tip.header.time - tip.ancestor(tip.height - blocks).header.time) / blocks
 
-    async def place(self, txid: bytes) -> int | None:
+    async def block_number_of(self, txid: bytes) -> int | None:
         """Returns which projected block contains a transfer (1 for the next block), or None if none contains it."""
         await self.blocks()
         return self._block_numbers.get(txid)
@@ -61,7 +61,7 @@ class Projection:
                 return self._blocks
         self._last_run = (mempool.revision, now_ns)
         entries, room = list(mempool.entries()), self._backend.queries.next_rules.max_block_bytes
-        self._blocks, self._block_numbers = await self._backend.aside(lambda: project(entries, room))
+        self._blocks, self._block_numbers = await self._backend.run_in_thread(lambda: project(entries, room))
         return self._blocks
 
 

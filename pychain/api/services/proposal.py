@@ -19,14 +19,14 @@ _SLICE = 500
 """The number of accounts or transfers processed between two yields, a millisecond or two of work."""
 
 
-async def judge_proposal(backend: Backend, raw: bytes) -> str | None:
+async def check_proposal(backend: Backend, raw: bytes) -> str | None:
     """Validate a proposed block on the tip without its proof of work, and without changing any state.
 
     Returns None if it is valid. Otherwise returns a BIP 22 reason: the code of a broken rule, `duplicate...` for a
     known block, or `NOT_ON_TIP`.
     """
     try:
-        block = await backend.aside(lambda: _verify_stateless(backend, raw))
+        block = await backend.run_in_thread(lambda: _verify_stateless(backend, raw))
         known = backend.queries.entry(block.hash)
         return await _check_on_tip(backend, block) if known is None else _duplicate_reason(known)
     except RuleError as error:

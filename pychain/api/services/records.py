@@ -126,7 +126,7 @@ class Records:
         before: bytes | None = None
         # Anybody can lengthen an account's history by paying it, so one page is not enough.
         while places := queries.history(sender, HISTORY_PAGE, before):
-            page = await self._backend.aside(partial(_transactions_at, read, places))
+            page = await self._backend.run_in_thread(partial(_transactions_at, read, places))
             for mined in page:
                 if isinstance(mined, Transfer) and mined.sender == sender and mined.sequence <= sequence:
                     return mined.txid if mined.sequence == sequence else None

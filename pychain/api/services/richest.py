@@ -19,7 +19,7 @@ _KEPT = 2 * MAX_RICHEST
 """A scan keeps extra candidates, because some accounts may spend their coins before it ends."""
 COOLDOWN_FACTOR = 50
 """The pause after a scan, as a multiple of its duration."""
-MIN_REST_NS = NS
+MIN_COOLDOWN_NS = NS
 PAUSE_S = 0.001
 """The pause between two batches, which leaves the GIL to the node's thread."""
 
@@ -70,7 +70,7 @@ class Richest:
         """Scan all accounts, set the earliest time for the next scan, and return the ranking."""
         backend = self._backend
         began_ns, scan = backend.clock.mono_ns(), _Scan(backend.store.scan_accounts())
-        while await backend.aside(scan.advance):
+        while await backend.run_in_thread(scan.advance):
             await backend.clock.sleep(PAUSE_S)
         queries = backend.queries
         # Blocks may have arrived during the scan, so read the candidates' balances again at the current tip.
@@ -78,7 +78,7 @@ class Richest:
         now = [(account.balance, key) for account, key in zip(backend.store.accounts(keys), keys, strict=True)]
         ended_ns = backend.clock.mono_ns()
         self._tip = queries.tip.hash
-        self._next_scan_ns = ended_ns + max(MIN_REST_NS, COOLDOWN_FACTOR * (ended_ns - began_ns))
+        self._next_scan_ns = ended_ns + max(MIN_COOLDOWN_NS, COOLDOWN_FACTOR * (ended_ns - began_ns))
         return Ranking(queries.tip.height, scan.accounts, sorted(now, reverse=True)[:MAX_RICHEST])
 
 

@@ -14,18 +14,18 @@ from itertools import islice
 from typing import NamedTuple
 
 from pychain.api.backend import Backend
-from pychain.api.settling import settled
+from pychain.api.consistency import wait_until_consistent
 from pychain.base.errors import DecodeError
 from pychain.chain.address import encode_address, key_prefix
 from pychain.chain.block import decode_block
-from pychain.chain.hashes import HASH_BYTES, hash_hex, matching
+from pychain.chain.hashes import HASH_BYTES, hash_hex, search_hashes
 from pychain.ledger.tree import Entry
 
 MIN_HEX_DIGITS = 4
 MIN_ADDRESS_CHARACTERS = 4
 """The minimum length of an address prefix, not counting the network's prefix and the separator 1."""
 MAX_MATCHES = 8
-HEADERS_A_SLICE = 100_000
+HEADERS_PER_SLICE = 100_000
 """The number of headers searched between two yields, a millisecond or two of work."""
 RECENT_BLOCKS = 1_000
 RECENT_TRANSACTIONS = 100_000
@@ -35,13 +35,13 @@ MAX_CANDIDATES = 64
 """The maximum number of byte-level matches that are then compared as hex, which checks any odd digit."""
 
 
-class Part(NamedTuple):
+class Abbreviation(NamedTuple):
     """An abbreviated hash or address, as a lower-case prefix and a suffix that may be empty."""
 
     beginning: str
     end: str
 
-    def fits(self, name: str) -> bool:
+    def matches(self, name: str) -> bool:
         """Returns True if `name` has this prefix and suffix."""
         return name.startswith(self.beginning) and name.endswith(self.end)
 
@@ -62,35 +62,35 @@ class Finder:
         self._recent: dict[bytes, bytes] = {}
         """Maps the hashes of recent blocks to their concatenated txids, newest block first."""
 
-    async def blocks(self, part: Part) -> list[Entry]:
+    async def blocks(self, part: Abbreviation) -> list[Entry]:
         """Returns up to `MAX_MATCHES` blocks on any branch whose hashes match."""
         queries, clock = self._backend.queries, self._backend.clock
         found: list[Entry] = []
-        for stop in range(queries.known_headers, 0, -HEADERS_A_SLICE):
-            start = max(0, stop - HEADERS_A_SLICE)
+        for stop in range(queries.known_headers, 0, -HEADERS_PER_SLICE):
+            start = max(0, stop - HEADERS_PER_SLICE)
             entries = queries.entries_like(*part.whole_bytes, MAX_CANDIDATES, start, stop)
-            found += [entry for entry in entries if part.fits(hash_hex(entry.hash))]
+            found += [entry for entry in entries if part.matches(hash_hex(entry.hash))]
             if len(found) >= MAX_MATCHES:
                 break
             await clock.sleep(0)
         return found[:MAX_MATCHES]
 
-    async def transactions(self, part: Part) -> list[bytes]:
+    async def transactions(self, part: Abbreviation) -> list[bytes]:
         """Returns up to `MAX_MATCHES` matching txids from the mempool and recent blocks."""
-        await settled(self._backend)  # The caller may have awaited something since its own check.
+        await wait_until_consistent(self._backend)  # The caller may have awaited something since its own check.
         pending = list(self._backend.queries.mempool.entries())
         await self._update_recent_txids()
         mined = list(self._recent.values())
 
         def search() -> list[bytes]:
             joined = b"".join([*(each.transfer.txid for each in pending), *mined])
-            numbers = matching(joined, *part.whole_bytes, MAX_CANDIDATES)
+            numbers = search_hashes(joined, *part.whole_bytes, MAX_CANDIDATES)
             txids = [joined[HASH_BYTES * number : HASH_BYTES * (number + 1)] for number in numbers]
-            return [txid for txid in dict.fromkeys(txids) if part.fits(hash_hex(txid))][:MAX_MATCHES]
+            return [txid for txid in dict.fromkeys(txids) if part.matches(hash_hex(txid))][:MAX_MATCHES]
 
-        return await self._backend.aside(search)
+        return await self._backend.run_in_thread(search)
 
-    async def accounts(self, part: Part) -> list[str]:
+    async def accounts(self, part: Abbreviation) -> list[str]:
         """Returns up to `MAX_MATCHES` matching addresses of accounts in the state."""
         hrp = self._backend.queries.spec.hrp
         if len(part.beginning) < len(hrp) + 1 + MIN_ADDRESS_CHARACTERS:
@@ -103,9 +103,9 @@ class Finder:
 
         def search() -> list[str]:
             addresses = (encode_address(hrp, key) for piece in pieces for key in piece)
-            return list(islice((address for address in addresses if part.fits(address)), MAX_MATCHES))
+            return list(islice((address for address in addresses if part.matches(address)), MAX_MATCHES))
 
-        return await self._backend.aside(search)
+        return await self._backend.run_in_thread(search)
 
     async def _update_recent_txids(self) -> None:
         """Update the cache of recent txids to the current tip, reading uncached blocks in batches."""
@@ -118,7 +118,7 @@ class Finder:
                 hashes.append(entry.hash)
                 entry = entry.parent
             missing = [block_hash for block_hash in hashes if block_hash not in self._recent]
-            known = self._recent | (await self._backend.aside(partial(self._txids, missing)) if missing else {})
+            known = self._recent | (await self._backend.run_in_thread(partial(self._txids, missing)) if missing else {})
             for block_hash in hashes:
                 recent[block_hash] = txids = known.get(block_hash, b"")
                 size += len(txids)

@@ -41,7 +41,7 @@ async def state_hash(backend: Backend) -> StateHash:
     """Hash the state at the tip, starting again if the tip moves. Raises TipMovingError after `MAX_SCANS` attempts."""
     for _ in range(MAX_SCANS):
         tip, scan = backend.queries.tip, _Scan(backend.store)
-        while await backend.aside(scan.advance):
+        while await backend.run_in_thread(scan.advance):
             await backend.clock.sleep(PAUSE_S)
         if backend.queries.tip is tip:
             return StateHash(tip.hash, scan.hashed.digest(), scan.accounts, scan.balance)

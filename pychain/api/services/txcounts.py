@@ -35,7 +35,7 @@ class TransactionCounts:
                 return self._totals[counted]
             last = entry.ancestor(min(counted + SLICE, entry.height))
             hashes = [last.ancestor_hash(height) for height in range(counted + 1, last.height + 1)]
-            counts = await self._backend.aside(partial(_read_counts, self._backend, hashes))
+            counts = await self._backend.run_in_thread(partial(_read_counts, self._backend, hashes))
             if len(counts) < len(hashes):
                 return None
             if self._valid_height(last) == counted:  # nobody else has counted them meanwhile

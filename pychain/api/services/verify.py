@@ -88,7 +88,7 @@ class ChainCheck:
             raise DamageError("its body is missing")
         if self._level == 0:
             return
-        block = await self._backend.aside(lambda: verify_block(self._spec, raw, entry.height))
+        block = await self._backend.run_in_thread(lambda: verify_block(self._spec, raw, entry.height))
         if block.hash != entry.hash:
             raise DamageError(f"it is another block: {hash_hex(block.hash)}")
         if self._level == 1:
@@ -104,7 +104,7 @@ class ChainCheck:
         if encoded is None:
             raise DamageError("its undo record is missing")
         try:
-            return await self._backend.aside(lambda: decode_undo(encoded))
+            return await self._backend.run_in_thread(lambda: decode_undo(encoded))
         except PychainError as error:
             raise DamageError(str(error)) from None
 

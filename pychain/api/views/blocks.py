@@ -76,12 +76,12 @@ def header_view(queries: Queries, entry: Entry) -> HeaderView:
         target=target_hex(header.bits),
         difficulty=difficulty(header.bits),
         chainwork=work_hex(entry.work),
-        previousblockhash=previous(entry),
+        previousblockhash=parent_hash_hex(entry),
         nextblockhash=hash_hex(following.hash) if following else UNSET,
     )
 
 
-def previous(entry: Entry) -> HashHex | UnsetType:
+def parent_hash_hex(entry: Entry) -> HashHex | UnsetType:
     """Returns the parent's hash in hex, or UNSET for genesis."""
     return hash_hex(entry.prev_hash) if entry.height else UNSET
 

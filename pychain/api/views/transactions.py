@@ -166,7 +166,7 @@ def transaction_view(hrp: str, transaction: Transaction) -> TransactionView:
     )
 
 
-def located(view: TransactionView, queries: Queries, place: tuple[Entry, int] | None) -> TransactionView:
+def with_chain_position(view: TransactionView, queries: Queries, place: tuple[Entry, int] | None) -> TransactionView:
     """Returns a copy of `view` with its position. `place` is (block, index), or None for a pending transfer."""
     if place is None:
         return structs.replace(view, confirmations=0)

@@ -67,7 +67,7 @@ class Sample:
         assert nonce is not None
         return new_block(new_header(1, parent.hash, root, parent.time + 1, parent.bits, nonce), transactions)
 
-    def connected(self, signatures: Signatures) -> Callable[[int], None]:
+    def connect_workload(self, signatures: Signatures) -> Callable[[int], None]:
         """Returns a function that parses, validates and connects the block n times on one thread."""
 
         def work(count: int) -> None:
@@ -92,7 +92,7 @@ def one_by_one(verify: Callable[[bytes, bytes, bytes], bool]) -> Signatures:
     return signatures
 
 
-def together(spec: ChainSpec, block: Block) -> bool:
+def verify_as_batch(spec: ChainSpec, block: Block) -> bool:
     """Verify all signatures of a block in one native call, without copying them out of its bytes."""
     prefix = signing_message(spec.genesis_hash, b"")
     valid = native.verify_transfers(block.raw, block.offsets[1:-1], block.offsets[2:], prefix, threads=1)

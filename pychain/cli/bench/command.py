@@ -10,11 +10,11 @@ import click
 from msgspec import UNSET, Struct
 
 from pychain import native
-from pychain.cli.arguments import FilePath, check_picture
+from pychain.cli.arguments import FilePath, check_plot_path
 from pychain.cli.bench.measure import load
-from pychain.cli.bench.progress import shown
+from pychain.cli.bench.progress import progress_bar
 from pychain.cli.bench.rows import Plan, Row
-from pychain.cli.bench.scale import short
+from pychain.cli.bench.scale import format_si
 from pychain.cli.bench.suites import SUITES
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json, print_table
@@ -62,7 +62,7 @@ def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Pat
     draw = None if plot is None else _make_plotter(plot)
     cpu, at_start = native.cpu(), load()
     plan = Plan(list(dict.fromkeys(suites)) or list(SUITES))
-    with shown(plan.size) as begin:
+    with progress_bar(plan.size) as begin:
         rows = plan.run(seconds, begin)
     report = Report(cpu.name, list(cpu.features), cpu.compiler, at_start, rows)
     if draw is not None:
@@ -83,7 +83,7 @@ def _make_plotter(path: Path) -> Callable[[Report], None]:
         from pychain.cli.picture import formats
     except ImportError as error:
         raise click.UsageError(f"--plot needs matplotlib (pip install 'pychain-node[plot]'): {error}") from None
-    check_picture("--plot", path, formats())
+    check_plot_path("--plot", path, formats())
     return lambda report: draw(path, report.rows, _title(report))
 
 
@@ -116,10 +116,10 @@ def _format_row(row: Row) -> list[str]:
     )
     return [
         f"  {row.name}",
-        f"{short(row.median)} {row.unit}",
+        f"{format_si(row.median)} {row.unit}",
         f"{(row.max - row.min) / row.median:.1%}",
-        "" if against[1] is UNSET else f"{short(against[1])} x {against[0]}",
-        "" if row.ratio_to_python is UNSET else f"{short(row.ratio_to_python)} x",
+        "" if against[1] is UNSET else f"{format_si(against[1])} x {against[0]}",
+        "" if row.ratio_to_python is UNSET else f"{format_si(row.ratio_to_python)} x",
         "" if row.cycles is UNSET else f"{row.cycles:,.0f}",
         "" if row.share_of_bound is UNSET else f"{row.share_of_bound:.0%}",
     ]

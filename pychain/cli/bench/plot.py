@@ -12,7 +12,7 @@ from matplotlib.ticker import FuncFormatter, NullLocator
 from msgspec import UNSET
 
 from pychain.cli.bench.rows import Row
-from pychain.cli.bench.scale import short
+from pychain.cli.bench.scale import format_si
 from pychain.cli.picture import save
 
 WIDTH_IN, LINE_IN, MARGIN_IN = 8.5, 0.24, 0.5
@@ -49,7 +49,7 @@ def _draw_panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
     axes.set_xscale("log")
     axes.set_xlim(min(rates) / 2, max(rates) * 12)  # room for the label behind the longest bar
     axes.set_xlabel(unit, loc="right", fontsize=SMALL, color=FAINT)
-    axes.xaxis.set_major_formatter(FuncFormatter(lambda rate, _: re.sub(r"\.0+(?=\D|$)", "", short(rate))))
+    axes.xaxis.set_major_formatter(FuncFormatter(lambda rate, _: re.sub(r"\.0+(?=\D|$)", "", format_si(rate))))
     axes.xaxis.set_minor_locator(NullLocator())
     axes.tick_params(axis="both", length=0, labelcolor=INK, labelsize=SMALL)
     axes.grid(axis="x", color=BASELINE, linewidth=0.5, alpha=0.6)
@@ -67,5 +67,5 @@ def _draw_panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
 
 def _label(row: Row) -> str:
     ratios = [(row.ratio_to_hashlib, "hashlib"), (row.ratio_to_libsodium, "libsodium")]
-    comparisons = [f"{short(ratio)} x {name}" for ratio, name in ratios if ratio is not UNSET and ratio != 1]
-    return ", ".join([short(row.median), *comparisons])
+    comparisons = [f"{format_si(ratio)} x {name}" for ratio, name in ratios if ratio is not UNSET and ratio != 1]
+    return ", ".join([format_si(row.median), *comparisons])

@@ -13,7 +13,7 @@ from pychain.cli.bench.suites import Case
 
 
 @contextmanager
-def shown(size: int) -> Iterator[Callable[[Case], None]]:
+def progress_bar(size: int) -> Iterator[Callable[[Case], None]]:
     """Show a progress bar for `size` cases. Yields a function to call when a case begins."""
     if not sys.stderr.isatty():
         yield lambda case: None

@@ -5,7 +5,7 @@ from __future__ import annotations
 PREFIXES = (" k", " M", " G")
 
 
-def short(number: float) -> str:
+def format_si(number: float) -> str:
     """Format a number with three significant digits and an SI prefix, such as 37.4 M, 0.0215 or 950."""
     scaled, prefix = float(f"{number:.3g}"), ""
     for larger in PREFIXES:

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from pychain import native
 from pychain.cli.bench import python_sha256
-from pychain.cli.bench.blocks import Sample, one_by_one, together
+from pychain.cli.bench.blocks import Sample, one_by_one, verify_as_batch
 from pychain.native import reference
 from pychain.wallet.keys import PrivateKey
 
@@ -185,10 +185,10 @@ def _chain() -> Iterator[Case]:
     """Yields the cases that decode, validate and connect a block. The pure Python verifier gets a smaller block."""
     large, small = Sample(BLOCK), Sample(REFERENCE_BLOCK)
     name = f"chain, a block of {BLOCK:,} transfers"
-    yield Case(name, LIBSODIUM, "transfers/s", large.connected(one_by_one(native.verify_strict)), BLOCK)
-    yield Case(name, OPENSSL, "transfers/s", large.connected(one_by_one(_verify_with_openssl)), BLOCK)
-    yield Case(name, REFERENCE, "transfers/s", small.connected(one_by_one(reference.verify)), REFERENCE_BLOCK)
-    yield from _kernel_cases("ed25519:", name, "transfers/s", large.connected(together), BLOCK)
+    yield Case(name, LIBSODIUM, "transfers/s", large.connect_workload(one_by_one(native.verify_strict)), BLOCK)
+    yield Case(name, OPENSSL, "transfers/s", large.connect_workload(one_by_one(_verify_with_openssl)), BLOCK)
+    yield Case(name, REFERENCE, "transfers/s", small.connect_workload(one_by_one(reference.verify)), REFERENCE_BLOCK)
+    yield from _kernel_cases("ed25519:", name, "transfers/s", large.connect_workload(verify_as_batch), BLOCK)
 
 
 SUITES = {

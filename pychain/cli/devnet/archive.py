@@ -8,8 +8,8 @@ import click
 
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.devnet.common import directory_of, directory_option, named
-from pychain.cli.output import say
+from pychain.cli.devnet.common import dir_option_text, directory_of, directory_option
+from pychain.cli.output import print_result
 from pychain.devnet.archive import export_devnet, import_devnet
 
 file_argument = click.argument("file", type=FilePath(dir_okay=False, path_type=Path))
@@ -30,7 +30,7 @@ def export(context: Context, file: Path, chosen: str | None) -> None:
         pychain devnet export quake.tar.gz
     """
     count = export_devnet(directory_of(chosen), file)
-    say(context, {"file": str(file), "nodes": count}, f"{count} nodes written to {file}")
+    print_result(context, {"file": str(file), "nodes": count}, f"{count} nodes written to {file}")
 
 
 @click.command("import")
@@ -47,5 +47,5 @@ def import_(context: Context, file: Path, chosen: str | None) -> None:
         pychain devnet import quake.tar.gz --dir quake
     """
     record = import_devnet(file, directory_of(chosen))
-    command = f"pychain devnet up -n {len(record.nodes)} --network {record.network}{named(chosen)}"
-    say(context, {"nodes": len(record.nodes), "network": record.network}, f"continue it with: {command}")
+    command = f"pychain devnet up -n {len(record.nodes)} --network {record.network}{dir_option_text(chosen)}"
+    print_result(context, {"nodes": len(record.nodes), "network": record.network}, f"continue it with: {command}")

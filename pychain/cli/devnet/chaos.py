@@ -12,7 +12,7 @@ import msgspec
 from pychain.base.errors import ConfigError
 from pychain.cli.arguments import to_seconds
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.devnet.common import directory_option, on_devnet
+from pychain.cli.devnet.common import directory_option, run_on_devnet
 from pychain.client import ClientError
 from pychain.devnet.network import Devnet, DevnetNode
 
@@ -74,7 +74,7 @@ def chaos(context: Context, period_s: float, depth: tuple[int, int], seconds: fl
             if awake:
                 await _reorganise(context, random.choice(awake), random.randint(*depth))
 
-    on_devnet(context, chosen, act)
+    run_on_devnet(context, chosen, act)
 
 
 async def _reorganise(context: Context, node: DevnetNode, depth: int) -> None:

@@ -16,9 +16,9 @@ from pychain.cli.context import Context
 from pychain.devnet.directory import is_up
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.network import Devnet
-from pychain.devnet.record import read_record, the_record
-from pychain.system.reading import found, user_directory
-from pychain.system.signals import heeded
+from pychain.devnet.record import read_record, require_record
+from pychain.system.reading import expand_home, user_directory
+from pychain.system.signals import unignored_signals
 
 T = TypeVar("T")
 
@@ -56,22 +56,22 @@ node_argument = click.argument("nodes", metavar="NODE...", type=NODE, nargs=-1, 
 def directory_of(chosen: str | None) -> Path:
     """Returns the devnet's directory: `chosen`, which is the value of --dir, or the default."""
     if chosen is not None:
-        return found(Path(chosen)).absolute()
+        return expand_home(Path(chosen)).absolute()
     return user_directory("pychain", "--dir") / "devnet"
 
 
-def named(chosen: str | None) -> str:
+def dir_option_text(chosen: str | None) -> str:
     """Returns the ` --dir DIR` text to append to a suggested command, or "" for the default directory."""
     return "" if chosen is None else f" --dir {shlex.quote(chosen)}"
 
 
-def carry_out(main: Coroutine[Any, Any, T]) -> T:
+def run_interruptible(main: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine in a new event loop. SIGTERM and SIGHUP cancel it like Ctrl-C, so that it can clean up."""
 
     async def act() -> T:
         task = asyncio.current_task()
         assert task is not None
-        for number in heeded([signal.SIGTERM, signal.SIGHUP]):
+        for number in unignored_signals([signal.SIGTERM, signal.SIGHUP]):
             asyncio.get_running_loop().add_signal_handler(number, task.cancel)
         return await main
 
@@ -81,7 +81,7 @@ def carry_out(main: Coroutine[Any, Any, T]) -> T:
         raise click.Abort from None
 
 
-def on_devnet(context: Context, chosen: str | None, action: Callable[[Devnet], Awaitable[T]]) -> T:
+def run_on_devnet(context: Context, chosen: str | None, action: Callable[[Devnet], Awaitable[T]]) -> T:
     """Attach to the running devnet, run `action` on it, and return the result.
 
     Raises DevnetError if none is running.
@@ -89,7 +89,7 @@ def on_devnet(context: Context, chosen: str | None, action: Callable[[Devnet], A
     directory = directory_of(chosen)
     if not is_up(directory):
         raise DevnetError(f"no devnet runs in {directory}; `pychain devnet up --detach` starts one")
-    context.options["network"] = the_record(directory).network
+    context.options["network"] = require_record(directory).network
 
     async def act() -> T:
         devnet = Devnet.attach(directory, context.spec)
@@ -98,4 +98,4 @@ def on_devnet(context: Context, chosen: str | None, action: Callable[[Devnet], A
         finally:
             await devnet.leave()
 
-    return carry_out(act())
+    return run_interruptible(act())

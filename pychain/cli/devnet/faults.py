@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 import click
 
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.devnet.common import MAX_DIGITS, NODE, directory_option, node_argument, on_devnet
-from pychain.cli.output import say
+from pychain.cli.devnet.common import MAX_DIGITS, NODE, directory_option, node_argument, run_on_devnet
+from pychain.cli.output import print_result
 from pychain.devnet import links as wiring
 from pychain.devnet.network import Devnet
 
@@ -48,9 +48,9 @@ def partition(context: Context, groups: list[list[int]], chosen: str | None) -> 
 
     Nodes lose their connections at once, and cannot reconnect until `heal` or another partition.
     """
-    whole = on_devnet(context, chosen, lambda devnet: devnet.partition(groups))
+    whole = run_on_devnet(context, chosen, lambda devnet: devnet.partition(groups))
     text = " | ".join(" ".join(f"node{index}" for index in group) for group in whole)
-    say(context, {"groups": whole}, text if len(whole) > 1 else "all nodes are in one group: no link is cut")
+    print_result(context, {"groups": whole}, text if len(whole) > 1 else "all nodes are in one group: no link is cut")
 
 
 @click.command()
@@ -65,8 +65,8 @@ def heal(context: Context, chosen: str | None) -> None:
     \b
         pychain devnet heal
     """
-    changed = on_devnet(context, chosen, lambda devnet: devnet.heal())
-    say(context, {"healed": changed}, "all links are restored" if changed else "no link was cut or slow")
+    changed = run_on_devnet(context, chosen, lambda devnet: devnet.heal())
+    print_result(context, {"healed": changed}, "all links are restored" if changed else "no link was cut or slow")
 
 
 @click.command()
@@ -119,9 +119,9 @@ def lag(
         await devnet.shape(wiring.Quality(lag_ms, jitter_ms, loss, bandwidth), pairs)
         return wiring.describe(await devnet.links(), devnet.plan.count)
 
-    lines = on_devnet(context, chosen, act)
+    lines = run_on_devnet(context, chosen, act)
     result = {"lag_ms": lag_ms, "jitter_ms": jitter_ms, "between": between and list(between)}
-    say(context, result, "\n".join(line for line in lines if line.startswith("lag")) or "no link has lag")
+    print_result(context, result, "\n".join(line for line in lines if line.startswith("lag")) or "no link has lag")
 
 
 @click.command()
@@ -192,5 +192,5 @@ def _apply_to_nodes(
         for index in distinct:
             await action(devnet)(index)
 
-    on_devnet(context, chosen, act)
-    say(context, {done: distinct}, ", ".join(f"node{index}" for index in distinct) + f" {done}")
+    run_on_devnet(context, chosen, act)
+    print_result(context, {done: distinct}, ", ".join(f"node{index}" for index in distinct) + f" {done}")

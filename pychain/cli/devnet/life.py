@@ -14,16 +14,16 @@ import click
 from pychain.base.errors import ConfigError
 from pychain.chain.spec import ChainSpec
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.devnet.common import carry_out, directory_of, directory_option, named, on_devnet
-from pychain.cli.netview import devnet_viewed, view_option
-from pychain.cli.output import print_facts, print_json, print_table, say
+from pychain.cli.devnet.common import dir_option_text, directory_of, directory_option, run_interruptible, run_on_devnet
+from pychain.cli.netview import serve_devnet_view, view_option
+from pychain.cli.output import print_facts, print_json, print_result, print_table
 from pychain.devnet import links as wiring
 from pychain.devnet.directory import take_down
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.record import read_record
 from pychain.devnet.session import Session
-from pychain.devnet.status import NodeStatus, look_at
+from pychain.devnet.status import NodeStatus, collect_status
 from pychain.devnet.topology import NAMES, named_links
 from pychain.devnet.view import Hints
 
@@ -105,7 +105,7 @@ def up(
     """
     if detach and view:
         raise click.UsageError("--view cannot be used with --detach; run `pychain devnet view` afterwards")
-    network = lasting(context.options.setdefault("network", DEFAULT_NETWORK))
+    network = absolute_network(context.options.setdefault("network", DEFAULT_NETWORK))
     directory = directory_of(chosen)
     fresh = chosen is None or read_record(directory) is None
     options = (*_plugin_options(context), *_interval_options(context.spec, interval_s, count))
@@ -113,7 +113,7 @@ def up(
     devnet = Devnet(Plan(directory, network, context.spec, count, topology, threads, options))
     hints = _hints(context.spec, directory, chosen)
     if detach:
-        carry_out(_start_detached(devnet, mine=mine, fresh=chosen is None))
+        run_interruptible(_start_detached(devnet, mine=mine, fresh=chosen is None))
         _print_nodes(context, devnet)
         if not context.json:
             click.echo()
@@ -126,9 +126,9 @@ def up(
         audited=fresh,
         json=context.json,
         hints=hints,
-        companion=partial(devnet_viewed, directory, context.spec) if view else None,
+        companion=partial(serve_devnet_view, directory, context.spec) if view else None,
     )
-    carry_out(session.run(seconds, fresh=chosen is None))
+    run_interruptible(session.run(seconds, fresh=chosen is None))
 
 
 def _plugin_options(context: Context) -> tuple[str, ...]:
@@ -153,7 +153,7 @@ def _interval_options(spec: ChainSpec, interval_s: float | None, count: int) -> 
 
 def _hints(spec: ChainSpec, directory: Path, chosen: str | None) -> Hints:
     """Returns suggested commands to try in another terminal, each with a description."""
-    here, datadir = named(chosen), shlex.quote(str(directory / "node0"))
+    here, datadir = dir_option_text(chosen), shlex.quote(str(directory / "node0"))
     funded = ("use funded coins", f"pychain wallet import faucet --dev-key 0 --datadir {datadir}")
     return [
         ("isolate a node", f"pychain devnet partition 0{here}"),
@@ -204,11 +204,14 @@ def status(context: Context, chosen: str | None) -> None:
             links = await devnet.links()
             faults = wiring.describe(links, devnet.plan.count)
         except DevnetError:
-            links, faults = [], [f"the relay is not running; `pychain devnet heal{named(chosen)}` starts a new one"]
-        nodes = await look_at(devnet, links)
+            links, faults = (
+                [],
+                [f"the relay is not running; `pychain devnet heal{dir_option_text(chosen)}` starts a new one"],
+            )
+        nodes = await collect_status(devnet, links)
         return nodes, [*faults, *(node.absence for node in nodes if node.absence is not None)]
 
-    nodes, faults = on_devnet(context, chosen, act)
+    nodes, faults = run_on_devnet(context, chosen, act)
     if context.json:
         print_json(nodes)
         return
@@ -245,11 +248,11 @@ def view(context: Context, chosen: str | None) -> None:
     """
 
     async def act(devnet: Devnet) -> None:
-        async with devnet_viewed(devnet.plan.directory, devnet.plan.spec) as (_, url):
+        async with serve_devnet_view(devnet.plan.directory, devnet.plan.spec) as (_, url):
             click.echo(f"network view: {url} (Ctrl-C closes it; the nodes keep running)")
             await asyncio.Event().wait()
 
-    on_devnet(context, chosen, act)
+    run_on_devnet(context, chosen, act)
 
 
 @click.command()
@@ -264,8 +267,8 @@ def down(context: Context, chosen: str | None) -> None:
     \b
         pychain devnet down
     """
-    stopped = carry_out(take_down(directory_of(chosen)))
-    say(context, {"stopped": stopped}, f"{stopped} nodes stopped")
+    stopped = run_interruptible(take_down(directory_of(chosen)))
+    print_result(context, {"stopped": stopped}, f"{stopped} nodes stopped")
 
 
 async def _start_detached(devnet: Devnet, *, mine: bool, fresh: bool) -> None:
@@ -280,6 +283,6 @@ async def _start_detached(devnet: Devnet, *, mine: bool, fresh: bool) -> None:
         raise
 
 
-def lasting(network: str) -> str:
+def absolute_network(network: str) -> str:
     """Returns a network name unchanged, or a spec's path made absolute, so that restarts work from any directory."""
     return str(Path(network).expanduser().absolute()) if "/" in network or network.endswith(".toml") else network

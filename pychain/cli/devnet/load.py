@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.devnet.common import directory_option, on_devnet
+from pychain.cli.devnet.common import directory_option, run_on_devnet
 from pychain.cli.output import print_facts, print_json, progress
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.load import MAX_RATE, Latency, Load, Report
@@ -56,7 +56,7 @@ def load(context: Context, rate: float, seconds: float, wait_s: float, chosen: s
         with progress("transfers", "submitted") as on_progress:
             return await Load(devnet).run(rate, seconds, wait_s, on_progress)
 
-    report = on_devnet(context, chosen, act)
+    report = run_on_devnet(context, chosen, act)
     if context.json:
         print_json(report)
     else:

@@ -11,7 +11,7 @@ from pychain.cli.devnet.common import NODE, directory_of, directory_option
 from pychain.cli.tail import Tail, show_lines
 from pychain.devnet.links import check_index
 from pychain.devnet.processes import LOG_FILE
-from pychain.devnet.record import the_record
+from pychain.devnet.record import require_record
 
 
 @click.command()
@@ -39,7 +39,7 @@ def logs(context: Context, nodes: tuple[int, ...], follow: bool, count: int, cho
     This also works for stopped nodes. The full logs are in the devnet's directory, for example node0/output.log.
     """
     directory = directory_of(chosen)
-    records = the_record(directory).nodes
+    records = require_record(directory).nodes
     for index in nodes:
         check_index(index, len(records))
     shown = list(dict.fromkeys(nodes)) or range(len(records))

@@ -39,7 +39,10 @@ def command(context: Context) -> None:
     if context.json:
         print_json(findings)
     else:
-        lines = [each.message if each.ok else f"{each.message}: {context.hint(each.advice)}" for each in findings]
+        lines = [
+            each.message if each.ok else f"{each.message}: {context.add_options_to_hints(each.advice)}"
+            for each in findings
+        ]
         states = ["ok" if each.ok else "WRONG" for each in findings]
         names = [each.check for each in findings]
         print_table(["", "", ""], zip(states, names, lines, strict=True))

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from pychain.cli.doctor.finding import Finding, fine, wrong
+from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.client.endpoint import READY_FILE
 from pychain.daemon.datadir import is_in_use
 
@@ -24,12 +24,14 @@ _OTHERS = stat.S_IRWXG | stat.S_IRWXO
 def check_files(directory: Path) -> Iterator[Finding]:
     """Check a data directory and its disk."""
     if not directory.exists():
-        yield fine("data", f"{directory} will be created when the node first starts")
+        yield ok_finding("data", f"{directory} will be created when the node first starts")
     else:
         yield _check_permissions(directory)
         yield _check_wallet_files(directory)
         if (directory / READY_FILE).exists() and not is_in_use(directory):
-            yield wrong("last run", "the node was killed, or the machine went down", "`pychain node` starts it again")
+            yield failed_finding(
+                "last run", "the node was killed, or the machine went down", "`pychain node` starts it again"
+            )
     yield _check_disk_space(directory)
 
 
@@ -39,16 +41,20 @@ def _check_permissions(directory: Path) -> Finding:
     """
     mode = directory.stat().st_mode
     if not directory.is_dir():
-        return wrong("data", f"{directory} is not a directory", "move it away, or choose another with --datadir")
+        return failed_finding(
+            "data", f"{directory} is not a directory", "move it away, or choose another with --datadir"
+        )
     if not os.access(directory, os.R_OK | os.W_OK | os.X_OK):
-        return wrong("data", f"you may not write to {directory}", "run as its owner, or choose another with --datadir")
+        return failed_finding(
+            "data", f"you may not write to {directory}", "run as its owner, or choose another with --datadir"
+        )
     # A node that was once started as root leaves files that belong to root.
     for path in islice(directory.rglob("*"), MAX_FILES):
         if not path.is_symlink() and path.exists() and not os.access(path, os.R_OK | os.W_OK):
-            return wrong("data", f"you may not write to {path}", f"sudo chown -R {os.getuid()} {directory}")
+            return failed_finding("data", f"you may not write to {path}", f"sudo chown -R {os.getuid()} {directory}")
     if mode & _OTHERS_WRITE:
-        return wrong("data", f"others may write to {directory}", f"chmod 700 {directory}")
-    return fine("data", str(directory))
+        return failed_finding("data", f"others may write to {directory}", f"chmod 700 {directory}")
+    return ok_finding("data", str(directory))
 
 
 def _check_wallet_files(directory: Path) -> Finding:
@@ -56,8 +62,8 @@ def _check_wallet_files(directory: Path) -> Finding:
     wallets = sorted((directory / "wallets").glob("*.json"))
     for path in wallets:
         if path.stat().st_mode & _OTHERS:
-            return wrong("wallets", f"others may read {path}", f"chmod 600 {path}")
-    return fine("wallets", f"{len(wallets)}, private" if wallets else "none")
+            return failed_finding("wallets", f"others may read {path}", f"chmod 600 {path}")
+    return ok_finding("wallets", f"{len(wallets)}, private" if wallets else "none")
 
 
 def _check_disk_space(directory: Path) -> Finding:
@@ -66,5 +72,5 @@ def _check_disk_space(directory: Path) -> Finding:
     free = shutil.disk_usage(existing).free
     shown = f"{free / 1e9:,.1f} GB free"
     if free >= LEAST_FREE_BYTES:
-        return fine("disk", shown)
-    return wrong("disk", f"only {shown}", "free some space, or let the node keep fewer blocks with --prune-mb")
+        return ok_finding("disk", shown)
+    return failed_finding("disk", f"only {shown}", "free some space, or let the node keep fewer blocks with --prune-mb")

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pychain import native
 from pychain.base.codec import U32_MAX
 from pychain.chain.spec import ChainSpec
-from pychain.cli.doctor.finding import Finding, fine, wrong
+from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.daemon.settings import unknown_variables
 
 FEW_DESCRIPTORS = 1_024
@@ -19,15 +19,15 @@ FEW_DESCRIPTORS = 1_024
 def check_machine(spec: ChainSpec) -> Iterator[Finding]:
     """Run the checks that apply to every node on this machine."""
     if native.compiled:
-        yield fine("core", f"built; it uses {native.kernel}")
+        yield ok_finding("core", f"built; it uses {native.kernel}")
     else:
-        yield wrong(
+        yield failed_finding(
             "core",
             str(native.fallback_reason),
             "install a C compiler, then `pip install --force-reinstall --no-cache-dir` this package again",
         )
     for name in unknown_variables():
-        yield wrong(
+        yield failed_finding(
             "environment", f"{name} is not a setting", "correct or unset it; `pychain node --help` lists settings"
         )
     yield _check_clock(spec)
@@ -38,14 +38,14 @@ def _check_clock(spec: ChainSpec) -> Finding:
     now = int(time.time())
     shown = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(now))
     if spec.genesis_time <= now <= U32_MAX:
-        return fine("clock", shown)
-    return wrong("clock", f"the time {shown} is not valid for this chain", "set the clock, or enable NTP")
+        return ok_finding("clock", shown)
+    return failed_finding("clock", f"the time {shown} is not valid for this chain", "set the clock, or enable NTP")
 
 
 def _check_descriptor_limit() -> Finding:
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard == resource.RLIM_INFINITY or hard >= FEW_DESCRIPTORS:
-        return fine("descriptors", "no limit" if hard == resource.RLIM_INFINITY else f"up to {hard:,}")
-    return wrong(
+        return ok_finding("descriptors", "no limit" if hard == resource.RLIM_INFINITY else f"up to {hard:,}")
+    return failed_finding(
         "descriptors", f"only {hard:,} are allowed", f"raise the hard limit (ulimit -Hn) to {FEW_DESCRIPTORS:,}"
     )

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from pychain.cli.doctor.finding import Finding, fine, wrong
+from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.daemon.listeners import bind_listeners
 from pychain.daemon.settings import Settings
 
@@ -32,9 +32,11 @@ def check_ports(settings: Settings) -> Iterator[Finding]:
         except OSError as error:
             holder = _find_listener(port)
             problem = f"{error.strerror}{holder and f' by {holder}'}"
-            yield wrong(name, problem, f"stop that program, or choose another port for {purpose} with {option}")
+            yield failed_finding(
+                name, problem, f"stop that program, or choose another port for {purpose} with {option}"
+            )
         else:
-            yield fine(name, f"free for {purpose}")
+            yield ok_finding(name, f"free for {purpose}")
 
 
 def _find_listener(port: int) -> str:

@@ -7,7 +7,7 @@ from statistics import median
 
 from pychain.base.errors import PychainError
 from pychain.cli.context import Context
-from pychain.cli.doctor.finding import Finding, fine, wrong
+from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.cli.status import describe_sync
 from pychain.client import Client
 from pychain.client.results import ChainInfo, Peer
@@ -23,20 +23,20 @@ def check_node(context: Context) -> Iterator[Finding]:
         return await node.chain_info(), await node.peers()
 
     try:
-        chain, peers = context.ask(ask)
+        chain, peers = context.query_node(ask)
     except PychainError as error:
-        yield wrong("node", f"it runs, but {error}", "`pychain logs` shows its log")
+        yield failed_finding("node", f"it runs, but {error}", "`pychain logs` shows its log")
         return
-    if outdated := context.outdated_node():
-        yield wrong("version", outdated, "run `pychain stop`, then `pychain node`")
-    yield fine("node", f"it runs at height {chain.blocks:,}; sync: {describe_sync(chain)}")
+    if outdated := context.outdated_node_warning():
+        yield failed_finding("version", outdated, "run `pychain stop`, then `pychain node`")
+    yield ok_finding("node", f"it runs at height {chain.blocks:,}; sync: {describe_sync(chain)}")
     if chain.warnings:
-        yield wrong("node", "it has warnings", chain.warnings)
+        yield failed_finding("node", "it has warnings", chain.warnings)
     if peers:
-        yield fine("peers", f"{len(peers)}")
+        yield ok_finding("peers", f"{len(peers)}")
         yield from _check_clock_offsets([peer.timeoffset for peer in peers if peer.timeoffset is not None])
     elif not context.spec.dev:
-        yield wrong("peers", "none", "`pychain peers add HOST:PORT` connects one")
+        yield failed_finding("peers", "none", "`pychain peers add HOST:PORT` connects one")
 
 
 def _check_clock_offsets(offsets: list[int]) -> Iterator[Finding]:
@@ -48,9 +48,9 @@ def _check_clock_offsets(offsets: list[int]) -> Iterator[Finding]:
         return
     offset = round(median(offsets))
     if abs(offset) <= MAX_OFFSET_S:
-        yield fine("peers' clocks", f"within {abs(offset)} s of this machine's")
+        yield ok_finding("peers' clocks", f"within {abs(offset)} s of this machine's")
     else:
         direction = "behind" if offset > 0 else "ahead of"
-        yield wrong(
+        yield failed_finding(
             "peers' clocks", f"this machine is {abs(offset):,} s {direction} them", "set the clock, or enable NTP"
         )

@@ -10,20 +10,20 @@ import click
 
 from pychain.cli.arguments import FilePath, check_directory
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.netview import recorded_by, shown_after, view_option, write_page
+from pychain.cli.netview import recorder_for, serve_view_afterwards, view_option, write_page
 from pychain.cli.output import print_json, print_table
 from pychain.cli.schedules import SUFFIX, report_option, run_file
 from pychain.cli.sim.compare import compare
 from pychain.cli.sim.options import (
-    checked_panels,
     file_path,
     panels_option,
     run_options,
     scenario_argument,
+    select_panels,
 )
 from pychain.cli.sim.panels import SERIES_PANELS
 from pychain.cli.sim.progress import run_progress
-from pychain.cli.sim.runs import print_report, timed, warn_of_unreached_traces
+from pychain.cli.sim.runs import print_report, speed_reporter, warn_of_unreached_traces
 from pychain.cli.sim.serve import serve
 from pychain.cli.sim.shrink import shrink
 from pychain.cli.sim.swarm import swarm
@@ -31,19 +31,19 @@ from pychain.cli.sim.sweep import sweep
 from pychain.cli.sim.tables import check_table, write_blocks
 from pychain.sim.conditions import Conditions
 from pychain.sim.play import Report, Run, play
-from pychain.sim.record import MAX_RECORD_BYTES, Record, decode_record, difference, encode_record, record_of
+from pychain.sim.record import MAX_RECORD_BYTES, Record, decode_record, describe_divergence, encode_record, record_of
 from pychain.sim.registries import REGISTRIES
-from pychain.sim.scenario import Parameter, Scenario, described
+from pychain.sim.scenario import Parameter, Scenario, describe_parameters
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.series import Series, SeriesRecorder
-from pychain.sim.sweep.choice import Choice, choose, recorded
-from pychain.sim.sweep.results import RunFailedError, as_json, assignments, number, repeated
+from pychain.sim.sweep.choice import Choice, choose, load_recorded_plugins
+from pychain.sim.sweep.results import RunFailedError, as_json, format_value, parse_assignments, repeat_command
 from pychain.sim.sweep.sources import Code, own_code
-from pychain.sim.sweep.summary import summed
+from pychain.sim.sweep.summary import summarise_sweep
 from pychain.sim.world import World
 from pychain.system.files import write_whole
 from pychain.system.plugins import load_plugins
-from pychain.system.reading import naming
+from pychain.system.reading import prefix_errors
 from pychain.testing.netview.recording import Recording
 
 
@@ -89,11 +89,11 @@ def list_(context: Context) -> None:
         _print_parameters([each for each in scenario.described() if each.name not in shared])
         under_conditions += [scenario.name] if is_shared else []
     click.echo(f"\nconditions, which are parameters of {', '.join(under_conditions)}:")
-    _print_parameters(described(Conditions))
+    _print_parameters(describe_parameters(Conditions))
 
 
 def _print_parameters(parameters: Sequence[Parameter]) -> None:
-    rows = [[f"  {each.name}", number(each.default), each.description] for each in parameters]
+    rows = [[f"  {each.name}", format_value(each.default), each.description] for each in parameters]
     print_table(["  parameter", "default", ""], rows, right=["default"])
 
 
@@ -140,14 +140,14 @@ def run(
 
     `pychain sim list` shows the scenarios and their parameters. The exit code is 1 if a check fails.
     """
-    given = assignments(settings, shorthands)
+    given = parse_assignments(settings, shorthands)
     recording = Recording(Path(scenario).stem) if view else None
     if scenario.endswith(SUFFIX):
         if given or trace or table or plot:
             raise click.UsageError(
                 "a fault schedule takes parameters only from its file, and has no trace, table or plot"
             )
-        with shown_after(context, recording):
+        with serve_view_afterwards(context, recording):
             run_file(context, Path(scenario), "virtual", seed, reports, recording)
         return
     if reports is not None:
@@ -156,7 +156,7 @@ def run(
         check_directory("--trace", trace)
     if table is not None:
         check_table("--table", table)
-    drawn = checked_panels(plot, panels, SERIES_PANELS)
+    drawn = select_panels(plot, panels, SERIES_PANELS)
     choice, done, series = _run_scenario(context, scenario, seed, given, recording, bool(table or plot))
     if trace is not None:
         write_whole(trace, encode_record(record_of(done, own_code().digest)), private=False)
@@ -164,14 +164,14 @@ def run(
         write_blocks(table, done.report, series)
     if plot is not None and series is not None:
         _draw(plot, choice, done.report, series, drawn)
-    with shown_after(context, recording):
+    with serve_view_afterwards(context, recording):
         _report_outcome(context, choice.scenario, done.report)
 
 
 def _draw(path: Path, choice: Choice, report: Report, series: Series, panels: Sequence[str]) -> None:
     from pychain.cli.sim.plot import Drawing, draw
 
-    result = summed(choice, range(report.seed, report.seed + 1), [report])
+    result = summarise_sweep(choice, range(report.seed, report.seed + 1), [report])
     draw(path, Drawing(result, [report], [[series]]), panels)
 
 
@@ -189,11 +189,11 @@ def _run_scenario(
     recorders: list[SeriesRecorder] = []
 
     def watch(world: World) -> None:
-        recorded_by(recording)(world)
+        recorder_for(recording)(world)
         if detailed:
             recorders.append(SeriesRecorder(world))
 
-    with run_progress(chosen.name) as progress, timed() as ended:
+    with run_progress(chosen.name) as progress, speed_reporter() as ended:
         done = play(chosen, seed or 0, dict(choice.given), progress, choice.plugins, watch)
     ended(done.report.events, done.report.virtual_s)
     warn_of_unreached_traces(choice, [done.report])
@@ -208,7 +208,7 @@ def _report_outcome(context: Context, chosen: Scenario[Any], report: Report) -> 
         print_report(report)
     if report.failures:
         more = f" (and {len(report.failures) - 1} more)" if len(report.failures) > 1 else ""
-        again = repeated(report, chosen)
+        again = repeat_command(report, chosen)
         raise RunFailedError(f"seed {report.seed}: {report.failures[0]}{more}; again with: {again}")
 
 
@@ -236,7 +236,7 @@ def record(
         pychain sim record earthquake.toml earthquake.html
     """
     check_directory("FILE", file)
-    given = assignments(settings, shorthands)
+    given = parse_assignments(settings, shorthands)
     recording = Recording(Path(scenario).stem)
     if scenario.endswith(SUFFIX):
         if given:
@@ -265,22 +265,22 @@ def replay(context: Context, file: Path, view: bool) -> None:
 
     The run's plugin files must be unchanged. If they have moved, give their new paths with --plugin.
     """
-    with file.open("rb") as stream, naming(file):
+    with file.open("rb") as stream, prefix_errors(file):
         recorded_run = decode_record(stream.read(MAX_RECORD_BYTES + 1))
     head = recorded_run.head
-    plugins = recorded(head.plugins, context.plugins)
+    plugins = load_recorded_plugins(head.plugins, context.plugins)
     scenario = SCENARIOS.named(head.scenario, plugins)
     recording = Recording(head.scenario) if view else None
-    with run_progress(head.scenario) as progress, timed() as ended:
-        done = play(scenario, head.seed, head.parameters, progress, plugins, recorded_by(recording))
+    with run_progress(head.scenario) as progress, speed_reporter() as ended:
+        done = play(scenario, head.seed, head.parameters, progress, plugins, recorder_for(recording))
     ended(done.report.events, done.report.virtual_s)
-    with shown_after(context, recording):
+    with serve_view_afterwards(context, recording):
         _check_replay(context, recorded_run, done)
 
 
 def _check_replay(context: Context, before: Record, done: Run) -> None:
     """Print whether a replay matches its record. Raises RunFailedError if it diverged."""
-    divergence = difference(before, record_of(done))
+    divergence = describe_divergence(before, record_of(done))
     if context.json:
         print_json({"identical": divergence is None, "difference": divergence, "digest": done.report.digest})
     elif divergence is None:

@@ -11,7 +11,7 @@ from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json, print_table, progress
 from pychain.cli.schedules import ScheduleFailedError
-from pychain.sim.sweep.sweeps import seeds_of
+from pychain.sim.sweep.sweeps import parse_seeds
 
 if TYPE_CHECKING:
     from pychain.testing.report import Report
@@ -38,7 +38,7 @@ def compare(context: Context, file: Path, seeds: str) -> None:
     from pychain.testing.schedule import read_schedule
     from pychain.testing.session import run
 
-    schedule, chosen = read_schedule(file, "real", "virtual"), seeds_of(seeds)
+    schedule, chosen = read_schedule(file, "real", "virtual"), parse_seeds(seeds)
 
     def reports(world: World) -> list[Report]:
         found = []

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
-from pychain.cli.arguments import FilePath, check_picture
+from pychain.cli.arguments import FilePath, check_plot_path
 from pychain.cli.sim.completion import complete_names, complete_scenarios, complete_settings
 from pychain.cli.sim.panels import SERIES_PANELS
 from pychain.sim.chronicle import Figures
@@ -60,12 +60,10 @@ def check_plot(path: Path) -> None:
         from pychain.cli.picture import formats
     except ImportError as error:
         raise click.UsageError(f"--plot needs matplotlib (pip install 'pychain-node[sim]'): {error}") from None
-    check_picture("--plot", path, formats())
+    check_plot_path("--plot", path, formats())
 
 
-def checked_panels(
-    plot: Path | None, text: str | None, usual: Iterable[str], headline: Iterable[str] = ()
-) -> list[str]:
+def select_panels(plot: Path | None, text: str | None, usual: Iterable[str], headline: Iterable[str] = ()) -> list[str]:
     """Returns the names of the panels to plot, or [] if no plot was requested.
 
     Raises UsageError if a name is unknown or the plot cannot be written.

@@ -19,7 +19,7 @@ from pychain.cli.picture import save
 from pychain.cli.sim.panels import SERIES_PANELS, Line
 from pychain.sim.play import Report, Value
 from pychain.sim.series import Series
-from pychain.sim.sweep.results import number
+from pychain.sim.sweep.results import format_value
 from pychain.sim.sweep.summary import Measure, Row, Sweep
 
 PANEL_IN = (6.4, 2.6)
@@ -50,7 +50,9 @@ def draw(path: Path, drawing: Drawing, panels: Sequence[str]) -> None:
     grid = figure.subplots(len(panels), 1, squeeze=False)[:, 0]
     for name, axes in zip(panels, grid, strict=True):
         if name in DRAWERS:
-            labels = [", ".join([f"{key} {number(value)}" for key, value in row.parameters.items()]) for row in rows]
+            labels = [
+                ", ".join([f"{key} {format_value(value)}" for key, value in row.parameters.items()]) for row in rows
+            ]
             DRAWERS[name](axes, [Line(*each) for each in zip(labels, drawing.series, strict=True)])
         else:
             _plot_metric(axes, name, rows)
@@ -78,7 +80,7 @@ def _plot_metric(axes: Axes, name: str, rows: Sequence[Row]) -> None:
     lines: dict[str, list[Row]] = {}
     for row in rows:
         rest = list(row.parameters.items())[1:]
-        lines.setdefault(", ".join([f"{key} {number(value)}" for key, value in rest]), []).append(row)
+        lines.setdefault(", ".join([f"{key} {format_value(value)}" for key, value in rest]), []).append(row)
     for label, line in lines.items():
         drawn = [row for row in line if name in row.figures]
         measures: list[Measure] = [row.figures[name] for row in drawn]

@@ -15,7 +15,7 @@ from pychain.sim.conditions import Conditions
 from pychain.sim.hashrate_profiles import HASH_TRACES
 from pychain.sim.play import Report, values
 from pychain.sim.sweep.choice import Choice
-from pychain.sim.sweep.results import number
+from pychain.sim.sweep.results import format_value
 
 
 def print_report(report: Report) -> None:
@@ -27,9 +27,9 @@ def print_report(report: Report) -> None:
             ("scenario", report.scenario),
             ("seed", report.seed),
             *[(origin.kind, f"{origin.name} from {origin}") for origin in report.plugins],
-            *[(name, number(value)) for name, value in report.parameters.items() if usual.get(name) != value],
+            *[(name, format_value(value)) for name, value in report.parameters.items() if usual.get(name) != value],
             ("", ""),
-            *[(name.replace("_", " "), number(value)) for name, value in figures.items()],
+            *[(name.replace("_", " "), format_value(value)) for name, value in figures.items()],
             ("", ""),
             ("virtual time", duration(report.virtual_s)),
             ("events", f"{report.events:,}"),
@@ -41,7 +41,7 @@ def print_report(report: Report) -> None:
 
 
 @contextmanager
-def timed() -> Iterator[Callable[[int, float], None]]:
+def speed_reporter() -> Iterator[Callable[[int, float], None]]:
     """Start a timer. Yields a function that takes the events and virtual seconds run, and prints the speed."""
     begin = time.monotonic()
 

@@ -14,8 +14,8 @@ from pychain.cli.output import print_facts, print_json
 from pychain.cli.schedules import SUFFIX
 from pychain.cli.sim.completion import complete_scenarios, complete_settings
 from pychain.sim.sweep.choice import choose
-from pychain.sim.sweep.results import assignments
-from pychain.system.signals import on_first
+from pychain.sim.sweep.results import parse_assignments
+from pychain.system.signals import on_first_signal
 
 if TYPE_CHECKING:
     from pychain.testing.networks import Network
@@ -101,7 +101,7 @@ def serve(
             raise click.UsageError("a fault schedule takes parameters only from its file")
         world = _schedule_network(context, Path(scenario), seed)
     else:
-        world = _scenario_network(context, scenario, seed or 0, assignments(settings, {"nodes": nodes}))
+        world = _scenario_network(context, scenario, seed or 0, parse_assignments(settings, {"nodes": nodes}))
     try:
         asyncio.run(_serve(context, world, speed, port))
     finally:
@@ -115,7 +115,7 @@ def _plain_network(nodes: int, topology: str, seed: int, interval_s: float | Non
     from pychain.testing.networks import Network  # only this command needs the kit
     from pychain.testing.virtual import VirtualNetwork
 
-    runtime = VirtualNetwork.connected(packaged_spec("dev"), nodes, links_of(topology, nodes, seed), seed)
+    runtime = VirtualNetwork.create(packaged_spec("dev"), nodes, links_of(topology, nodes, seed), seed)
     net = Network(runtime)
     if interval_s is not None:
         for node in net:
@@ -139,11 +139,11 @@ def _schedule_network(context: Context, file: Path, seed: int | None) -> World:
     chosen = schedule.seed if seed is None else seed
     rules, links = load_spec(schedule.network), planned_links(schedule, chosen)
     participants = participants_of(schedule, plugins)
-    runtime = VirtualNetwork.connected(rules, schedule.nodes, links, chosen, participants)
+    runtime = VirtualNetwork.create(rules, schedule.nodes, links, chosen, participants)
     net = Network(runtime)
     run = Run(schedule, net, chosen, SCHEDULE_POLL_S)
     run.begin(is_endless=True)
-    return World(net, runtime, run.pass_for)
+    return World(net, runtime, run.run_for)
 
 
 def _scenario_network(context: Context, scenario: str, seed: int, given: Mapping[str, str]) -> World:
@@ -156,7 +156,7 @@ def _scenario_network(context: Context, scenario: str, seed: int, given: Mapping
     choice = choose(scenario, {name: [value] for name, value in given.items()}, context.plugins)
     choice.scenario.read(choice.given, choice.plugins)  # validate here, not in the scenario's thread
     gate = Gate(lambda watch: play(choice.scenario, seed, choice.given, plugins=choice.plugins, watch=watch))
-    runtime = VirtualNetwork(gate.world, move=gate.pass_for)
+    runtime = VirtualNetwork(gate.world, move=gate.run_for)
     net = Network(runtime)
     return World(net, runtime, net.sleep, gate.close)
 
@@ -167,7 +167,7 @@ async def _serve(context: Context, world: World, speed: float, port: int) -> Non
 
     net, runtime = world.net, world.runtime
     ended = asyncio.Event()
-    on_first(ended.set)
+    on_first_signal(ended.set)
     for index in range(len(net) if port else 0):
         runtime.serve(index, port + 1 + index)
     control = ControlSite(net, runtime, speed, world.move)

@@ -9,7 +9,7 @@ import msgspec
 
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import say
+from pychain.cli.output import print_result
 from pychain.system.files import write_whole
 from pychain.system.plugins import load_plugins
 
@@ -51,4 +51,4 @@ def shrink(context: Context, file: Path, seed: int | None) -> None:
     write_whole(small, as_toml(smallest).encode(), private=False)
     write_whole(test, as_test(smallest, failing.failures[0].partition("\n")[0]).encode(), private=False)
     result = {"steps": len(smallest.at), "nodes": smallest.nodes, "schedule": str(small), "test": str(test)}
-    say(context, result, f"{len(smallest.at)} steps and {smallest.nodes} nodes are left: {small}, {test}")
+    print_result(context, result, f"{len(smallest.at)} steps and {smallest.nodes} nodes are left: {small}, {test}")

@@ -12,7 +12,7 @@ from pychain.sim.play import play
 from pychain.sim.scenarios.swarm import SWARM
 from pychain.sim.swarm.coverage import Coverage
 from pychain.sim.swarm.guide import Guide
-from pychain.sim.sweep.results import RunFailedError, repeated
+from pychain.sim.sweep.results import RunFailedError, repeat_command
 from pychain.sim.world import World
 
 REPORT_RUNS = 100
@@ -44,9 +44,9 @@ def swarm(context: Context, runs: int, seed: int) -> None:
         given = {"genes": configuration.genes}
         report = play(SWARM, configuration.seed, given, watch=worlds.append).report
         features = [feature for each in worlds[0].watchers if isinstance(each, Coverage) for feature in each.features]
-        guide.learn(configuration, features)
+        guide.record_run(configuration, features)
         if report.failures:
-            command = repeated(report, SWARM)
+            command = repeat_command(report, SWARM)
             failures[command] = report.failures
             click.echo(f"{command}\n    " + "\n    ".join(report.failures), err=True)
         if number % REPORT_RUNS == 0:

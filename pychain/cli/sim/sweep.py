@@ -10,17 +10,17 @@ import click
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json, print_table
 from pychain.cli.sim.completion import complete_settings
-from pychain.cli.sim.options import checked_panels, file_path, panels_option, scenario_argument, shorthand_options
+from pychain.cli.sim.options import file_path, panels_option, scenario_argument, select_panels, shorthand_options
 from pychain.cli.sim.panels import SERIES_PANELS
 from pychain.cli.sim.progress import sweep_progress
-from pychain.cli.sim.runs import timed, warn_of_unreached_traces
+from pychain.cli.sim.runs import speed_reporter, warn_of_unreached_traces
 from pychain.cli.sim.tables import check_table, write_runs
 from pychain.sim.sweep.choice import Choice
-from pychain.sim.sweep.precision import FIRST_SEEDS, choose_against, needed, widest
+from pychain.sim.sweep.precision import FIRST_SEEDS, choose_against, seeds_needed, widest_margin
 from pychain.sim.sweep.repeatable import check_repeatable
-from pychain.sim.sweep.results import RunFailedError, number
-from pychain.sim.sweep.summary import Measure, Sweep, groups, summed
-from pychain.sim.sweep.sweeps import Cell, Outcome, cells_of, grid_of, run_all, seeds_of
+from pychain.sim.sweep.results import RunFailedError, format_value
+from pychain.sim.sweep.summary import Measure, Sweep, groups, summarise_sweep
+from pychain.sim.sweep.sweeps import Cell, Outcome, cells_of, parse_grid, parse_seeds, run_all
 from pychain.system.cpus import usable_cpus
 
 
@@ -99,10 +99,10 @@ def sweep(
         pychain sim sweep selfish --seeds 1..1000 --set alpha=0.4 --until 0.002
         pychain sim sweep selfish --seeds 1..400 --set alpha=0.2,0.3,0.4 --scheduler tcp://10.0.0.1:8786
     """
-    numbers = seeds_of(seeds)
-    choice, compared = choose_against(scenario, grid_of(settings, shorthands), against, context.plugins)
+    numbers = parse_seeds(seeds)
+    choice, compared = choose_against(scenario, parse_grid(settings, shorthands), against, context.plugins)
     headline = choice.scenario.headline
-    drawn = checked_panels(plot, panels, headline, headline)
+    drawn = select_panels(plot, panels, headline, headline)
     cells = cells_of(choice, numbers, detailed=any(name in SERIES_PANELS for name in drawn))
     if table is not None:
         check_table("--table", table)
@@ -155,13 +155,16 @@ def _run_in_rounds(
         for row, more in zip(rows, groups(run([cell for cell in cells if cell.seed in seeds]), seeds), strict=True):
             row.extend(more)
         seeds_done += len(seeds)
-        result = summed(choice, numbers[:seeds_done], [each.report for row in rows for each in row], compared)
-        if until is None or (wanted := needed(seeds_done, margin := widest(result, figure), until)) == seeds_done:
+        result = summarise_sweep(choice, numbers[:seeds_done], [each.report for row in rows for each in row], compared)
+        if (
+            until is None
+            or (wanted := seeds_needed(seeds_done, margin := widest_margin(result, figure), until)) == seeds_done
+        ):
             return rows, result
         if seeds_done == len(numbers):
             metric_name = figure.replace("_", " ")
             click.echo(
-                f"{metric_name} is known to ±{number(margin)} after {seeds_done} seeds; try {wanted:,}", err=True
+                f"{metric_name} is known to ±{format_value(margin)} after {seeds_done} seeds; try {wanted:,}", err=True
             )
             return rows, result
 
@@ -169,7 +172,7 @@ def _run_in_rounds(
 def _run_cells(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: str | None) -> list[Outcome]:
     """Run all cells in local processes, or on the Dask cluster of `scheduler`."""
     if scheduler is None:
-        with sweep_progress(name, len(cells)) as done, timed() as ended:
+        with sweep_progress(name, len(cells)) as done, speed_reporter() as ended:
             outcomes = run_all(cells, jobs or usable_cpus(), done)
     else:
         if jobs is not None:
@@ -177,7 +180,7 @@ def _run_cells(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: st
         from pychain.sim.sweep.cluster import check_scheduler, run_on_cluster
 
         check_scheduler(scheduler)
-        with sweep_progress(name, len(cells)) as done, timed() as ended:
+        with sweep_progress(name, len(cells)) as done, speed_reporter() as ended:
             outcomes = run_on_cluster(scheduler, cells, done)
     ended(sum([each.report.events for each in outcomes]), sum([each.report.virtual_s for each in outcomes]))
     return outcomes
@@ -191,7 +194,7 @@ def _print_sweep(result: Sweep, headline: tuple[str, ...]) -> None:
     columns = [*swept, "runs", "failed", *[name.replace("_", " ") for name in (first, *more, *others)]]
     rows = [
         [
-            *[number(value) for value in row.parameters.values()],
+            *[format_value(value) for value in row.parameters.values()],
             row.runs,
             row.failed,
             _format_measure(row.figures.get(first)),
@@ -210,4 +213,4 @@ def _format_measure(measure: Measure | None) -> str:
     """Format a measure as "mean ± margin"."""
     if measure is None:
         return ""
-    return number(measure.mean) + ("" if measure.margin is None else f" ± {number(measure.margin)}")
+    return format_value(measure.mean) + ("" if measure.margin is None else f" ± {format_value(measure.margin)}")

@@ -12,7 +12,7 @@ import click
 
 from pychain.cli.context import common_options
 from pychain.cli.wallet import accounts, backup, bumping, contacts, create, paying, restoring, shared, transfers
-from pychain.system.changes import told
+from pychain.system.changes import uninterruptible
 
 
 class _OrderedGroup(click.Group):
@@ -22,7 +22,7 @@ class _OrderedGroup(click.Group):
         return list(self.commands)
 
     def invoke(self, ctx: click.Context) -> Any:
-        with told():
+        with uninterruptible():
             return super().invoke(ctx)
 
 

@@ -54,7 +54,7 @@ def search_accounts(context: Context, keys: Sequence[bytes]) -> Found:
     except (PychainError, OSError):
         pass  # the query below fails in the same way, and is reported
     try:
-        context.ask(lambda node: _search(node, context, keys, found))
+        context.query_node(lambda node: _search(node, context, keys, found))
     except (PychainError, OSError) as error:
         found.gaps.append(f"the node did not answer everything ({error})")
     return found

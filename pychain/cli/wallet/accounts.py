@@ -7,11 +7,27 @@ from collections.abc import Mapping, Sequence
 import click
 
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins, complain, memo_text, print_json, print_table, screen_width, table_moment, warn
+from pychain.cli.output import (
+    coins,
+    format_table_time,
+    memo_text,
+    print_error,
+    print_json,
+    print_table,
+    screen_width,
+    warn,
+)
 from pychain.cli.recipients import names_by_address
-from pychain.cli.secret import password_of, password_option
+from pychain.cli.secret import password_for_update, password_option
 from pychain.cli.unused import warn_unused
-from pychain.cli.wallet.common import account_option, add_account, address_of, described, show_account, wallet_option
+from pychain.cli.wallet.common import (
+    account_option,
+    add_account,
+    address_of,
+    describe_account,
+    show_account,
+    wallet_option,
+)
 from pychain.cli.wallet.spendable import Chain
 from pychain.client import Client
 from pychain.client.results import Account, HistoryEntry
@@ -38,10 +54,10 @@ def list_(context: Context) -> None:
         try:
             accounts = keystore.load(name).accounts
         except KeystoreError as error:  # it does not hide the others
-            complain(str(error))
+            print_error(str(error))
             continue
         for account in accounts:
-            rows.append(described(context, name, account) | ({} if until is None else {"unlocked_until": until}))
+            rows.append(describe_account(context, name, account) | ({} if until is None else {"unlocked_until": until}))
     if context.json:
         print_json(rows)
     elif rows:
@@ -70,7 +86,7 @@ def address(context: Context, name: str, label: str | None, new_label: str | Non
         account = keystore.load(name).account(label)
     else:
         warn_unused("with --new, which creates another account", "label")
-        password = password_of(keystore.load(name), password_file)
+        password = password_for_update(keystore.load(name), password_file)
         account = add_account(context, name, password, lambda wallet: wallet.with_derived(new_label))
     if context.json:
         show_account(context, name, account)
@@ -104,12 +120,12 @@ def balance(context: Context, name: str) -> None:
     async def ask(node: Client) -> list[_Balance]:
         return [await node.call("getaccount", address_of(context, each), result=_Balance) for each in names]
 
-    accounts = context.ask(ask)
+    accounts = context.query_node(ask)
     for each, account in zip(names, accounts, strict=True):
         if account.incoming_is_partial:
             warn(f"more is incoming to '{each.label}' than is shown: the node adds up only the newest pending payments")
     held = [each.label for each, account in zip(names, accounts, strict=True) if each.condition and account.balance]
-    if held and (doubt := Chain.of(context).doubt_about_activation()):
+    if held and (doubt := Chain.of(context).activation_warning()):
         warn(f"the coins of {', '.join(held)} cannot be spent now, because {doubt}")
     if context.json:
         print_json(
@@ -151,7 +167,7 @@ def history(context: Context, name: str, label: str | None, limit: int, before: 
         entries = await node.account_history(own, limit, before, include_pending=True)
         return entries, (await node.chain_info()).pruneheight if len(entries) < limit else None
 
-    entries, pruned = context.ask(ask)
+    entries, pruned = context.query_node(ask)
     rows = entries[:limit]
     if context.json:
         print_json(rows)
@@ -180,7 +196,7 @@ def history(context: Context, name: str, label: str | None, limit: int, before: 
 def _history_row(entry: HistoryEntry, names: Mapping[str, str]) -> tuple[object, ...]:
     """Returns the table row of a history entry. `names` maps addresses to the names to show instead."""
     return (
-        table_moment(entry.time),
+        format_table_time(entry.time),
         entry.direction,
         coins(-entry.amount if entry.direction == "out" else entry.amount),
         coins(entry.fee) if entry.direction in ("out", "self") else "",

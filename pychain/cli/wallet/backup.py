@@ -10,11 +10,11 @@ from pathlib import Path
 import click
 import msgspec
 
-from pychain.base.text import readable
+from pychain.base.text import escape_controls
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import moment, print_facts, print_json, warn
-from pychain.cli.secret import get_new_password, new_password_option, opened, password_option
+from pychain.cli.output import format_local_time, print_facts, print_json, warn
+from pychain.cli.secret import decrypt_wallet, get_new_password, new_password_option, password_option
 from pychain.cli.wallet.common import address_of, complete_wallets, wallet_option
 from pychain.system.files import is_standard_output, write_whole
 from pychain.wallet.errors import WalletError
@@ -52,7 +52,7 @@ def backup(context: Context, file: str | None, name: str) -> None:
     if context.json:
         print_json({"wallet": name, "file": str(path)})
     else:
-        click.echo(readable(f"Wallet '{name}' is copied to {path}."))
+        click.echo(escape_controls(f"Wallet '{name}' is copied to {path}."))
 
 
 @click.command()
@@ -79,7 +79,7 @@ def export(context: Context, name: str, label: str | None, output: str | None, p
     """
     wallet = context.keystore.load(name)
     account = None if label is None else wallet.account(label)
-    secrets = wallet.unlock("") if wallet.box is None else opened(wallet, password_file)[0]
+    secrets = wallet.unlock("") if wallet.box is None else decrypt_wallet(wallet, password_file)[0]
     facts: dict[str, str] = {"wallet": name}
     if account is not None:
         key = secrets.keys().get(account.label)
@@ -104,7 +104,7 @@ def export(context: Context, name: str, label: str | None, output: str | None, p
         print_json(facts)
     else:
         print_facts(facts.items())
-        if account is None and readable(secrets.passphrase.strip()) != secrets.passphrase:
+        if account is None and escape_controls(secrets.passphrase.strip()) != secrets.passphrase:
             warn("the passphrase has characters that this output does not show exactly: use --output or --json")
 
 
@@ -123,7 +123,7 @@ def _warn_of_other_accounts(context: Context, name: str, wallet: SealedWallet) -
     """Warn about the accounts that the recovery phrase cannot restore."""
     others = [f"'{account.label}' ({account.kind})" for account in wallet.accounts if account.path is None]
     if others:
-        advice = context.hint(f"`pychain wallet backup --wallet {name}` copies all accounts")
+        advice = context.add_options_to_hints(f"`pychain wallet backup --wallet {name}` copies all accounts")
         warn(f"the recovery phrase does not cover {', '.join(others)}. {advice}")
 
 
@@ -148,7 +148,9 @@ def password(
     from pychain.wallet.keystore.unlocked import lock as end_agent
 
     keystore = context.keystore
-    _, old = opened(_load_named_wallet(keystore, name), password_file)  # report a wrong one before asking for a new one
+    _, old = decrypt_wallet(
+        _load_named_wallet(keystore, name), password_file
+    )  # report a wrong one before asking for a new one
     keystore.change_password(name, old, get_new_password(new_password_file), COSTS[cost] if cost else None)
     end_agent(keystore.directory, name)
     if context.json:
@@ -187,13 +189,13 @@ def unlock(context: Context, name: str, timeout_s: int, password_file: str | Non
     wallet = _load_named_wallet(keystore, name)
     if wallet.box is None:
         raise WalletError(f"wallet '{name}' is watch-only, so it has no keys to unlock")
-    keys = opened(wallet, password_file)[0].keys()
+    keys = decrypt_wallet(wallet, password_file)[0].keys()
     with keystore.locked(name):
         until = start_agent(keystore.directory, name, keys.values(), timeout_s)
     if context.json:
         print_json({"wallet": name, "unlocked_until": until})
     else:
-        click.echo(f"Wallet '{name}' is unlocked until {moment(until)}.")
+        click.echo(f"Wallet '{name}' is unlocked until {format_local_time(until)}.")
 
 
 @click.command()

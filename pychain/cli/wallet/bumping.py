@@ -17,9 +17,9 @@ from pychain.cli.payments import (
     FeeChoice,
     Sent,
     fee_option,
-    holding,
     max_fee_option,
     pending_payment,
+    query_with_sequence_lock,
     require_funds,
     require_key,
     require_same_chain,
@@ -29,12 +29,12 @@ from pychain.cli.payments import (
 )
 from pychain.cli.secret import password_option
 from pychain.cli.wallet.common import wallet_option
-from pychain.cli.wallet.spending import members_to_sign, payment_digest, signed_by, signers_of, spend_facts
+from pychain.cli.wallet.spending import members_to_sign, payment_digest, sign_shared_draft, signers_of, spend_facts
 from pychain.cli.wallet.transfer_files import TransferOutput
 from pychain.client import Client
 from pychain.wallet.document import Draft, Spend
 from pychain.wallet.errors import WalletError
-from pychain.wallet.keystore import AccountName
+from pychain.wallet.keystore import AccountInfo
 from pychain.wallet.keystore.sweeps import Sweeps
 from pychain.wallet.payment import Payment, replacement_fee
 
@@ -69,22 +69,26 @@ def bump(
     If you sent the amount `all`, the extra fee is taken from the amount. No other amount is ever lowered.
     """
     wallet, sweeps = context.keystore.load(name), Sweeps(context.datadir)
-    old = context.ask(lambda node: _pending_draft(node, txid))
+    old = context.query_node(lambda node: _pending_draft(node, txid))
     sender = wallet.account_of(old.sender)
     if sender is None:
         raise WalletError(f"the payment is not from an account of wallet '{name}'")
     if old.spend is None:
         require_key(sender)
     is_sweep = sweeps.has(old.sender, old.sequence, payment_digest(old.payment))
-    new = replace(old, payment=context.ask(lambda node: _with_higher_fee(node, old.payment, fee, is_sweep=is_sweep)))
+    new = replace(
+        old, payment=context.query_node(lambda node: _with_higher_fee(node, old.payment, fee, is_sweep=is_sweep))
+    )
     FeeChoice(fee, most=max_fee).check(new.payment)
-    context.ask(lambda node: _require_replaceable(node, context, sender, txid, old, new))
+    context.query_node(lambda node: _require_replaceable(node, context, sender, txid, old, new))
     facts = [*payment_facts(context, new.payment), ("old fee", f"{coins(old.payment.fee)} coins")]
     confirm("Replace the payment?", facts + (spend_facts(context, new.spend) if new.spend else []), yes=yes)
     if new.spend is None:
-        new = new.signed(signer_for(context, name, sender, password_file), context.spec.genesis_hash)
+        new = new.with_signature(signer_for(context, name, sender, password_file), context.spec.genesis_hash)
     else:
-        new = signed_by(context, new, signers_of(context, name, members_to_sign(wallet, new.spend), password_file))
+        new = sign_shared_draft(
+            context, new, signers_of(context, name, members_to_sign(wallet, new.spend), password_file)
+        )
     sweeps.record(new.sender, new.sequence, payment_digest(new.payment), is_sweep=is_sweep)
 
     async def send(node: Client) -> Sent:
@@ -93,9 +97,9 @@ def bump(
         return Sent(await submit(node, new.transfer(context.spec.genesis_hash)), new.sequence, new.payment)
 
     if new.is_signed:
-        show_sent(context, sender.public_key, holding(context, sender, send), replaces=txid)
+        show_sent(context, sender.public_key, query_with_sequence_lock(context, sender, send), replaces=txid)
     else:
-        TransferOutput(context, wallet, None, sender.label).pass_on(new)
+        TransferOutput(context, wallet, None, sender.label).write_for_cosigners(new)
     if is_sweep and not context.json:
         amount = coins(new.payment.amount)
         note(f"The payment was of `all`, so the higher fee comes out of it. The new amount is {amount} coins.")
@@ -134,7 +138,7 @@ async def _with_higher_fee(node: Client, old: Payment, fee: int | None, *, is_sw
 
 
 async def _require_replaceable(
-    node: Client, context: Context, sender: AccountName, txid: str, old: Draft, new: Draft
+    node: Client, context: Context, sender: AccountInfo, txid: str, old: Draft, new: Draft
 ) -> None:
     """Raises WalletError if the account cannot afford the replacement, or another payment has the sequence by now."""
     await require_same_chain(node, context.spec)

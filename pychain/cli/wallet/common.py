@@ -11,7 +11,7 @@ import click
 from pychain.chain.address import encode_address
 from pychain.cli.context import Context
 from pychain.cli.output import print_facts, print_json
-from pychain.wallet.keystore import COSTS, DEFAULT_WALLET, AccountName, KeystoreError, OpenWallet, SealedWallet
+from pychain.wallet.keystore import COSTS, DEFAULT_WALLET, AccountInfo, KeystoreError, OpenWallet, SealedWallet
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -57,18 +57,18 @@ cost_option: Callable[[Command], Command] = click.option(
 )
 
 
-def address_of(context: Context, account: AccountName) -> str:
+def address_of(context: Context, account: AccountInfo) -> str:
     """Returns an account's address on the selected network."""
     return encode_address(context.spec.hrp, account.public_key)
 
 
-def described(context: Context, name: str, account: AccountName) -> dict[str, Any]:
+def describe_account(context: Context, name: str, account: AccountInfo) -> dict[str, Any]:
     """Returns an account's wallet, label, address, kind and derivation path, for text or JSON output."""
     row = {"wallet": name, "account": account.label, "address": address_of(context, account), "kind": account.kind}
     return row if account.path is None else {**row, "path": account.path}
 
 
-def add_account(context: Context, name: str, password: str, change: Callable[[OpenWallet], OpenWallet]) -> AccountName:
+def add_account(context: Context, name: str, password: str, change: Callable[[OpenWallet], OpenWallet]) -> AccountInfo:
     """Apply `change`, which appends one account to the wallet `name`, and return that account."""
     return change_accounts(context, name, password, change).accounts[-1]
 
@@ -88,22 +88,22 @@ def change_accounts(
     return changed
 
 
-def show_account(context: Context, name: str, account: AccountName, **more: str) -> None:
+def show_account(context: Context, name: str, account: AccountInfo, **more: str) -> None:
     """Print one account as the command's result, with the extra fields in `more`."""
-    row = described(context, name, account) | more
+    row = describe_account(context, name, account) | more
     if context.json:
         print_json(row)
     else:
         print_facts(row.items())
 
 
-def show_accounts(context: Context, name: str, accounts: Sequence[AccountName]) -> None:
+def show_accounts(context: Context, name: str, accounts: Sequence[AccountInfo]) -> None:
     """Print accounts as the command's result. In JSON, a single account is an object and several are a list."""
     if len(accounts) == 1:
         show_account(context, name, accounts[0])
     elif context.json:
-        print_json([described(context, name, account) for account in accounts])
+        print_json([describe_account(context, name, account) for account in accounts])
     else:
         for account in accounts:
-            print_facts(described(context, name, account).items())
+            print_facts(describe_account(context, name, account).items())
             click.echo()

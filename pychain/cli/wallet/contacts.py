@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from pychain.base.input import same_name
+from pychain.base.input import normalise_name
 from pychain.chain.address import encode_address
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json, print_table
@@ -50,8 +50,11 @@ def add(context: Context, name: str, address: str) -> None:
     check_recipient(public_key)
     if looks_like_address(context, name):
         raise KeystoreError(f"'{name}' looks like an address, or is too long: choose another name")
-    wanted = same_name(name)
-    if any(wanted in (same_name(each.name), same_name(each.whole)) and each.wallet for each in named_accounts(context)):
+    wanted = normalise_name(name)
+    if any(
+        wanted in (normalise_name(each.name), normalise_name(each.qualified_name)) and each.wallet
+        for each in named_accounts(context)
+    ):
         raise KeystoreError(f"'{name}' is the label of one of your accounts: choose another name")
     address = encode_address(context.spec.hrp, public_key)
     Contacts(context.datadir).add(name, address)

@@ -8,15 +8,15 @@ from contextlib import contextmanager, suppress
 
 import click
 
-from pychain.base.errors import PychainError, fault_line
+from pychain.base.errors import PychainError, format_os_error
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts
 from pychain.cli.recipients import parse_address
-from pychain.cli.secret import get_password, passphrase_option, password_of, password_option
+from pychain.cli.secret import get_password, passphrase_option, password_for_update, password_option
 from pychain.cli.unused import warn_unused
 from pychain.cli.wallet.common import add_account, cost_option, show_account, wallet_option
-from pychain.cli.wallet.keys import KEY, get_secret, passphrase_in
+from pychain.cli.wallet.keys import KEY, get_secret, read_passphrase_file
 from pychain.system.entropy import SystemEntropy
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import DEV_KEYS, dev_key
@@ -77,7 +77,7 @@ def create(
     if sys.stdout is None:
         raise WalletError("standard output is closed, so the recovery phrase cannot be shown")
     mnemonic = new_mnemonic(SystemEntropy(), int(words))
-    wallet = wallet_of(mnemonic, passphrase_in(passphrase_file), [label])
+    wallet = wallet_of(mnemonic, read_passphrase_file(passphrase_file), [label])
     password = get_password(password_file)
     if sys.stdin.isatty() and not context.json and not context.spec.dev:  # dev coins need no backup
         with _void_phrase_on_failure():
@@ -139,7 +139,7 @@ def import_(
         made = keystore.create(name, get_password(password_file), OpenWallet().with_imported(label, key))
         show_account(context, name, made.accounts[0])
         return
-    password = get_password(password_file) if wallet.box is None else password_of(wallet, password_file)
+    password = get_password(password_file) if wallet.box is None else password_for_update(wallet, password_file)
     added = add_account(context, name, password, lambda opened: opened.with_imported(label, key))
     show_account(context, name, added)
 
@@ -170,7 +170,7 @@ def watch(context: Context, label: str, address: str, name: str, password_file: 
         made = keystore.create(name, "", OpenWallet().with_watched(label, public_key))
         show_account(context, name, made.accounts[0])
         return
-    password = password_of(keystore.load(name), password_file)
+    password = password_for_update(keystore.load(name), password_file)
     added = add_account(context, name, password, lambda wallet: wallet.with_watched(label, public_key))
     show_account(context, name, added)
 
@@ -191,7 +191,7 @@ def _void_phrase_on_failure() -> Iterator[None]:
     try:
         yield
     except (click.Abort, KeyboardInterrupt, OSError, PychainError) as error:
-        why = fault_line(error) if isinstance(error, OSError) else str(error) or "interrupted"
+        why = format_os_error(error) if isinstance(error, OSError) else str(error) or "interrupted"
         raise WalletError(f"no wallet was created, so discard this recovery phrase: {why}") from None
 
 

@@ -22,18 +22,18 @@ import msgspec
 
 from pychain.base.errors import DecodeError
 from pychain.base.formats import refuse_repeated_keys
-from pychain.base.input import pasted, visible
+from pychain.base.input import clean_pasted, strip_invisible
 from pychain.chain.address import decode_address
 from pychain.cli.output import warn
 from pychain.cli.secret import (
     STANDARD_INPUT,
-    checked,
+    empty_secret_error,
     get_passphrase,
-    is_empty,
     is_terminal,
     read_line,
     secret_input,
-    warned_of_blanks,
+    validate_secret,
+    warn_about_whitespace,
 )
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import SEED_BYTES, PrivateKey
@@ -91,7 +91,7 @@ def mnemonic_kind(*, has_passphrase: bool) -> Kind[Phrase]:
     return Kind("recovery phrase", parse, lambda words: not words.facts and len(words.split()) == WORD_COUNTS[-1])
 
 
-def passphrase_in(file: str | None) -> str:
+def read_passphrase_file(file: str | None) -> str:
     """Returns the BIP 39 passphrase in a file, which is its first line or the passphrase field of a `wallet export`."""
     if file is None or file in STANDARD_INPUT or not Path(file).is_file():
         return get_passphrase(file)
@@ -100,7 +100,7 @@ def passphrase_in(file: str | None) -> str:
     if facts := _parse_export(text):
         if "passphrase" not in facts:
             raise WalletError("the passphrase file holds a recovery phrase or a key, and no passphrase")
-        return warned_of_blanks(facts["passphrase"]) if "address" not in facts else facts["passphrase"]
+        return warn_about_whitespace(facts["passphrase"]) if "address" not in facts else facts["passphrase"]
     passphrase = get_passphrase(file)
     if sum(bool(line.strip()) for line in text.split("\n")) > 1:
         warn("only the first line of the passphrase file is the passphrase")
@@ -113,7 +113,7 @@ def stated_key(facts: Mapping[str, str]) -> bytes | None:
     """Returns the public key of the `address` field, or None. Any network is accepted, as keys are the same on all."""
     if "address" not in facts:
         return None
-    address = pasted(facts["address"])
+    address = clean_pasted(facts["address"])
     try:
         return decode_address(address.lower().rpartition("1")[0], address)
     except DecodeError as error:
@@ -122,7 +122,7 @@ def stated_key(facts: Mapping[str, str]) -> bytes | None:
 
 def _hex_secret(text: str, what: str) -> bytes:
     """Parse a 32-byte secret in hex, ignoring separators and `0x`. `what` names it in the error."""
-    digits = _BETWEEN_DIGITS.sub("", visible(text).lower())
+    digits = _BETWEEN_DIGITS.sub("", strip_invisible(text).lower())
     if len(digits) != 2 * SEED_BYTES or any(each not in hexdigits for each in digits):
         raise WalletError(f"a {what} is {2 * SEED_BYTES} hex digits")
     return bytes.fromhex(digits)
@@ -152,7 +152,7 @@ def _parse_export(text: str) -> dict[str, str]:
     facts: dict[str, str] = {}
     repeated = None
     for written in text.lstrip().splitlines():
-        line = visible(written)
+        line = strip_invisible(written)
         found = _FACT.fullmatch(line.rstrip())
         if found:
             name = found[1].lower().replace(" ", "_")
@@ -171,7 +171,7 @@ def _parse_export(text: str) -> dict[str, str]:
 
 def _parse_json_export(text: str) -> dict[str, str]:
     """Parse a JSON export, retrying without invisible characters. Raises WalletError if it is invalid."""
-    for data in (text.encode(), visible(text).encode()):
+    for data in (text.encode(), strip_invisible(text).encode()):
         try:
             facts = msgspec.json.decode(data, type=dict[str, str])
         except msgspec.MsgspecError:
@@ -198,17 +198,17 @@ def get_secret(kind: Kind[T], file: str | None, *later: str | None) -> T:
     with secret_input(file, kind.name) as source:
         text = _read_text(kind, source)
     if not text.strip():
-        raise is_empty(file, kind.name)
+        raise empty_secret_error(file, kind.name)
     return kind.parse(text)
 
 
 def _read_text(kind: Kind[T], source: BinaryIO) -> str:
-    return checked(source.read(_MAX_FILE_BYTES).decode("utf-8", "surrogateescape"), kind.name)
+    return validate_secret(source.read(_MAX_FILE_BYTES).decode("utf-8", "surrogateescape"), kind.name)
 
 
 def _read_piped(kind: Kind[T], others: int) -> T:
     """Read a secret from standard input, leaving the last `others` lines for the secrets that are read next."""
-    first = checked(read_line("-", kind.name), kind.name)
+    first = validate_secret(read_line("-", kind.name), kind.name)
     whole = _try_parse(kind, first)
     if whole is not None and kind.is_longest(whole):  # complete, so do not wait for the end of the input
         return whole
@@ -247,7 +247,7 @@ def _prompt_lines(kind: Kind[T]) -> str:
         if not _is_typing():
             break
         text += "\n" + click.prompt("", prompt_suffix="", default="", show_default=False, err=True)
-    return checked(text, kind.name)
+    return validate_secret(text, kind.name)
 
 
 def _is_typing() -> bool:

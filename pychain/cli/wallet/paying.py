@@ -9,7 +9,7 @@ import click
 from pychain.chain.address import encode_address
 from pychain.chain.transaction import Transfer
 from pychain.cli.arguments import FilePath, to_base_units, to_bytes, to_utf8
-from pychain.cli.confirming import confirm, doubts_about, payment_facts, yes_option
+from pychain.cli.confirming import confirm, payment_facts, payment_warnings, yes_option
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import warn
 from pychain.cli.payments import (
@@ -27,23 +27,23 @@ from pychain.cli.recipients import complete_recipients, parse_recipient
 from pychain.cli.secret import password_option
 from pychain.cli.wallet.common import account_option, wallet_option
 from pychain.cli.wallet.keys import SECRET, get_secret
-from pychain.cli.wallet.spendable import doubts_about_recipient, doubts_about_sender
+from pychain.cli.wallet.spendable import recipient_warnings, sender_warnings
 from pychain.cli.wallet.spending import (
     Choice,
-    chosen,
-    doubts_about_fee,
-    doubts_about_signed,
+    double_signing_warnings,
+    fee_warnings,
     members_to_sign,
     payment_digest,
+    select_spending_path,
     shared_draft,
-    signed_by,
+    sign_shared_draft,
     signers_of,
 )
 from pychain.cli.wallet.transfer_files import TransferOutput
-from pychain.cli.wallet.transfers import confirm_draft, output_option, signing_doubts
+from pychain.cli.wallet.transfers import confirm_draft, output_option, signing_warnings
 from pychain.client import Client
 from pychain.wallet.document import Draft
-from pychain.wallet.keystore import AccountName
+from pychain.wallet.keystore import AccountInfo
 from pychain.wallet.keystore.sweeps import Sweeps
 from pychain.wallet.payment import Payment, sign_transfer
 
@@ -176,7 +176,7 @@ class _Order:
 
     context: Context
     name: str
-    sender: AccountName
+    sender: AccountInfo
     payment: Payment
     fee: FeeChoice
     is_all: bool
@@ -188,10 +188,10 @@ class _Order:
         """Pays from an account that has one key."""
         context, sender = self.context, self.sender
         require_key(sender)
-        payment, available = context.ask(  # before asking for a password
+        payment, available = context.query_node(  # before asking for a password
             lambda node: quote(node, context.spec, sender, self.payment, self.fee, everything=self.is_all)
         )
-        doubts = [*doubts_about(payment, sender.public_key), *doubts_about_recipient(context, payment.recipient)]
+        doubts = [*payment_warnings(payment, sender.public_key), *recipient_warnings(context, payment.recipient)]
         facts = payment_facts(context, payment, available, self.typed)
         confirm("Send this payment?", facts, yes=self.yes, doubts=doubts)
         signer = signer_for(context, self.name, sender, self.password_file)
@@ -206,29 +206,29 @@ class _Order:
         """Writes the payment of an account that has one key to a file, signed if the key is here."""
         context, draft = self.context, self._plain_draft(sequence)
         out = TransferOutput(context, context.keystore.load(self.name), output)
-        draft = out.merged(draft)
-        doubts = signing_doubts(context, draft)
+        draft = out.merge_existing(draft)
+        doubts = signing_warnings(context, draft)
         if self.sender.watched:  # nothing is signed, so there is nothing to ask
-            for doubt in [*doubts_about_recipient(context, draft.payment.recipient), *doubts]:
+            for doubt in [*recipient_warnings(context, draft.payment.recipient), *doubts]:
                 warn(doubt)
         else:
             confirm_draft(context, "Sign this payment?", draft, doubts, yes=self.yes, typed=self.typed)
             signer = signer_for(context, self.name, self.sender, self.password_file)
-            draft = draft.signed(signer, context.spec.genesis_hash)
+            draft = draft.with_signature(signer, context.spec.genesis_hash)
         self._record_sweep(draft)
         out.write(draft)
 
     def pay_shared(self, choice: Choice, sequence: int | None, output: str | None, *, offline: bool) -> None:
         """Pays from a shared account if this wallet's keys are enough. Otherwise it writes a file for the members."""
         context, wallet = self.context, self.context.keystore.load(self.name)
-        doubts = doubts_about_sender(context)
+        doubts = sender_warnings(context)
         draft, available = self._shared_draft(choice, sequence)
         assert draft.spend is not None
         members = members_to_sign(wallet, draft.spend)
-        is_sent = len(members) == draft.spend.lacks and not offline and output is None
+        is_sent = len(members) == draft.spend.missing_signatures and not offline and output is None
         out = TransferOutput(context, wallet, output, self.sender.label)
-        out.merged(draft)  # a file that must not be replaced is reported before anything is signed
-        doubts += doubts_about_fee(context, draft) if is_sent else signing_doubts(context, draft)
+        out.merge_existing(draft)  # a file that must not be replaced is reported before anything is signed
+        doubts += fee_warnings(context, draft) if is_sent else signing_warnings(context, draft)
         yes = self.yes or not members
         confirm_draft(context, "Sign this payment?", draft, doubts, yes=yes, typed=self.typed, available=available)
         signers = signers_of(context, self.name, members, self.password_file)
@@ -236,16 +236,16 @@ class _Order:
         def sign(sequence: int) -> Transfer:
             # The sequence is chosen under the account's lock, and may differ from the one in the confirmed draft.
             final = replace(draft, sequence=sequence)
-            for doubt in doubts_about_signed(context, final):
+            for doubt in double_signing_warnings(context, final):
                 warn(doubt)
             self._record_sweep(final)
-            return signed_by(context, final, signers).transfer(context.spec.genesis_hash)
+            return sign_shared_draft(context, final, signers).transfer(context.spec.genesis_hash)
 
         if is_sent:
             show_sent(context, draft.sender, pay_next(context, self.sender, draft.payment, sign))
         else:
             self._record_sweep(draft)
-            out.pass_on(signed_by(context, draft, signers))
+            out.write_for_cosigners(sign_shared_draft(context, draft, signers))
 
     def _plain_draft(self, sequence: int | None) -> Draft:
         """Returns the unsigned transfer. No node is needed if the sequence, the fee and the amount were all given."""
@@ -259,17 +259,17 @@ class _Order:
             account = await node.account(encode_address(spec.hrp, key))
             return Draft(key, account.pending_sequence if sequence is None else sequence, payment)
 
-        return self.context.ask(ask)
+        return self.context.query_node(ask)
 
     def _shared_draft(self, choice: Choice, sequence: int | None) -> tuple[Draft, int | None]:
         """Returns the unsigned transfer of a shared account, and its available balance (None without a node query)."""
         context, sender, wallet = self.context, self.sender, self.context.keystore.load(self.name)
         if sequence is not None and self.fee.fee is not None and not self.is_all:
-            spend = chosen(context, wallet, sender, choice, None)
+            spend = select_spending_path(context, wallet, sender, choice, None)
             payment = replace(self.payment, frame_bytes=spend.frame_bytes)
             self.fee.check(payment)
             return Draft(sender.public_key, sequence, payment, None, spend), None
-        draft, available = context.ask(
+        draft, available = context.query_node(
             lambda node: shared_draft(
                 node, context, wallet, sender, self.payment, self.fee, choice, everything=self.is_all
             )

@@ -11,17 +11,17 @@ from pathlib import Path
 import click
 
 from pychain.base.errors import ConfigError
-from pychain.base.input import same_name
-from pychain.base.text import readable
+from pychain.base.input import normalise_name
+from pychain.base.text import escape_controls
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json, warn
-from pychain.cli.secret import get_password, opened, passphrase_option, password_option
+from pychain.cli.secret import decrypt_wallet, get_password, passphrase_option, password_option
 from pychain.cli.unused import refuse_unused, warn_unused
 from pychain.cli.wallet.account_discovery import Found, search_accounts
-from pychain.cli.wallet.common import change_accounts, cost_option, described, show_accounts
+from pychain.cli.wallet.common import change_accounts, cost_option, describe_account, show_accounts
 from pychain.cli.wallet.create import first_account_option, refuse_existing
-from pychain.cli.wallet.keys import Phrase, get_secret, mnemonic_kind, passphrase_in, stated_key
+from pychain.cli.wallet.keys import Phrase, get_secret, mnemonic_kind, read_passphrase_file, stated_key
 from pychain.wallet.derivation import account_key
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keystore import COSTS, DEFAULT_WALLET, KeystoreError, OpenWallet, SealedWallet, wallet_of
@@ -94,7 +94,7 @@ def restore(
     kind = mnemonic_kind(has_passphrase=passphrase_file is not None)
     phrase = get_secret(kind, mnemonic_file, passphrase_file, password_file)
     passphrase, keys = _derive_and_check_keys(
-        phrase, None if passphrase_file is None else passphrase_in(passphrase_file)
+        phrase, None if passphrase_file is None else read_passphrase_file(passphrase_file)
     )
     if existing is None:
         wallet, password = wallet_of(str(phrase), passphrase, [label]), get_password(password_file)
@@ -123,7 +123,7 @@ def _derive_and_check_keys(phrase: Phrase, given: str | None) -> tuple[str, list
     stated = phrase.facts.get("passphrase")
     if given is not None and stated is not None:
         # A printed passphrase has escapes, and its leading blanks cannot be told from the gap before it.
-        forms = {unicodedata.normalize("NFKD", each) for each in (given, readable(given.lstrip()))}
+        forms = {unicodedata.normalize("NFKD", each) for each in (given, escape_controls(given.lstrip()))}
         if not forms & {unicodedata.normalize("NFKD", each) for each in (stated, stated.rstrip())}:
             raise WalletError("the passphrase file has another passphrase than the file with the recovery phrase")
     passphrase = (stated or "") if given is None else given
@@ -147,7 +147,7 @@ def _open_existing_wallet(
             f"wallet '{name}' already exists, with another recovery phrase or passphrase; choose another name"
         )
     try:
-        return opened(existing, password_file)
+        return decrypt_wallet(existing, password_file)
     except WrongPasswordError:
         raise WalletError(f"wallet '{name}' already exists, with another password") from None
 
@@ -157,7 +157,7 @@ def _with_shared(wallet: OpenWallet, found: Found) -> OpenWallet:
     known = {account.public_key for account in wallet.accounts if account.condition}
     room = min(MAX_SHARED_ADDED, MAX_ACCOUNTS - len(wallet.accounts))
     for condition in [each for each in found.shared if each.account not in known][:room]:
-        label = free_label("shared", {same_name(account.label) for account in wallet.accounts})
+        label = free_label("shared", {normalise_name(account.label) for account in wallet.accounts})
         wallet = wallet.with_shared(label, condition, agreed=False)
     return wallet
 
@@ -167,7 +167,7 @@ def _print_restored(context: Context, name: str, wallet: SealedWallet, found: Fo
     if not context.json:
         show_accounts(context, name, wallet.accounts)
         return
-    rows = [described(context, name, each) | {"search_complete": found.is_complete} for each in wallet.accounts]
+    rows = [describe_account(context, name, each) | {"search_complete": found.is_complete} for each in wallet.accounts]
     if not is_one or not all(account.path for account in wallet.accounts):
         print_json(rows)
     else:  # a script that restores one account expects an object, whatever the search adds
@@ -191,7 +191,7 @@ def _report_search(context: Context, name: str, wallet: SealedWallet, found: Fou
             "No node runs, so the chain was not searched for used and shared accounts. Run this command again when one "
             f"runs. Without a node, `pychain wallet address --new LABEL --wallet {name}` adds the next account."
         )
-        click.echo(context.hint(line))
+        click.echo(context.add_options_to_hints(line))
     elif found.is_complete:
         click.echo(f"All {MAX_ACCOUNTS:,} accounts of this recovery phrase were searched, with their whole histories.")
     click.echo("To restore an unpublished shared account, run `pychain wallet shared add` on its file.")

@@ -20,19 +20,19 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import coins, note, print_facts, print_json, warn
 from pychain.cli.payments import FeeChoice, pay, quote, require_funds, signer_for
 from pychain.cli.recipients import complete_recipients, named_accounts, parse_recipient
-from pychain.cli.secret import password_of, password_option
+from pychain.cli.secret import password_for_update, password_option
 from pychain.cli.unused import refuse_unused
 from pychain.cli.wallet.common import wallet_option
 from pychain.cli.wallet.outputs import default_path, directory_locked
 from pychain.cli.wallet.spendable import Chain, known_shared_accounts
-from pychain.cli.wallet.spending import condition_of, name_of
+from pychain.cli.wallet.spending import condition_of, key_name_lookup
 from pychain.client import Client
 from pychain.system.files import is_standard_output, open_input, write_whole
-from pychain.system.reading import naming
+from pychain.system.reading import prefix_errors
 from pychain.wallet.conditions import condition_text, read_condition
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import PrivateKey
-from pychain.wallet.keystore import AccountName, KeystoreError, OpenWallet
+from pychain.wallet.keystore import AccountInfo, KeystoreError, OpenWallet
 from pychain.wallet.keystore.confirmations import Confirmations
 from pychain.wallet.payment import Payment, check_recipient
 from pychain.wallet.shared import (
@@ -106,8 +106,8 @@ def create(
         raise WalletError(f"{output} exists already: choose another --output")
     chain = Chain.of(context)
     chain.require_shared_accounts()
-    doubts = chain.doubts_about(condition)
-    facts = [("condition", condition_text(condition, name_of(context)))]
+    doubts = chain.condition_warnings(condition)
+    facts = [("condition", condition_text(condition, key_name_lookup(context)))]
     sender, payments = _prepare_publication(context, name, condition) if publish else (None, [])
     if payments:
         facts.append(("fees to publish it", f"{coins(sum(payment.fee for payment in payments))} coins"))
@@ -152,9 +152,9 @@ def add(context: Context, file: str, label: str | None, name: str, yes: bool, pa
     facts = [
         ("name", label or found.name),
         ("address", encode_address(context.spec.hrp, found.condition.account)),
-        ("condition", condition_text(found.condition, name_of(context))),
+        ("condition", condition_text(found.condition, key_name_lookup(context))),
     ]
-    doubts = Chain.of(context).doubts_about(found.condition)
+    doubts = Chain.of(context).condition_warnings(found.condition)
     confirm("Join this account?", facts, yes=yes, doubts=doubts, declined="the account was not added")
     existing = context.keystore.load(name).account_of(found.condition.account)
     label = label or (found.name if existing is None else existing.label)
@@ -177,14 +177,16 @@ def show(context: Context, label: str, name: str, output: str | None) -> None:
     """
     account = context.keystore.load(name).account(label)
     condition = condition_of(account)
-    stored = SharedAccount(account.label, condition).merged(Confirmations(context.datadir).load(condition))
-    for doubt in Chain.of(context).doubts_about(condition):
+    stored = SharedAccount(account.label, condition).with_confirmations_from(
+        Confirmations(context.datadir).load(condition)
+    )
+    for doubt in Chain.of(context).condition_warnings(condition):
         warn(doubt)
     if output is not None:
         stored = _write_account_file(stored, output)[0]
         if is_standard_output(Path(output)):
             return
-    named = name_of(context)
+    named = key_name_lookup(context)
     facts = {
         "account": account.label,
         "address": encode_address(context.spec.hrp, account.public_key),
@@ -217,7 +219,7 @@ def _member_key(context: Context, text: str) -> bytes:
 
 def _join(
     context: Context, name: str, label: str, account: SharedAccount, output: str | None, password_file: str | None
-) -> tuple[SharedAccount, Path, AccountName]:
+) -> tuple[SharedAccount, Path, AccountInfo]:
     """Adds a shared account to a wallet, confirms it with the wallet's keys, and writes its file.
 
     Returns the account with all known confirmations, the path of its file, and the account as the wallet has it.
@@ -232,11 +234,13 @@ def _join(
             raise KeystoreError(f"{error}. Choose another name (`shared add` has --label for that)") from None
         keys = [key for key in wallet.keys().values() if key.public_key in condition.keys]
         # The wallet is written last, so that a failure to write the file leaves it unchanged.
-        account, path = _write_account_file(account.merged(confirmations.load(condition)).confirmed_by(keys), output)
+        account, path = _write_account_file(
+            account.with_confirmations_from(confirmations.load(condition)).confirmed_by(keys), output
+        )
         confirmations.add(account)
         return wallet.with_shared(label, condition, agreed=not account.missing)
 
-    changed = context.keystore.change(name, password_of(context.keystore.load(name), password_file), change)
+    changed = context.keystore.change(name, password_for_update(context.keystore.load(name), password_file), change)
     known = changed.account_of(condition.account)
     assert known is not None
     if known.label != label:
@@ -245,7 +249,7 @@ def _join(
 
 
 def _read_account_file(path: Path) -> SharedAccount:
-    with open_input(path) as opened, naming(path):
+    with open_input(path) as opened, prefix_errors(path):
         return decode_shared_account(opened.read(MAX_DOCUMENT_BYTES + 1))
 
 
@@ -271,13 +275,13 @@ def _write_account_file(account: SharedAccount, output: str | None) -> tuple[Sha
         else:
             path = Path(output)
         copy = _read_matching_copy(path, account.condition)
-        account = account.merged(copy)
+        account = account.with_confirmations_from(copy)
         if copy is None or replace(copy, name=account.name) != account:
             write_whole(path, encode_shared_account(account), update=copy is not None)
     return account, path
 
 
-def _prepare_publication(context: Context, name: str, condition: Condition) -> tuple[AccountName, list[Payment]]:
+def _prepare_publication(context: Context, name: str, condition: Condition) -> tuple[AccountInfo, list[Payment]]:
     """Prepare the payments that publish a condition. Returns the paying account and the payments.
 
     Each other member gets a payment of zero coins with the condition as its memo, so that `restore` finds it in that
@@ -298,11 +302,11 @@ def _prepare_publication(context: Context, name: str, condition: Condition) -> t
         require_funds(sender, account, payment.fee * len(others))
         return [replace(payment, recipient=key) for key in others]
 
-    return sender, context.ask(ask)
+    return sender, context.query_node(ask)
 
 
 def _publish(
-    context: Context, name: str, sender: AccountName, payments: Sequence[Payment], password_file: str | None
+    context: Context, name: str, sender: AccountInfo, payments: Sequence[Payment], password_file: str | None
 ) -> None:
     """Sign and send the payments that publish a condition. A failure is reported with advice to retry."""
     try:
@@ -315,10 +319,10 @@ def _publish(
 
 
 def _print_account(
-    context: Context, known: AccountName, account: SharedAccount, file: Path, *, is_published: bool = False
+    context: Context, known: AccountInfo, account: SharedAccount, file: Path, *, is_published: bool = False
 ) -> None:
     """Print a shared account and the members who have not confirmed it, with advice on what to do next."""
-    named = name_of(context)
+    named = key_name_lookup(context)
     missing = [] if known.agreed else [named(key) for key in account.missing]
     if is_standard_output(file):
         return

@@ -10,11 +10,11 @@ from pychain.chain.condition import Condition, Lock, Way, decode_condition
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.cli.context import Context
-from pychain.cli.payments import ask_if_running
+from pychain.cli.payments import query_if_running
 from pychain.client import Client
 from pychain.wallet.conditions import lock_text
 from pychain.wallet.errors import WalletError
-from pychain.wallet.keystore import AccountName, KeystoreError
+from pychain.wallet.keystore import AccountInfo, KeystoreError
 
 PLAUSIBLE_YEARS = 10
 """A later timelock is more likely a mistyped year, or a Unix time given as a height."""
@@ -48,14 +48,14 @@ class Chain:
             activation = offline.activation if upgrades is None else upgrades["shared_accounts"]
             return cls(spec, activation, max(info.blocks, info.headers) + 1, max(offline.now_s, info.mediantime))
 
-        return ask_if_running(context, ask) or offline
+        return query_if_running(context, ask) or offline
 
     def require_shared_accounts(self) -> None:
         """Raises WalletError if shared accounts can never pay on this chain."""
         if self.activation is None:
-            raise WalletError(str(self.doubt_about_activation()))
+            raise WalletError(str(self.activation_warning()))
 
-    def doubt_about_activation(self) -> str | None:
+    def activation_warning(self) -> str | None:
         """Returns the reason why no shared account can pay in the next block, if there is one."""
         if self.activation is None:
             height = "that the chain has not reached" + (f" (above {self.next_height})" if self.next_height else "")
@@ -69,9 +69,9 @@ class Chain:
         now = f", and the next block is {self.next_height}" if self.next_height else ""
         return f"shared accounts cannot pay before block {self.activation} on '{self.spec.name}'{now}"
 
-    def doubts_about(self, condition: Condition) -> list[str]:
+    def condition_warnings(self, condition: Condition) -> list[str]:
         """Returns warnings for a user who is about to fund an account with this condition."""
-        doubts = [self.doubt_about_activation(), *map(self._timelock_warning, condition.ways)]
+        doubts = [self.activation_warning(), *map(self._timelock_warning, condition.ways)]
         return [doubt for doubt in dict.fromkeys(doubts) if doubt is not None]
 
     def _timelock_warning(self, way: Way) -> str | None:
@@ -90,7 +90,7 @@ class Chain:
         return None
 
 
-def known_shared_accounts(context: Context, key: bytes) -> list[AccountName]:
+def known_shared_accounts(context: Context, key: bytes) -> list[AccountInfo]:
     """Returns the shared account with this key from each wallet of the data directory that has it."""
     found = []
     for name in context.keystore.names():
@@ -101,23 +101,23 @@ def known_shared_accounts(context: Context, key: bytes) -> list[AccountName]:
     return found
 
 
-def doubts_about_recipient(context: Context, recipient: bytes) -> list[str]:
+def recipient_warnings(context: Context, recipient: bytes) -> list[str]:
     """Returns the warnings about a payment to a known shared account. Raises WalletError if it could never pay."""
     known = known_shared_accounts(context, recipient)
     if not known:
         return []
     chain = Chain.of(context)
     chain.require_shared_accounts()
-    doubts = chain.doubts_about(decode_condition(known[0].condition))
+    doubts = chain.condition_warnings(decode_condition(known[0].condition))
     if not any(account.agreed for account in known):
         who = f"not all members of '{known[0].label}' have confirmed that they can sign"
         doubts.append(f"{who}: the coins might be locked for ever")
     return doubts
 
 
-def doubts_about_sender(context: Context) -> list[str]:
+def sender_warnings(context: Context) -> list[str]:
     """Returns a warning if shared accounts cannot pay yet. Raises WalletError if they never can."""
     chain = Chain.of(context)
     chain.require_shared_accounts()
-    doubt = chain.doubt_about_activation()
+    doubt = chain.activation_warning()
     return [] if doubt is None else [doubt]

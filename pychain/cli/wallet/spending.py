@@ -13,21 +13,21 @@ from pychain.cli.context import Context
 from pychain.cli.output import coins
 from pychain.cli.payments import (
     FeeChoice,
-    ask_if_running,
     is_same_payment,
     pending_payment,
+    query_if_running,
     quote,
     require_same_chain,
 )
 from pychain.cli.recipients import names_by_address
-from pychain.cli.secret import opened
+from pychain.cli.secret import decrypt_wallet
 from pychain.client import Client
 from pychain.client.results import PendingPayment
 from pychain.wallet.conditions import condition_text, lock_text, time_text, way_text
 from pychain.wallet.document import Draft, Spend
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import Signer
-from pychain.wallet.keystore import AccountName, SealedWallet
+from pychain.wallet.keystore import AccountInfo, SealedWallet
 from pychain.wallet.keystore.signed import SignedPayments
 from pychain.wallet.keystore.unlocked import AgentKey, unlocked_until
 from pychain.wallet.payment import Payment
@@ -51,7 +51,7 @@ class _Now(NamedTuple):
     time: int
 
 
-def name_of(context: Context) -> Callable[[bytes], str]:
+def key_name_lookup(context: Context) -> Callable[[bytes], str]:
     """Returns a function that maps a public key to its account label or contact name, or else to its address."""
     names = names_by_address(context)
 
@@ -66,7 +66,7 @@ async def shared_draft(
     node: Client,
     context: Context,
     wallet: SealedWallet,
-    sender: AccountName,
+    sender: AccountInfo,
     draft: Payment,
     fee: FeeChoice,
     choice: Choice,
@@ -76,14 +76,16 @@ async def shared_draft(
     """Build the unsigned payment of a shared account. Returns it with the account's available balance."""
     await require_same_chain(node, context.spec)
     info = await node.chain_info()
-    spend = chosen(context, wallet, sender, choice, _Now(info.blocks + 1, info.mediantime))
+    spend = select_spending_path(context, wallet, sender, choice, _Now(info.blocks + 1, info.mediantime))
     sized = replace(draft, frame_bytes=spend.frame_bytes)
     payment, available = await quote(node, context.spec, sender, sized, fee, everything=everything)
     account = await node.account(encode_address(context.spec.hrp, sender.public_key))
     return Draft(sender.public_key, account.pending_sequence, payment, None, spend), available
 
 
-def chosen(context: Context, wallet: SealedWallet, sender: AccountName, choice: Choice, now: _Now | None) -> Spend:
+def select_spending_path(
+    context: Context, wallet: SealedWallet, sender: AccountInfo, choice: Choice, now: _Now | None
+) -> Spend:
     """Returns the requested spending path, or else the first usable one for which this wallet has a key.
 
     A wallet without any member's key drafts for the others, so it takes the first usable path. Timelocks are not
@@ -101,7 +103,7 @@ def chosen(context: Context, wallet: SealedWallet, sender: AccountName, choice: 
         if why is None and (choice.way is not None or not own or own.intersection(way.keys)):
             return Spend(condition, number, {}, choice.secret)
         why = why or f"needs keys that are not in this wallet (--way {number + 1} drafts it for them)"
-        refusals.append(f"spending path {number + 1} ({way_text(way, name_of(context))}) {why}")
+        refusals.append(f"spending path {number + 1} ({way_text(way, key_name_lookup(context))}) {why}")
     raise WalletError(f"account '{sender.label}' cannot pay now: {'; '.join(refusals)}")
 
 
@@ -125,44 +127,46 @@ def own_keys(wallet: SealedWallet) -> set[bytes]:
 
 def spend_facts(context: Context, spend: Spend) -> list[tuple[str, str]]:
     """Returns the (label, value) lines that show the condition, the spending path and who has signed."""
-    named = name_of(context)
+    named = key_name_lookup(context)
     signed = ", ".join(map(named, spend.signatures)) or "nobody"
     whole = condition_text(spend.condition, named)
     return [("condition", whole), ("way", way_text(spend.way, named)), ("signed by", signed)]
 
 
-def members_to_sign(wallet: SealedWallet, spend: Spend) -> list[AccountName]:
+def members_to_sign(wallet: SealedWallet, spend: Spend) -> list[AccountInfo]:
     """Returns the accounts of this wallet whose signatures a payment still needs."""
     unsigned = own_keys(wallet).intersection(spend.way.keys).difference(spend.signatures)
-    return [account for account in wallet.accounts if account.public_key in unsigned][: max(0, spend.lacks)]
+    return [account for account in wallet.accounts if account.public_key in unsigned][
+        : max(0, spend.missing_signatures)
+    ]
 
 
-def signers_of(context: Context, name: str, members: Sequence[AccountName], password_file: str | None) -> list[Signer]:
+def signers_of(context: Context, name: str, members: Sequence[AccountInfo], password_file: str | None) -> list[Signer]:
     """Returns the signers of a wallet's accounts. It asks for the password unless the wallet is unlocked."""
     directory = context.keystore.directory
     if all(unlocked_until(directory, name, each.public_key) is not None for each in members):
         return [AgentKey(directory, name, each.public_key) for each in members]
-    keys = opened(context.keystore.load(name), password_file)[0].keys()
+    keys = decrypt_wallet(context.keystore.load(name), password_file)[0].keys()
     return [keys[each.label] for each in members]
 
 
-def signed_by(context: Context, draft: Draft, signers: Sequence[Signer]) -> Draft:
+def sign_shared_draft(context: Context, draft: Draft, signers: Sequence[Signer]) -> Draft:
     """Sign a shared account's draft with each signer, and record the payment to detect double signing later."""
     for signer in signers:
-        draft = draft.signed(signer, context.spec.genesis_hash)
+        draft = draft.with_signature(signer, context.spec.genesis_hash)
     if signers:
         SignedPayments(context.datadir).add(draft.sender, draft.sequence, payment_digest(draft.payment))
     return draft
 
 
-def doubts_about_signed(context: Context, draft: Draft) -> list[str]:
+def double_signing_warnings(context: Context, draft: Draft) -> list[str]:
     """Returns a warning if this data directory has signed another payment of the shared account with this sequence."""
-    if not SignedPayments(context.datadir).other(draft.sender, draft.sequence, payment_digest(draft.payment)):
+    if not SignedPayments(context.datadir).has_conflict(draft.sender, draft.sequence, payment_digest(draft.payment)):
         return []
     return [f"a key here has signed another payment with sequence {draft.sequence}, and only one of them can be mined"]
 
 
-def doubts_about_sequence(context: Context, draft: Draft) -> list[str]:
+def sequence_warnings(context: Context, draft: Draft) -> list[str]:
     """Returns a warning if a running node has another payment with the draft's sequence, mined or pending."""
 
     async def ask(node: Client) -> list[str]:
@@ -175,14 +179,14 @@ def doubts_about_sequence(context: Context, draft: Draft) -> list[str]:
             return []
         return [f"this would replace {pending_text(pending)}. Only one of the two can be mined"]
 
-    return ask_if_running(context, ask) or []
+    return query_if_running(context, ask) or []
 
 
-def doubts_about_fee(context: Context, draft: Draft) -> list[str]:
+def fee_warnings(context: Context, draft: Draft) -> list[str]:
     """Returns a warning if a shared account's payment offers a low fee, because raising it needs all signers again."""
     if draft.spend is None:
         return []
-    estimate = ask_if_running(context, lambda node: FeeChoice(None).apply(node, draft.payment))
+    estimate = query_if_running(context, lambda node: FeeChoice(None).apply(node, draft.payment))
     if estimate is None or draft.payment.fee >= estimate.fee:
         return []
     return [
@@ -201,7 +205,7 @@ def payment_digest(payment: Payment) -> bytes:
     return sha256(b"%s/%d/%d/%s" % (payment.recipient, payment.amount, payment.fee, payment.memo)).digest()
 
 
-def condition_of(account: AccountName) -> Condition:
+def condition_of(account: AccountInfo) -> Condition:
     """Returns the spending condition of a shared account. Raises WalletError for any other account."""
     if not account.condition:
         raise WalletError(f"'{account.label}' is not a shared account")

@@ -15,13 +15,13 @@ from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.cli.context import Context
 from pychain.cli.output import coins, memo_text, note, print_facts, print_json
-from pychain.cli.payments import ask_if_running, is_same_payment, pending_payment, require_same_chain
+from pychain.cli.payments import is_same_payment, pending_payment, query_if_running, require_same_chain
 from pychain.cli.wallet.outputs import default_path, directory_locked
 from pychain.cli.wallet.spending import own_keys, spend_facts
 from pychain.client import Client
 from pychain.system.files import is_standard_output, open_input, write_whole
 from pychain.system.irreplaceable import refuse_irreplaceable
-from pychain.system.reading import naming
+from pychain.system.reading import prefix_errors
 from pychain.wallet.document import MAX_DOCUMENT_BYTES, Draft, decode_draft, encode_draft
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keystore import SealedWallet
@@ -37,7 +37,7 @@ def read_copies(context: Context, file: str, copies: Sequence[str]) -> Draft:
         copy = _read_draft(context, other)
         if not merged.is_copy_of(copy):
             raise WalletError(f"{file} and {other} are different payments, so their signatures do not add up")
-        merged = merged.merged(copy)
+        merged = merged.with_signatures_from(copy)
     return merged
 
 
@@ -58,7 +58,7 @@ class TransferOutput:
         """Whether the named file holds the same payment."""
         return self.file is not None and self._holds(draft, Path(self.file))
 
-    def merged(self, draft: Draft) -> Draft:
+    def merge_existing(self, draft: Draft) -> Draft:
         """Returns the draft with the signatures that the named file has for it. Raises FileExistsError if the file
         holds something else that cannot be made again."""
         if self.file is None or is_standard_output(Path(self.file)):
@@ -85,7 +85,7 @@ class TransferOutput:
             print_facts(facts.items())
         return draft, path
 
-    def pass_on(self, draft: Draft) -> None:
+    def write_for_cosigners(self, draft: Draft) -> None:
         """Write a shared account's payment to its file, and print how the remaining members sign it."""
         draft, path = self.write(draft)
         if path is not None and not draft.is_signed:
@@ -103,7 +103,7 @@ class TransferOutput:
         """
         existing = self._draft_in(path)
         if existing is not None and existing.is_copy_of(draft):
-            return draft if draft.spend is None else draft.merged(existing)
+            return draft if draft.spend is None else draft.with_signatures_from(existing)
         if existing is None or self._has_needed_signatures(existing):
             refuse_irreplaceable(path)
         return draft
@@ -127,12 +127,12 @@ class TransferOutput:
                 return is_same_payment(spec, pending, draft.payment)
             return draft.sequence < (await node.account(encode_address(spec.hrp, draft.sender))).next_sequence
 
-        return not ask_if_running(self.context, is_done)
+        return not query_if_running(self.context, is_done)
 
 
 def _read_draft(context: Context, file: str) -> Draft:
     """Read a transfer file, and verify the signatures that it has so far."""
-    with open_input(Path(file)) as opened, naming(file):
+    with open_input(Path(file)) as opened, prefix_errors(file):
         draft = decode_draft(context.spec, opened.read(MAX_DOCUMENT_BYTES + 1))
         draft.check_signatures(context.spec.genesis_hash)
     return draft

@@ -10,7 +10,7 @@ import click
 
 from pychain.chain.address import encode_address
 from pychain.cli.arguments import FilePath
-from pychain.cli.confirming import confirm, doubts_about, has_someone_to_ask, payment_facts, yes_option
+from pychain.cli.confirming import confirm, is_interactive, payment_facts, payment_warnings, yes_option
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import note, warn
 from pychain.cli.payments import (
@@ -26,15 +26,15 @@ from pychain.cli.payments import (
 )
 from pychain.cli.secret import password_option
 from pychain.cli.wallet.common import wallet_option
-from pychain.cli.wallet.spendable import doubts_about_recipient
+from pychain.cli.wallet.spendable import recipient_warnings
 from pychain.cli.wallet.spending import (
-    doubts_about_fee,
-    doubts_about_sequence,
-    doubts_about_signed,
+    double_signing_warnings,
+    fee_warnings,
     members_to_sign,
     own_keys,
     pending_text,
-    signed_by,
+    sequence_warnings,
+    sign_shared_draft,
     signers_of,
     spend_facts,
 )
@@ -43,7 +43,7 @@ from pychain.client import Client, RefusedError
 from pychain.client.results import PendingPayment
 from pychain.wallet.document import Draft
 from pychain.wallet.errors import WalletError
-from pychain.wallet.keystore import AccountName, SealedWallet
+from pychain.wallet.keystore import AccountInfo, SealedWallet
 
 output_option = click.option(
     "--output", type=FilePath(), metavar="FILE", help="File for the transfer ('-': standard output)."
@@ -89,20 +89,20 @@ def sign(
     wallet = context.keystore.load(name)
     out = TransferOutput(context, wallet, output or file)
     is_merging = bool(copies) or (output not in (None, file) and out.has_copy_of(draft))
-    draft = out.merged(draft)
+    draft = out.merge_existing(draft)
     members = _signing_accounts(wallet, name, draft, may_be_none=is_merging)
     FeeChoice(None, most=max_fee).check(draft.payment)
     if members:
-        if not yes and not has_someone_to_ask():  # somebody else may have written the file
+        if not yes and not is_interactive():  # somebody else may have written the file
             raise click.UsageError("no terminal to confirm on: --yes signs without asking")
-        confirm_draft(context, "Sign this?", draft, signing_doubts(context, draft), yes=yes)
+        confirm_draft(context, "Sign this?", draft, signing_warnings(context, draft), yes=yes)
     if draft.spend is None:
-        out.write(draft.signed(signer_for(context, name, members[0], password_file), context.spec.genesis_hash))
+        out.write(draft.with_signature(signer_for(context, name, members[0], password_file), context.spec.genesis_hash))
     else:
-        out.write(signed_by(context, draft, signers_of(context, name, members, password_file)))
+        out.write(sign_shared_draft(context, draft, signers_of(context, name, members, password_file)))
 
 
-def _signing_accounts(wallet: SealedWallet, name: str, draft: Draft, *, may_be_none: bool) -> list[AccountName]:
+def _signing_accounts(wallet: SealedWallet, name: str, draft: Draft, *, may_be_none: bool) -> list[AccountInfo]:
     """Returns the wallet's accounts that sign a draft. Raises WalletError if there is none, and one is needed."""
     if draft.spend is None:
         sender = wallet.account_of(draft.sender)
@@ -139,13 +139,13 @@ def broadcast(context: Context, file: str, copies: tuple[str, ...], max_fee: int
     draft = read_copies(context, file, copies)
     draft.transfer(context.spec.genesis_hash)  # a file that is not ready is reported even without a node
     FeeChoice(None, most=max_fee).check(draft.payment)
-    pending = context.ask(partial(_conflicting_payment, context, draft))
-    doubts = [*_replacement_warnings(draft, pending), *doubts_about_fee(context, draft)]
+    pending = context.query_node(partial(_conflicting_payment, context, draft))
+    doubts = [*_replacement_warnings(draft, pending), *fee_warnings(context, draft)]
     confirm_draft(context, "Send this?", draft, doubts, yes=yes)
     with ExitStack() as lock:
         with suppress(OSError):  # a user who cannot write to the data directory has no other payments there
             lock.enter_context(context.keystore.sequence_locked(draft.sender))
-        txid = context.ask(partial(_submit, context, draft, pending))
+        txid = context.query_node(partial(_submit, context, draft, pending))
     show_sent(context, draft.sender, Sent(txid, draft.sequence, draft.payment))
 
 
@@ -180,10 +180,10 @@ async def _submit(context: Context, draft: Draft, known: PendingPayment | None, 
         return pending.txid
 
 
-def signing_doubts(context: Context, draft: Draft) -> list[str]:
+def signing_warnings(context: Context, draft: Draft) -> list[str]:
     """Returns the warnings for someone who signs a draft whose sequence is fixed."""
-    signed = [] if draft.spend is None else doubts_about_signed(context, draft)
-    return [*signed, *doubts_about_sequence(context, draft), *doubts_about_fee(context, draft)]
+    signed = [] if draft.spend is None else double_signing_warnings(context, draft)
+    return [*signed, *sequence_warnings(context, draft), *fee_warnings(context, draft)]
 
 
 def confirm_draft(
@@ -206,5 +206,5 @@ def confirm_draft(
     facts = [("from", sender), *payment_facts(context, draft.payment, available, typed)]
     if draft.spend is not None:
         facts += spend_facts(context, draft.spend)
-    usual = [*doubts_about(draft.payment, draft.sender), *doubts_about_recipient(context, draft.payment.recipient)]
+    usual = [*payment_warnings(draft.payment, draft.sender), *recipient_warnings(context, draft.payment.recipient)]
     confirm(question, facts, yes=yes, doubts=[*usual, *doubts])

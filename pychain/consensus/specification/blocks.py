@@ -13,7 +13,7 @@ from pychain.consensus.specification.rules import BrokenRuleError, require
 from pychain.consensus.specification.transactions import (
     MIN_TRANSACTION_BYTES,
     Coinbase,
-    Later,
+    OpaqueTransaction,
     Payment,
     SharedTransfer,
     SignatureCheck,
@@ -72,7 +72,9 @@ def decode_block(network: Network, raw: bytes, height: int) -> Block:
     return Block(header, transactions)
 
 
-def judge_block(network: Network, raw: bytes, height: int, check_signature: SignatureCheck = check_signature) -> Block:
+def validate_block(
+    network: Network, raw: bytes, height: int, check_signature: SignatureCheck = check_signature
+) -> Block:
     """Decode a block and run all checks of levels 1 and 2. Returns the block, or raises BrokenRuleError.
 
     Only the real body (matching merkle root, not mutated) can make a block invalid. So the header and body checks come
@@ -88,7 +90,7 @@ def judge_block(network: Network, raw: bytes, height: int, check_signature: Sign
     for transfer in block.transfers:
         if isinstance(transfer, Transfer):
             check_sizes(transfer)
-    read = [read_shared(each) if isinstance(each, Later) else each for each in block.transactions]
+    read = [read_shared(each) if isinstance(each, OpaqueTransaction) else each for each in block.transactions]
     block = replace(block, transactions=read)
     for transfer in block.transfers:
         check_bounds(transfer)

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pychain.consensus.specification.blocks import Block, decode_block, decode_header, judge_block
+from pychain.consensus.specification.blocks import Block, decode_block, decode_header, validate_block
 from pychain.consensus.specification.branch import check_header_on, check_locks, check_not_too_new
 from pychain.consensus.specification.headers import Header, check_proof_of_work, work_of
 from pychain.consensus.specification.network import Network, read_network
 from pychain.consensus.specification.rules import BrokenRuleError
 from pychain.consensus.specification.state import State, apply_block, genesis_state
-from pychain.consensus.specification.transactions import judge_transfer
+from pychain.consensus.specification.transactions import validate_transfer
 
 OPERATOR = "invalidated by the operator"
 NEWER = "needs-newer-version"
@@ -97,7 +97,7 @@ class Chain:
     def submit_transaction(self, raw: bytes) -> str | None:
         """Check a standalone transaction without the state. Returns the code of the violated rule, or None."""
         try:
-            judge_transfer(self.network, raw, height=len(self.tip.branch()))
+            validate_transfer(self.network, raw, height=len(self.tip.branch()))
         except BrokenRuleError as broken:
             return broken.code
         return None
@@ -138,7 +138,7 @@ class Chain:
         if node.is_invalid:
             return node  # no body can make it valid
         try:
-            node.block = judge_block(self.network, raw, len(node.branch()) - 1)
+            node.block = validate_block(self.network, raw, len(node.branch()) - 1)
         except BrokenRuleError as broken:
             if broken.blame in ("block", "version"):
                 node.failure = broken.code

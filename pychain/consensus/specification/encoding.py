@@ -50,7 +50,7 @@ class Reader:
     def left(self) -> int:
         return len(self.data) - self.position
 
-    def take(self, size: int) -> bytes:
+    def read_bytes(self, size: int) -> bytes:
         """Consume and return the next `size` bytes. Raises EncodingError if fewer are left."""
         if size > self.left:
             raise EncodingError(f"{size} bytes expected, {self.left} left")
@@ -58,10 +58,10 @@ class Reader:
         return self.data[self.position - size : self.position]
 
     def unsigned(self, size: int) -> int:
-        return int.from_bytes(self.take(size), "little")
+        return int.from_bytes(self.read_bytes(size), "little")
 
     def fields(self, layout: Struct) -> tuple[Any, ...]:
-        return layout.unpack(self.take(layout.size))
+        return layout.unpack(self.read_bytes(layout.size))
 
     def compact_size(self) -> int:
         """Read a CompactSize. Raises EncodingError if it is not in its shortest form."""

@@ -28,7 +28,7 @@ class Header(NamedTuple):
 
 
 def read_header(reader: Reader) -> Header:
-    raw = reader.take(HEADER.size)
+    raw = reader.read_bytes(HEADER.size)
     return Header(sha256d(raw), *HEADER.unpack(raw))
 
 

@@ -92,7 +92,7 @@ def total(state: State) -> int:
     return sum(account.balance for account in state.accounts.values()) + sum(reward.amount for reward in state.rewards)
 
 
-def issued(network: Network, height: int) -> int:
+def supply_at(network: Network, height: int) -> int:
     """The supply at a height, which `total` must equal: the allocations and the subsidies so far."""
     allocated = sum(amount for _, amount in network.allocations)
     return allocated + sum(subsidy(network, each) for each in range(1, height + 1))

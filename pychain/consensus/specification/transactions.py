@@ -95,7 +95,7 @@ class Coinbase(NamedTuple):
         return MAX_EXTRA_BYTES < len(self.extra) <= MAX_MARK_BYTES
 
 
-class Later(NamedTuple):
+class OpaqueTransaction(NamedTuple):
     """A transaction of a type above 1, whose contents are not read yet."""
 
     raw: bytes
@@ -103,7 +103,7 @@ class Later(NamedTuple):
 
 
 Payment = Transfer | SharedTransfer
-Transaction = Payment | Coinbase | Later
+Transaction = Payment | Coinbase | OpaqueTransaction
 
 
 def read_transaction(reader: Reader) -> Transaction:
@@ -112,22 +112,22 @@ def read_transaction(reader: Reader) -> Transaction:
     kind = reader.unsigned(1)
     if kind == 0:
         height, recipient, amount, size = reader.fields(COINBASE)
-        extra = reader.take(size)
+        extra = reader.read_bytes(size)
         raw = reader.data[start : reader.position]
         return Coinbase(raw, sha256d(raw), height, recipient, amount, extra)
     if kind == 1:
         sender, sequence, recipient, amount, fee, size = reader.fields(TRANSFER)
-        memo, _ = reader.take(size), reader.take(SIGNATURE_BYTES)
+        memo, _ = reader.read_bytes(size), reader.read_bytes(SIGNATURE_BYTES)
         raw = reader.data[start : reader.position]
         return Transfer(raw, sha256d(raw), sender, sequence, recipient, amount, fee, memo)
-    reader.take(*reader.fields(LATER))
+    reader.read_bytes(*reader.fields(LATER))
     raw = reader.data[start : reader.position]
     if len(raw) < MIN_LATER_BYTES:
         raise EncodingError(f"a transaction of type {kind} is too short")
-    return Later(raw, sha256d(raw))
+    return OpaqueTransaction(raw, sha256d(raw))
 
 
-def read_shared(later: Later) -> SharedTransfer:
+def read_shared(later: OpaqueTransaction) -> SharedTransfer:
     """Decode a shared-account transfer (type 2), and check its condition, witness and preimage.
 
     Raises BrokenRuleError. The transaction's length is already known, so a fault inside it makes the block invalid and
@@ -137,7 +137,7 @@ def read_shared(later: Later) -> SharedTransfer:
     sequence, recipient, amount, fee, size = reader.fields(SHARED)
     require(size <= MAX_MEMO_BYTES, "bad-tx-memo-length")
     try:
-        memo = reader.take(size)
+        memo = reader.read_bytes(size)
         start = reader.position
         ways = read_condition(reader)
         condition = reader.data[start : reader.position]
@@ -148,8 +148,8 @@ def read_shared(later: Later) -> SharedTransfer:
         body = later.raw[: 3 + reader.position]
         signers = reader.unsigned(2)
         keys = [key for number, key in enumerate(way.keys) if signers >> number & 1]
-        signed = tuple([(key, reader.take(SIGNATURE_BYTES)) for key in keys])
-        preimage = reader.take(32) if way.digest else b""
+        signed = tuple([(key, reader.read_bytes(SIGNATURE_BYTES)) for key in keys])
+        preimage = reader.read_bytes(32) if way.digest else b""
         reader.finish()
     except (EncodingError, IndexError):
         raise BrokenRuleError("bad-tx-witness") from None
@@ -171,11 +171,11 @@ def read_condition(reader: Reader) -> list[Way]:
 def read_way(reader: Reader) -> Way:
     """Read one spending path. Raises EncodingError."""
     needed, count = reader.unsigned(1), reader.unsigned(1)
-    keys = tuple([reader.take(32) for _ in range(count)])
+    keys = tuple([reader.read_bytes(32) for _ in range(count)])
     lock, until, has_digest = reader.fields(LOCK)
     if not 1 <= needed <= len(set(keys)) == count or lock > 2 or has_digest > 1:
         raise EncodingError("a spending path has a bad threshold, a duplicate key or an unknown lock")
-    return Way(needed, keys, lock, until, reader.take(32) if has_digest else b"")
+    return Way(needed, keys, lock, until, reader.read_bytes(32) if has_digest else b"")
 
 
 def check_sizes(transaction: Transfer | Coinbase) -> None:
@@ -216,7 +216,7 @@ def check_signature(network: Network, transfer: Payment) -> None:
 SignatureCheck = Callable[[Network, Payment], None]
 
 
-def judge_transfer(
+def validate_transfer(
     network: Network, raw: bytes, check_signature: SignatureCheck = check_signature, height: int = 1
 ) -> Payment:
     """Decode a standalone transfer and run all checks that need no state. Raises BrokenRuleError.
@@ -230,7 +230,7 @@ def judge_transfer(
     except EncodingError:
         raise BrokenRuleError("bad-tx-encoding") from None
     require(raw[0] in network.rules_at(height).transaction_types, "needs-newer-version")
-    if isinstance(transaction, Later):
+    if isinstance(transaction, OpaqueTransaction):
         transaction = read_shared(transaction)
     if not isinstance(transaction, SharedTransfer):
         check_sizes(transaction)

@@ -20,7 +20,7 @@ the epoch field of the RFCs.
 """
 MAX_FAILURES: Final = 2
 """Consecutive failures after which the mapping counts as lost. One is tolerated, because a router may be restarting."""
-GIVE_BACK_S: Final = 2.0
+UNMAP_TIMEOUT_S: Final = 2.0
 """The timeout for removing the mapping when the node stops."""
 
 
@@ -59,7 +59,7 @@ class Forwarding:
             await asyncio.wait((self._task,))
         if self._mapper is not None and self._mapping is not None:
             with suppress(MappingError, TimeoutError):
-                await asyncio.wait_for(self._mapper.map(self._mapping.port, 0), GIVE_BACK_S)
+                await asyncio.wait_for(self._mapper.map(self._mapping.port, 0), UNMAP_TIMEOUT_S)
 
     async def _run(self) -> None:
         while True:

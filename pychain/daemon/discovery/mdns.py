@@ -38,7 +38,7 @@ _KEY: Final = b"dnsaddr="
 _MAX_ENTRY_BYTES: Final = 255
 
 
-def own_hosts(listening: Sequence[str]) -> list[str]:
+def local_ipv4_hosts(listening: Sequence[str]) -> list[str]:
     """Return the IPv4 hosts among `listening`, expanding 0.0.0.0 to every non-loopback address of this machine."""
     hosts = [host for host in listening if ":" not in host]
     if EVERY_HOST not in hosts:

@@ -31,7 +31,7 @@ def map_request(port: int, external_port: int, lifetime_s: int) -> bytes:
     return _REQUEST.pack(_VERSION, _TCP, 0, port, external_port if lifetime_s else 0, lifetime_s)
 
 
-def address_answer(data: bytes) -> str:
+def decode_address_response(data: bytes) -> str:
     """Decode the router's external address from a response.
 
     Raises RefusedError if the router reports an error, and DecodeError if this is not the response.
@@ -39,7 +39,7 @@ def address_answer(data: bytes) -> str:
     return str(IPv4Address(_response_body(data, _ADDRESS, 4)))
 
 
-def map_answer(data: bytes, port: int) -> tuple[int, int]:
+def decode_map_response(data: bytes, port: int) -> tuple[int, int]:
     """Decode the external port and the lifetime in seconds from a mapping response.
 
     Raises RefusedError if the router reports an error, and DecodeError if this is not the response for `port`.

@@ -44,7 +44,7 @@ def map_request(nonce: bytes, own_host: str, port: int, external_port: int, life
     return head + _MAPPING.pack(nonce, _TCP, port, external_port, any_host.packed)
 
 
-def map_answer(data: bytes, nonce: bytes, port: int) -> Mapping:
+def decode_map_response(data: bytes, nonce: bytes, port: int) -> Mapping:
     """Decode the response to the MAP request with this nonce and local port.
 
     Raises RefusedError if the router refused, OtherVersionError if it only supports NAT-PMP, and DecodeError if this is

@@ -84,12 +84,12 @@ class Router:
 
     async def _map_by_pcp(self, exchange: _Exchange, external_port: int, lifetime_s: int) -> Mapping:
         request = pcp.map_request(self._nonce, exchange.own_host, self._port, external_port, lifetime_s)
-        return await exchange.ask(request, lambda data: pcp.map_answer(data, self._nonce, self._port))
+        return await exchange.ask(request, lambda data: pcp.decode_map_response(data, self._nonce, self._port))
 
     async def _map_by_natpmp(self, exchange: _Exchange, external_port: int, lifetime_s: int) -> Mapping:
-        host = await exchange.ask(natpmp.ADDRESS_REQUEST, natpmp.address_answer)
+        host = await exchange.ask(natpmp.ADDRESS_REQUEST, natpmp.decode_address_response)
         request = natpmp.map_request(self._port, external_port, lifetime_s)
-        return Mapping(host, *await exchange.ask(request, lambda data: natpmp.map_answer(data, self._port)))
+        return Mapping(host, *await exchange.ask(request, lambda data: natpmp.decode_map_response(data, self._port)))
 
 
 class _Exchange(asyncio.DatagramProtocol):

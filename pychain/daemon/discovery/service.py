@@ -10,7 +10,7 @@ from typing import Final
 
 from pychain.base.errors import ConfigError
 from pychain.base.text import printable
-from pychain.daemon.libp2p import own
+from pychain.daemon.libp2p import local_addresses
 from pychain.libp2p.keys import PeerId
 from pychain.node.inputs import Input, Moved, NameResolved, PortMapped
 from pychain.p2p.endpoint import Endpoint
@@ -18,7 +18,7 @@ from pychain.p2p.netaddress import AddressError, NetAddress
 
 _log = logging.getLogger(__name__)
 
-LOOK_S: Final = 10.0
+ADDRESS_POLL_S: Final = 10.0
 """Seconds between checks of this host's addresses. A check takes microseconds."""
 
 
@@ -40,10 +40,10 @@ async def follow_addresses(bound: tuple[NetAddress, ...], feed: Callable[[Input]
     """Poll this host's addresses until `stack` closes, and feed `Moved` when they change. No packets are sent."""
 
     async def follow() -> None:
-        known = own(bound)
+        known = local_addresses(bound)
         while True:
-            await asyncio.sleep(LOOK_S)
-            if (found := own(bound)) != known:
+            await asyncio.sleep(ADDRESS_POLL_S)
+            if (found := local_addresses(bound)) != known:
                 known = found
                 feed(Moved(found))
 
@@ -59,7 +59,7 @@ async def find_local_peers(
     Raises ConfigError if the `discovery` extra is not installed.
     """
     try:
-        from pychain.daemon.discovery.mdns import EVERY_HOST, LocalPeers, own_hosts
+        from pychain.daemon.discovery.mdns import EVERY_HOST, LocalPeers, local_ipv4_hosts
     except ImportError:
         raise ConfigError("mdns needs another package: install pychain-node[discovery]") from None
 
@@ -76,9 +76,9 @@ async def find_local_peers(
         feed(NameResolved("mdns", tuple(addresses)))
 
     try:
-        hosts = own_hosts([address.host for address in listening])
+        hosts = local_ipv4_hosts([address.host for address in listening])
         own = [str(Endpoint(NetAddress(host, listening[0].port), peer_id)) for host in hosts]
-        peers = LocalPeers(hosts or own_hosts([EVERY_HOST]), own, found)
+        peers = LocalPeers(hosts or local_ipv4_hosts([EVERY_HOST]), own, found)
         await peers.start()
     except OSError as error:
         _log.warning("mDNS discovery in the local network could not start: %s", printable(str(error)))

@@ -42,7 +42,7 @@ class Position(NamedTuple):
 START = Position(0, 0)
 
 
-class Place(NamedTuple):
+class BodyLocation(NamedTuple):
     """The location of one body: its file number, the offset of its record, and its length and CRC-32."""
 
     file: int
@@ -51,10 +51,10 @@ class Place(NamedTuple):
     crc: int
 
 
-class Appended(NamedTuple):
+class AppendResult(NamedTuple):
     """The result of an append: the location of each body by block hash, and the position after the last one."""
 
-    places: dict[bytes, Place]
+    locations: dict[bytes, BodyLocation]
     end: Position
 
 
@@ -96,7 +96,7 @@ class BlockFiles:
         path.unlink()
         return size
 
-    def heads(self, number: int, size: int) -> Iterator[bytes]:
+    def body_prefixes(self, number: int, size: int) -> Iterator[bytes]:
         """Yield the first `size` bytes of each body in a file. Stops at the first record with a wrong magic."""
         with self.path(number).open("rb") as file:
             while len(head := file.read(_RECORD.size)) == _RECORD.size:
@@ -107,7 +107,7 @@ class BlockFiles:
                 yield body
                 file.seek(length - len(body), os.SEEK_CUR)
 
-    def cut(self, end: Position) -> None:
+    def truncate(self, end: Position) -> None:
         """Delete everything after `end`, which is what an append leaves if its commit never completed."""
         for path in self._directory.glob("blk*.dat"):
             number = path.stem.removeprefix("blk")
@@ -117,12 +117,12 @@ class BlockFiles:
         if path.exists() and path.stat().st_size > end.offset:
             os.truncate(path, end.offset)
 
-    def append(self, end: Position, bodies: Mapping[bytes, bytes]) -> Appended:
+    def append(self, end: Position, bodies: Mapping[bytes, bytes]) -> AppendResult:
         """Write bodies (raw blocks by hash) starting at `end`, and sync them to disk.
 
         Raises StoreFullError if there is no space, and StoreError if writing fails for another reason.
         """
-        places: dict[bytes, Place] = {}
+        places: dict[bytes, BodyLocation] = {}
         records: list[bytes] = []
         """Alternating record headers and bodies, to be written to `file` at offset `start`."""
         file, start = end
@@ -133,16 +133,16 @@ class BlockFiles:
                     self._write(file, start, records)
                     file, start, offset, records = file + 1, 0, 0, []
                 crc = zlib.crc32(body)
-                places[block_hash] = Place(file, offset, len(body), crc)
+                places[block_hash] = BodyLocation(file, offset, len(body), crc)
                 records += (_RECORD.pack(_MAGIC, len(body), crc), body)
                 offset += _RECORD.size + len(body)
             self._write(file, start, records)
         except OSError as error:
             kind = StoreFullError if error.errno in NO_ROOM else StoreError
             raise kind(f"cannot write blocks in {self._directory}: {error.strerror}", error.errno) from error
-        return Appended(places, Position(file, offset))
+        return AppendResult(places, Position(file, offset))
 
-    def read(self, block_hash: bytes, place: Place) -> bytes:
+    def read(self, block_hash: bytes, place: BodyLocation) -> bytes:
         """Read the body at `place`. Raises DamagedBlockError if it is unreadable or fails its checksum."""
 
         def damaged(fault: str) -> DamagedBlockError:

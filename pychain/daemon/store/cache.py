@@ -41,7 +41,7 @@ class AccountCache:
                 if epoch == self.epoch:
                     self._insert(rows[start : start + _SLICE])
 
-    def swept(self, rows: bytes) -> None:
+    def update_after_sweep(self, rows: bytes) -> None:
         """Overwrite cached accounts with the rows that a sweep has just written to the table."""
         with self._lock:
             self.epoch += 1

@@ -76,7 +76,7 @@ class Snapshot:
             with self.lock:
                 return self._transaction.get(key, db=database)
         except lmdb.Error as error:
-            raise fault(error, self._directory) from error
+            raise to_store_error(error, self._directory) from error
 
     def get_many(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the value of each key, with None for a missing one. Sorted keys are faster."""
@@ -84,7 +84,7 @@ class Snapshot:
             with self.lock:
                 return [self._transaction.get(key, db=database) for key in keys]
         except lmdb.Error as error:
-            raise fault(error, self._directory) from error
+            raise to_store_error(error, self._directory) from error
 
     def rows(self, database: lmdb._Database, start: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return up to `limit` rows (key, value) in ascending order, starting at the key `start`."""
@@ -92,7 +92,7 @@ class Snapshot:
             with self.lock, self._transaction.cursor(database) as cursor:
                 return list(islice(cursor, limit)) if cursor.set_range(start) else []
         except lmdb.Error as error:
-            raise fault(error, self._directory) from error
+            raise to_store_error(error, self._directory) from error
 
     def rows_before(self, database: lmdb._Database, key: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return up to `limit` rows (key, value) with keys below `key`, in descending order."""
@@ -101,7 +101,7 @@ class Snapshot:
                 found = cursor.prev() if cursor.set_range(key) else cursor.last()
                 return list(islice(cursor.iterprev(), limit)) if found else []
         except lmdb.Error as error:
-            raise fault(error, self._directory) from error
+            raise to_store_error(error, self._directory) from error
 
     def renew(self) -> None:
         """Move the snapshot to the newest commit."""
@@ -142,7 +142,7 @@ class Environment:
                 self.newest = Snapshot(self._lmdb, directory)
                 stack.pop_all()
         except lmdb.Error as error:
-            raise fault(error, directory) from error
+            raise to_store_error(error, directory) from error
 
     def _open(self, map_bytes: int) -> lmdb.Environment:
         return lmdb.open(
@@ -183,7 +183,7 @@ class Environment:
         try:
             return self._lmdb.open_db(name.encode(), txn=transaction, create=transaction is not None)
         except _DAMAGE as error:
-            raise fault(error, self._directory) from error
+            raise to_store_error(error, self._directory) from error
 
     def write(self, apply: Callable[[lmdb.Transaction[bytes]], T]) -> T:
         """Call `apply` in one durable write transaction, and return its result.
@@ -201,7 +201,7 @@ class Environment:
             except lmdb.MapFullError:
                 self._grow()
             except lmdb.Error as error:
-                raise fault(error, self._directory) from error
+                raise to_store_error(error, self._directory) from error
             else:
                 return result
 
@@ -215,7 +215,7 @@ class Environment:
             # Another process has grown the file beyond our map.
             self._grow()
         except lmdb.Error as error:
-            raise fault(error, self._directory) from error
+            raise to_store_error(error, self._directory) from error
 
     def remap(self) -> None:
         """Map the file again, which drops its pages from this process's resident memory but not from the OS cache.
@@ -224,7 +224,7 @@ class Environment:
         """
         self._move_map(self.map_bytes())
 
-    def read_beside(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
+    def read_concurrently(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the newest value of each key, with None for a missing one.
 
         This uses a transaction of its own, so readers of the snapshots are not blocked while it waits for the disk.
@@ -233,13 +233,13 @@ class Environment:
             with self._concurrent_read_lock, self._lmdb.begin(db=database) as transaction:
                 return [transaction.get(key) for key in keys]
         except lmdb.Error as error:
-            raise fault(error, self._directory) from error
+            raise to_store_error(error, self._directory) from error
 
     def map_bytes(self) -> int:
         try:
             return self._lmdb.info()["map_size"]
         except lmdb.Error as error:
-            raise fault(error, self._directory) from error
+            raise to_store_error(error, self._directory) from error
 
     def close(self) -> None:
         """End the snapshots and close the environment. No write may be in progress."""
@@ -272,7 +272,7 @@ class Environment:
                 self.pinned.begin()
                 self.newest.begin()
         except lmdb.Error as error:
-            raise fault(error, self._directory) from error
+            raise to_store_error(error, self._directory) from error
 
 
 def _can_map(count: int) -> bool:
@@ -287,7 +287,7 @@ def _can_map(count: int) -> bool:
     return True
 
 
-def fault(error: lmdb.Error, directory: Path) -> StoreError:
+def to_store_error(error: lmdb.Error, directory: Path) -> StoreError:
     """Convert an LMDB error to the matching StoreError, with a one-line message for the operator."""
     line = f"the index in {directory} failed: {error}"
     if isinstance(error, _DAMAGE):

@@ -60,7 +60,9 @@ def stored_entries(
         start = rows[-1][0]
 
 
-def places(entries: Iterable[int], limit: int, block_of: Callable[[int], bytes | None]) -> Iterator[TransactionPlace]:
+def connected_locations(
+    entries: Iterable[int], limit: int, block_of: Callable[[int], bytes | None]
+) -> Iterator[TransactionPlace]:
     """Yield the block hash and position of the first `limit` entries whose block is still in the active chain.
 
     block_of: returns the block hash for a connection number, or None if that block was disconnected.

@@ -29,11 +29,11 @@ from pychain.base.codec import Reader
 from pychain.base.errors import DecodeError
 from pychain.chain.hashes import HASH_BYTES, split_hashes
 from pychain.chain.transaction import KEY_BYTES
-from pychain.consensus.accounts import as_rows
+from pychain.consensus.accounts import accounts_to_rows
 from pychain.consensus.state import Account
-from pychain.daemon.store.members import Members
+from pychain.daemon.store.members import BlockAccounts
 from pychain.daemon.store.memtable import Layer
-from pychain.daemon.store.records import little_endian, numbers, seal, unseal
+from pychain.daemon.store.records import add_checksum, from_little_endian, little_endian, strip_checksum
 from pychain.ledger.store import DamagedStoreError
 
 ROW_BYTES = 128 << 10
@@ -57,14 +57,14 @@ def row_key(number: int) -> bytes:
 
 def account_rows(accounts: Mapping[bytes, Account]) -> Iterator[bytes]:
     """Encode changed accounts as journal rows of at most about `ROW_BYTES`."""
-    whole, step = as_rows(accounts), ROW_BYTES - ROW_BYTES % _ACCOUNT_BYTES
+    whole, step = accounts_to_rows(accounts), ROW_BYTES - ROW_BYTES % _ACCOUNT_BYTES
     for start in range(0, len(whole), step):
         piece = whole[start : start + step]
         columns = [native.record_fields(piece, _ACCOUNT_BYTES, field) for field in _ACCOUNT_FIELDS]
-        yield seal(b"".join((bytes((_ACCOUNTS,)), _COUNT.pack(len(piece) // _ACCOUNT_BYTES), *columns)))
+        yield add_checksum(b"".join((bytes((_ACCOUNTS,)), _COUNT.pack(len(piece) // _ACCOUNT_BYTES), *columns)))
 
 
-def block_rows(blocks: Iterable[tuple[Members, bytes]]) -> Iterator[bytes]:
+def block_rows(blocks: Iterable[tuple[BlockAccounts, bytes]]) -> Iterator[bytes]:
     """Encode connected blocks as journal rows. Each block is given as its accounts and its concatenated txids.
 
     A block is never split, so a row can exceed `ROW_BYTES`.
@@ -75,10 +75,10 @@ def block_rows(blocks: Iterable[tuple[Members, bytes]]) -> Iterator[bytes]:
         parts += (head, txids, members.keys, little_endian(members.senders), little_endian(members.recipients))
         size += len(head) + len(txids) + members.size
         if size >= ROW_BYTES:
-            yield seal(b"".join(parts))
+            yield add_checksum(b"".join(parts))
             parts, size = parts[:1], 0
     if size:
-        yield seal(b"".join(parts))
+        yield add_checksum(b"".join(parts))
 
 
 def replay(rows: Iterable[tuple[bytes, bytes]]) -> Layer:
@@ -95,7 +95,7 @@ def replay(rows: Iterable[tuple[bytes, bytes]]) -> Layer:
         if len(key) != _KEY.size or expected not in (None, number):
             raise DamagedStoreError(f"the journal is damaged: found {what} instead of row {expected}")
         try:
-            _apply_row(layer, Reader(unseal(row, what)))
+            _apply_row(layer, Reader(strip_checksum(row, what)))
         except DecodeError as error:
             raise DamagedStoreError(f"{what} is damaged: {error}") from None
         expected = layer.end = number + 1
@@ -107,21 +107,21 @@ def _apply_row(layer: Layer, reader: Reader) -> None:
     kind = reader.u8()
     if kind == _ACCOUNTS:
         count = reader.u32()
-        keys = split_hashes(reader.take(count * KEY_BYTES))
-        values = iter(numbers("Q", reader.take(count * 16)))
+        keys = split_hashes(reader.read_bytes(count * KEY_BYTES))
+        values = iter(from_little_endian("Q", reader.read_bytes(count * 16)))
         layer.accounts.update(zip(keys, map(Account, values, values), strict=True))
         reader.finish()
     elif kind == _BLOCKS:
         blocks, txids = [], []
         while reader.remaining:
             number, transactions, accounts = reader.u32(), reader.u32(), reader.u32()
-            txids.append(reader.take(transactions * HASH_BYTES))
-            joined = reader.take(accounts * KEY_BYTES)
-            senders, recipients = (numbers("I", reader.take(transactions * 4)) for _ in range(2))
+            txids.append(reader.read_bytes(transactions * HASH_BYTES))
+            joined = reader.read_bytes(accounts * KEY_BYTES)
+            senders, recipients = (from_little_endian("I", reader.read_bytes(transactions * 4)) for _ in range(2))
             # These indexes are later used to look up keys, so reject bad ones now, while the row can still be named.
             if any(max(indexes, default=0) >= accounts for indexes in (senders, recipients)):
                 raise DecodeError("an account index is out of range")
-            blocks.append(Members(number, joined, senders, recipients))
+            blocks.append(BlockAccounts(number, joined, senders, recipients))
         layer.connect(blocks, txids)
     else:
         raise DecodeError(f"unknown row kind {kind}")

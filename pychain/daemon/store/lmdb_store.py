@@ -35,7 +35,7 @@ from contextlib import contextmanager, suppress
 from math import inf
 from pathlib import Path
 
-from pychain.consensus.accounts import accounts_in
+from pychain.consensus.accounts import decode_accounts
 from pychain.consensus.state import Account, Reward
 from pychain.daemon.store.block_files import ROLL_BYTES, START, BlockFiles, Position
 from pychain.daemon.store.cache import CACHED_BYTES
@@ -44,18 +44,18 @@ from pychain.daemon.store.errors import StoreRefusedError
 from pychain.daemon.store.journal import replay
 from pychain.daemon.store.pruning import prune, pruned_below
 from pychain.daemon.store.records import (
+    decode_body_location,
     decode_end,
     decode_index,
     decode_number_key,
-    decode_place,
     decode_reward,
-    unseal,
+    strip_checksum,
 )
 from pychain.daemon.store.schema import END, NEXT, TIP, find_databases, open_databases
 from pychain.daemon.store.state import State
 from pychain.daemon.store.sweep import Pace, sweep
 from pychain.daemon.store.transfer_log import FileLog
-from pychain.daemon.store.writing import Counters, journalled, write_batch
+from pychain.daemon.store.writing import Counters, prepare_changes, write_batch
 from pychain.ledger.store import Batch, DamagedBlockError, IndexSlice, StoreError, TransactionPlace
 from pychain.system.files import make_directory, sync_directory
 
@@ -137,7 +137,7 @@ class LmdbStore:
                 # LMDB syncs the contents of its file, but not the directory entry of a new file.
                 sync_directory(state)
                 # Anything after the committed end was appended by a commit that never reached its commit point.
-                self._files.cut(self._end)
+                self._files.truncate(self._end)
             recovered = replay(self._journal_rows())
             self._state = State(self._environment, self._databases, recovered, cache_bytes // 2 // CACHED_BYTES)
             next_number = self._environment.pinned.get(self._databases.meta, NEXT)
@@ -164,7 +164,7 @@ class LmdbStore:
         return self._state.account(key)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        return accounts_in(self.account_rows(b"".join(keys)))
+        return decode_accounts(self.account_rows(b"".join(keys)))
 
     def account_rows(self, keys: bytes) -> bytes:
         return self._state.account_rows(keys)
@@ -176,7 +176,7 @@ class LmdbStore:
     def undo(self, block_hash: bytes) -> bytes | None:
         """Return the undo record of a block, or None if none is stored."""
         row = self._environment.pinned.get(self._databases.undo, block_hash)
-        return None if row is None else unseal(row, "an undo record")
+        return None if row is None else strip_checksum(row, "an undo record")
 
     def reward(self, block_hash: bytes) -> Reward | None:
         """Return the recipient and amount of a block's reward, or None if none is stored."""
@@ -192,7 +192,7 @@ class LmdbStore:
     def table(self, name: str) -> bytes | None:
         """Return the bytes that the node saved under `name`, such as its address table, or None."""
         row = self._environment.pinned.get(self._databases.tables, name.encode())
-        return None if row is None else unseal(row, f"table '{name}'")
+        return None if row is None else strip_checksum(row, f"table '{name}'")
 
     def advance(self) -> None:
         """Make all commits so far visible to reads."""
@@ -212,7 +212,7 @@ class LmdbStore:
     def body(self, block_hash: bytes) -> bytes | None:
         """Return a raw block, or None if it is not stored. Raises DamagedBlockError if it cannot be read intact."""
         row = self._environment.newest.get(self._databases.bodies, block_hash)
-        return None if row is None else self._files.read(block_hash, decode_place(row))
+        return None if row is None else self._files.read(block_hash, decode_body_location(row))
 
     def has_body(self, block_hash: bytes) -> bool:
         return self._environment.newest.get(self._databases.bodies, block_hash) is not None
@@ -277,13 +277,13 @@ class LmdbStore:
             self._failure = StoreError("the store is closed")
             self.transfer_log.close()
             self._environment.close()
-            self._state.forget()
+            self._state.clear()
 
     # --- internals, called with the write lock held
 
     def _commit(self, batch: Batch) -> None:
         """Write one batch: first the bodies, then the LMDB transaction, then the memtable."""
-        changes = journalled(batch, self._counters)
+        changes = prepare_changes(batch, self._counters)
         # The bodies are synced first, so that no crash can leave an index entry without its body.
         appended = self._files.append(self._end, batch.bodies)
         databases = self._databases
@@ -300,7 +300,7 @@ class LmdbStore:
         Returns True if there is more to do.
         """
         memtable = self._state.memtable
-        memtable.absorb()
+        memtable.merge_visible()
         if self._sweep is None:
             if memtable.active_size < min_bytes:
                 return False
@@ -309,7 +309,7 @@ class LmdbStore:
             return True
         self._sweep = None
         # The tables now hold the whole frozen layer, so reads no longer need it.
-        self._state.swept()
+        self._state.finish_sweep()
         return memtable.active_size >= min_bytes
 
     def _sweep_all(self, within_s: float = inf) -> None:

@@ -8,13 +8,13 @@ from msgspec import Struct
 
 from pychain import native
 from pychain.chain.block import Block
-from pychain.chain.hashes import index_in
+from pychain.chain.hashes import find_hash_index
 from pychain.daemon.store.records import entry_of
 
 _COINBASE_ALONE = array("I", (0,))
 
 
-class Members(Struct, frozen=True, gc=False):
+class BlockAccounts(Struct, frozen=True, gc=False):
     """The accounts that a connected block touches.
 
     number: the block's connection number.
@@ -39,12 +39,12 @@ class Members(Struct, frozen=True, gc=False):
 
     def positions(self, key: bytes) -> list[int]:
         """Return the positions in the block of the transactions that an account sent or received, last first."""
-        index = index_in(self.keys, key)
+        index = find_hash_index(self.keys, key)
         if index < 0:
             return []
         return sorted({*_positions(self.senders, index), *_positions(self.recipients, index)}, reverse=True)
 
-    def places(self, txids: bytes) -> bytes:
+    def location_records(self, txids: bytes) -> bytes:
         """Return a (txid, entry) record for each of the block's concatenated `txids`, also concatenated."""
         first = entry_of(self.number, 0)
         return txids + first.to_bytes(8, "big") if len(self.senders) == 1 else native.numbered(txids, first)
@@ -67,13 +67,13 @@ def _positions(indexes: array[int], wanted: int) -> list[int]:
         return found
 
 
-def members_of(number: int, block: Block) -> Members:
+def collect_block_accounts(number: int, block: Block) -> BlockAccounts:
     """Collect the senders and recipients of a block whose connection number is `number`."""
     assert block.coinbase is not None
     paid = block.coinbase.recipient
     if block.count == 1:
-        return Members(number, paid, _COINBASE_ALONE, _COINBASE_ALONE)
+        return BlockAccounts(number, paid, _COINBASE_ALONE, _COINBASE_ALONE)
     columns = block.columns
-    keys = columns.keys if index_in(columns.keys, paid) >= 0 else columns.keys + paid
-    coinbase, (senders, recipients) = array("I", (index_in(keys, paid),)), columns.parties()
-    return Members(number, keys, coinbase + senders, coinbase + recipients)
+    keys = columns.keys if find_hash_index(columns.keys, paid) >= 0 else columns.keys + paid
+    coinbase, (senders, recipients) = array("I", (find_hash_index(keys, paid),)), columns.parties()
+    return BlockAccounts(number, keys, coinbase + senders, coinbase + recipients)

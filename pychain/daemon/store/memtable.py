@@ -22,7 +22,7 @@ from threading import Lock
 
 from pychain import native
 from pychain.consensus.accounts import AccountTable
-from pychain.daemon.store.members import Members
+from pychain.daemon.store.members import BlockAccounts
 from pychain.daemon.store.records import PLACE_RECORD_BYTES
 
 ACCOUNT_BYTES = 240
@@ -40,30 +40,30 @@ class Layer:
     end: the number of the first journal row that is newer than this layer.
     """
 
-    __slots__ = ("_block_size", "accounts", "blocks", "end", "places")
+    __slots__ = ("_block_size", "accounts", "blocks", "end", "locations")
 
     def __init__(self) -> None:
         self.accounts = AccountTable()
-        self.places = native.Table(PLACE_RECORD_BYTES)
-        self.blocks: list[Members] = []
+        self.locations = native.Table(PLACE_RECORD_BYTES)
+        self.blocks: list[BlockAccounts] = []
         self.end = 0
         self._block_size = 0
 
     @property
     def size(self) -> int:
         """Approximate memory in bytes."""
-        return len(self.accounts) * ACCOUNT_BYTES + self.places.count * PLACE_BYTES + self._block_size
+        return len(self.accounts) * ACCOUNT_BYTES + self.locations.count * PLACE_BYTES + self._block_size
 
-    def connect(self, blocks: Sequence[Members], txids: Sequence[bytes]) -> None:
+    def connect(self, blocks: Sequence[BlockAccounts], txids: Sequence[bytes]) -> None:
         """Add connected blocks. `txids` has one item per block, with that block's txids concatenated."""
-        self.places.put(b"".join(map(Members.places, blocks, txids)))
+        self.locations.put(b"".join(map(BlockAccounts.location_records, blocks, txids)))
         self.blocks += blocks
         self._block_size += sum([members.size for members in blocks])
 
-    def absorb(self, newer: Layer) -> None:
+    def merge(self, newer: Layer) -> None:
         """Merge the next newer layer into this one."""
         self.accounts.update(newer.accounts)
-        self.places.put(newer.places.rows())
+        self.locations.put(newer.locations.rows())
         self.blocks.extend(newer.blocks)
         self._block_size += newer._block_size
         self.end = newer.end
@@ -101,7 +101,7 @@ class Memtable:
         self._active = recovered
         self.layers = (recovered,)
 
-    def blocks(self) -> Iterator[Members]:
+    def blocks(self) -> Iterator[BlockAccounts]:
         """Yield the connected blocks of the visible layers, newest first."""
         below = None
         for layer in self.layers:
@@ -117,13 +117,13 @@ class Memtable:
         with self._lock:
             self._pending.append(layer)
 
-    def absorb(self) -> None:
+    def merge_visible(self) -> None:
         """Merge the visible layers into the active one."""
         layers = self.layers
         kept = 1 if self._frozen is None else 2
         recent = layers[: len(layers) - kept]
         for layer in reversed(recent):
-            self._active.absorb(layer)
+            self._active.merge(layer)
         with self._lock:
             # The merge ran without the lock, so `advance` may have put new layers in front. Keep those, and drop only
             # the merged ones.

@@ -15,11 +15,11 @@ import lmdb
 
 from pychain import native
 from pychain.base.errors import DecodeError
-from pychain.chain.block import HEAD_BYTES, named_height
+from pychain.chain.block import HEAD_BYTES, read_coinbase_height
 from pychain.chain.header import HEADER_BYTES
 from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.store.environment import Environment, Snapshot
-from pychain.daemon.store.records import decode_number_key, decode_place, number_key
+from pychain.daemon.store.records import decode_body_location, decode_number_key, number_key
 from pychain.daemon.store.schema import PRUNED, Databases
 
 
@@ -65,9 +65,9 @@ def pruned_below(files: BlockFiles, newest: Snapshot, databases: Databases) -> i
 
 def _blocks_in_file(files: BlockFiles, number: int) -> Iterator[_StoredBlock]:
     """Yield the hash and height of each block in a file, skipping blocks that cannot be decoded."""
-    for head in files.heads(number, HEAD_BYTES):
+    for head in files.body_prefixes(number, HEAD_BYTES):
         try:
-            yield _StoredBlock(native.sha256d(head[:HEADER_BYTES]), named_height(head))
+            yield _StoredBlock(native.sha256d(head[:HEADER_BYTES]), read_coinbase_height(head))
         except DecodeError:
             continue
 
@@ -81,7 +81,7 @@ def _delete_index_rows(
     for block_hash, height in blocks:
         row = transaction.get(block_hash, db=databases.bodies)
         # A block that was stored again, to repair a damaged copy, now lives in a later file and must stay.
-        if row is not None and decode_place(row).file == number:
+        if row is not None and decode_body_location(row).file == number:
             transaction.delete(block_hash, db=databases.bodies)
             transaction.delete(block_hash, db=databases.undo)
             below = max(below, height + 1)

@@ -33,7 +33,7 @@ from pychain import native
 from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.header import HEADER_BYTES
 from pychain.consensus.state import Account, Reward
-from pychain.daemon.store.block_files import Place, Position
+from pychain.daemon.store.block_files import BodyLocation, Position
 from pychain.ledger.store import DamagedStoreError, IndexRecord, IndexSlice, Status
 
 _INDEX_KEY = struct.Struct(">I32s")
@@ -46,7 +46,7 @@ _PLACE = struct.Struct("<IQII")
 _END = struct.Struct("<IQ")
 _CRC = struct.Struct("<I")
 
-GONE = _ACCOUNT.pack(0, 0)
+DELETED_ACCOUNT = _ACCOUNT.pack(0, 0)
 """The row that marks a deleted account. It is unambiguous, because empty accounts are never stored."""
 PLACE_RECORD_BYTES = HASH_BYTES + _ENTRY.size
 
@@ -96,7 +96,7 @@ def decode_account(row: bytes) -> Account:
 
 def keyed_accounts(keys: Sequence[bytes], rows: Sequence[bytes | None]) -> bytes:
     """Concatenate each key with its account row, using the all-zero row for a missing account."""
-    present = [GONE if row is None else row for row in rows]
+    present = [DELETED_ACCOUNT if row is None else row for row in rows]
     if set(map(len, present)) - {_ACCOUNT.size}:
         decode_account(next(row for row in present if len(row) != _ACCOUNT.size))  # raises the error
     return b"".join(chain.from_iterable(zip(keys, present, strict=True)))
@@ -145,12 +145,12 @@ def decode_history(key: bytes, row: bytes) -> list[int]:
     return [first, *(entry for (entry,) in _ENTRY.iter_unpack(row))]
 
 
-def encode_place(place: Place) -> bytes:
+def encode_body_location(place: BodyLocation) -> bytes:
     return _PLACE.pack(*place)
 
 
-def decode_place(row: bytes) -> Place:
-    return Place._make(_unpack(_PLACE, row, "a block's location"))
+def decode_body_location(row: bytes) -> BodyLocation:
+    return BodyLocation._make(_unpack(_PLACE, row, "a block's location"))
 
 
 def encode_end(end: Position, newest: Sequence[bytes]) -> bytes:
@@ -166,12 +166,12 @@ def decode_end(row: bytes) -> tuple[Position, list[bytes]]:
     return Position._make(_END.unpack_from(row)), newest
 
 
-def seal(data: bytes) -> bytes:
+def add_checksum(data: bytes) -> bytes:
     """Return `data` prefixed with its CRC-32."""
     return _CRC.pack(zlib.crc32(data)) + data
 
 
-def unseal(row: bytes, what: str) -> bytes:
+def strip_checksum(row: bytes, what: str) -> bytes:
     """Verify and remove a row's CRC-32 prefix. Raises DamagedStoreError, naming the row as `what`, if it is wrong."""
     data = row[_CRC.size :]
     if row[: _CRC.size] != _CRC.pack(zlib.crc32(data)):
@@ -187,7 +187,7 @@ def little_endian(values: array[int]) -> bytes:
     return values.tobytes()
 
 
-def numbers(code: Literal["I", "Q"], data: bytes) -> array[int]:
+def from_little_endian(code: Literal["I", "Q"], data: bytes) -> array[int]:
     """Decode little-endian bytes into an array of u32 ("I") or u64 ("Q")."""
     values = array(code, data)
     if sys.byteorder == "big":

@@ -18,7 +18,7 @@ from pychain.consensus.accounts import ROW, decode_rows
 from pychain.consensus.state import ABSENT, Account
 from pychain.daemon.store.cache import AccountCache
 from pychain.daemon.store.environment import Environment
-from pychain.daemon.store.history import MAX_ENTRY, places, stored_entries
+from pychain.daemon.store.history import MAX_ENTRY, connected_locations, stored_entries
 from pychain.daemon.store.memtable import Layer, Memtable
 from pychain.daemon.store.records import decode_account, decode_entry, entry_of, keyed_accounts, number_key
 from pychain.daemon.store.schema import Databases
@@ -83,12 +83,12 @@ class State:
         """Load accounts into the cache without blocking other readers. Each item is one or more concatenated keys."""
         joined = b"".join(keys)
         for start in range(0, len(joined), _PREFETCHED):
-            self._look_up_accounts(joined[start : start + _PREFETCHED], self._environment.read_beside)
+            self._look_up_accounts(joined[start : start + _PREFETCHED], self._environment.read_concurrently)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
         """Return the block and position of a transaction, or None if it is not in the active chain."""
         entry = self._find_entry(txid)
-        return None if entry is None else next(places((entry,), 1, self._block_of), None)
+        return None if entry is None else next(connected_locations((entry,), 1, self._block_of), None)
 
     def history(self, key: bytes, limit: int, before: bytes | None) -> list[TransactionPlace]:
         """Return the locations of up to `limit` transactions of an account, newest first.
@@ -101,17 +101,17 @@ class State:
             if entry is None or self._block_of(entry >> 32) is None:
                 return []
             end = entry
-        return list(places(self._history_entries(key, end), limit, self._block_of))
+        return list(connected_locations(self._history_entries(key, end), limit, self._block_of))
 
-    def swept(self) -> None:
+    def finish_sweep(self) -> None:
         """Update the cache and retire the frozen layer, after its sweep has finished."""
         layer = self.memtable.frozen
         assert layer is not None
         # The cache comes first. Once the layer is gone, nothing would hide an outdated cached account.
-        self.cache.swept(layer.accounts.table.rows())
+        self.cache.update_after_sweep(layer.accounts.table.rows())
         self.memtable.retire()
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Drop the memtable and the cache. Called when the store closes."""
         self.memtable.replace(Layer())
         self.cache.clear()
@@ -137,7 +137,7 @@ class State:
     def _find_entry(self, txid: bytes) -> int | None:
         """Return the latest entry of a transaction, even if its block was disconnected since. None if it is unknown."""
         for layer in self.memtable.layers:
-            place = layer.places.get(txid)
+            place = layer.locations.get(txid)
             if place is not None:
                 return decode_entry(place[len(txid) :])
         row = self._environment.newest.get(self._databases.transactions, txid)

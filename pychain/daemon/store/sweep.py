@@ -26,10 +26,10 @@ from pychain.chain.transaction import KEY_BYTES
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.history import TOUCH_BYTES, history_rows
 from pychain.daemon.store.journal import row_key
-from pychain.daemon.store.members import Members
+from pychain.daemon.store.members import BlockAccounts
 from pychain.daemon.store.memtable import Layer
 from pychain.daemon.store.records import (
-    GONE,
+    DELETED_ACCOUNT,
 )
 from pychain.daemon.store.schema import Databases
 from pychain.native import Table, sort_records
@@ -65,7 +65,7 @@ class Pace:
     def rows(self) -> int:
         return MAX_ROWS if self.hurried else self._rows
 
-    def took(self, rows: int, elapsed_ns: int) -> None:
+    def record_step(self, rows: int, elapsed_ns: int) -> None:
         """Adjust the step size after a step that wrote `rows` rows in `elapsed_ns`."""
         # LMDB does not report its sync time. Every step includes one sync, so the fastest step is an estimate of it.
         self._sync_ns = min(self._sync_ns * _SYNC_ESTIMATE_GROWTH, elapsed_ns)
@@ -82,13 +82,13 @@ def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pa
     def write(database: lmdb._Database, rows: Rows, gone: Sequence[bytes] = ()) -> None:
         start_ns = time.monotonic_ns()
         environment.write(lambda transaction: _write_rows(transaction, database, rows, gone))
-        pace.took(len(rows) + len(gone), time.monotonic_ns() - start_ns)
+        pace.record_step(len(rows) + len(gone), time.monotonic_ns() - start_ns)
 
     for rows in _sorted_chunks(layer.accounts.table, pace):
-        gone = [key for key, row in rows if row == GONE]
-        write(databases.accounts, [row for row in rows if row[1] != GONE] if gone else rows, gone)
+        gone = [key for key, row in rows if row == DELETED_ACCOUNT]
+        write(databases.accounts, [row for row in rows if row[1] != DELETED_ACCOUNT] if gone else rows, gone)
         yield
-    for rows in _sorted_chunks(layer.places, pace):
+    for rows in _sorted_chunks(layer.locations, pace):
         write(databases.transactions, rows)
         yield
     # A history row groups the entries of one account across blocks, so all of them are collected and sorted first.
@@ -103,7 +103,7 @@ def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pa
     environment.write(lambda transaction: _delete_journal_rows(transaction, databases.journal, layer.end))
 
 
-def _collect_touches(blocks: Iterable[Members]) -> Iterator[bytes]:
+def _collect_touches(blocks: Iterable[BlockAccounts]) -> Iterator[bytes]:
     """Yield the (account key, entry) records of the blocks, about `_TOUCHES_PER_STEP` bytes at a time."""
     parts: list[bytes] = []
     size = 0

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from pychain.ledger.store import StoreError
-from pychain.system.files import open_own, sync_directory, sync_file
+from pychain.system.files import open_internal, sync_directory, sync_file
 
 SYNC_DELAY_S: Final = 0.5
 """Seconds from an append until a timer thread syncs it. Otherwise the OS could keep it in memory for 30 s."""
@@ -47,7 +47,7 @@ class FileLog:
         try:
             if self._open is None or self._open[0] != segment:
                 self._close_file()
-                self._open = segment, open_own(self._path(segment), os.O_WRONLY | os.O_APPEND)
+                self._open = segment, open_internal(self._path(segment), os.O_WRONLY | os.O_APPEND)
             while data:
                 data = data[os.write(self._open[1], data) :]
         except OSError as error:

@@ -19,17 +19,17 @@ from typing import NamedTuple, TypeVar
 
 import lmdb
 
-from pychain.daemon.store.block_files import Appended
+from pychain.daemon.store.block_files import AppendResult
 from pychain.daemon.store.journal import account_rows, block_rows, row_key
-from pychain.daemon.store.members import members_of
+from pychain.daemon.store.members import collect_block_accounts
 from pychain.daemon.store.memtable import Layer
 from pychain.daemon.store.records import (
+    add_checksum,
+    encode_body_location,
     encode_end,
-    encode_place,
     encode_reward,
     index_rows,
     number_key,
-    seal,
 )
 from pychain.daemon.store.schema import END, NEXT, TIP, Databases, mark_upgraded
 from pychain.ledger.store import Batch
@@ -49,7 +49,7 @@ class Counters(NamedTuple):
     row: int
 
 
-class Journalled(NamedTuple):
+class JournalChanges(NamedTuple):
     """A batch's changes to the large tables.
 
     rows: the changes as journal rows (key, value).
@@ -62,22 +62,26 @@ class Journalled(NamedTuple):
     next: Counters
 
 
-def journalled(batch: Batch, counters: Counters) -> Journalled:
+def prepare_changes(batch: Batch, counters: Counters) -> JournalChanges:
     """Give the batch's connected blocks their numbers, and encode its changes to the large tables. Writes nothing."""
     layer = Layer()
     layer.accounts.update(batch.accounts)
     blocks = list(batch.connected.values())
-    members = [members_of(number, block) for number, block in enumerate(blocks, counters.connection)]
+    members = [collect_block_accounts(number, block) for number, block in enumerate(blocks, counters.connection)]
     txids = [block.txids for block in blocks]
     layer.connect(members, txids)
     contents = [*account_rows(batch.accounts), *block_rows(zip(members, txids, strict=True))]
     rows = [(row_key(number), content) for number, content in enumerate(contents, counters.row)]
     layer.end = counters.row + len(rows)
-    return Journalled(rows, layer, Counters(counters.connection + len(blocks), layer.end))
+    return JournalChanges(rows, layer, Counters(counters.connection + len(blocks), layer.end))
 
 
 def write_batch(
-    transaction: lmdb.Transaction[bytes], databases: Databases, batch: Batch, appended: Appended, changes: Journalled
+    transaction: lmdb.Transaction[bytes],
+    databases: Databases,
+    batch: Batch,
+    appended: AppendResult,
+    changes: JournalChanges,
 ) -> None:
     """Write a batch into an open LMDB transaction.
 
@@ -96,14 +100,16 @@ def write_batch(
         cursor.putmulti(changes.rows, append=True)
     with transaction.cursor(databases.headers) as cursor:
         cursor.putmulti(index_rows(batch.index))
-    _put_sorted(transaction, databases.undo, batch.undo, seal)
+    _put_sorted(transaction, databases.undo, batch.undo, add_checksum)
     _put_sorted(transaction, databases.rewards, batch.rewards, encode_reward)
-    _put_sorted(transaction, databases.bodies, appended.places, encode_place)
-    _put_sorted(transaction, databases.tables, {name.encode(): table for name, table in batch.tables.items()}, seal)
+    _put_sorted(transaction, databases.bodies, appended.locations, encode_body_location)
+    _put_sorted(
+        transaction, databases.tables, {name.encode(): table for name, table in batch.tables.items()}, add_checksum
+    )
     # The end of the block files is stored in the same transaction as the body locations, so truncating to it after a
     # crash cannot remove an indexed body.
-    if appended.places:
-        newest = list(appended.places)[-NEWEST_BODIES:]
+    if appended.locations:
+        newest = list(appended.locations)[-NEWEST_BODIES:]
         transaction.put(END, encode_end(appended.end, newest), db=databases.meta)
     # Versions that know no upgrades must refuse this store, because they would treat such a block as corruption.
     if any(block.has_new_rules for block in batch.connected.values()):

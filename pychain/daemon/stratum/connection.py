@@ -8,11 +8,11 @@ from collections import deque
 from typing import Protocol, cast
 
 from pychain.base.errors import DecodeError
-from pychain.base.hosts import subscriber
+from pychain.base.hosts import subscriber_network
 from pychain.base.time import Now
 from pychain.mining.stratum.lines import LineFramer
 from pychain.mining.stratum.server.limits import KEEPALIVE_S, MAX_LINE_BYTES, MAX_UNSENT_BYTES
-from pychain.mining.stratum.server.session import Effect, End, Say, Session, Solved
+from pychain.mining.stratum.server.session import Effect, End, SendLine, Session, Solved
 from pychain.system.sockets import disable_delay, set_option
 
 GRACE_S = 2.0
@@ -38,7 +38,7 @@ class Owner(Protocol):
         """Queue the connection, and call its `serve` when its turn comes."""
         ...
 
-    def solved(self, solved: Solved, connection: MinerConnection) -> None: ...
+    def on_block_solved(self, solved: Solved, connection: MinerConnection) -> None: ...
 
     def release(self, connection: MinerConnection, reason: str) -> None:
         """Unregister a connection that has closed."""
@@ -68,7 +68,7 @@ class MinerConnection(asyncio.BufferedProtocol):
         tcp = cast(asyncio.Transport, transport)
         name = tcp.get_extra_info("peername")
         if name is not None:  # else it is already gone
-            self.host = subscriber(name[0])
+            self.host = subscriber_network(name[0])
             self.session = self._owner.admit(self, name[0], name[1])
         if self.session is None:
             tcp.abort()
@@ -92,7 +92,7 @@ class MinerConnection(asyncio.BufferedProtocol):
         try:
             self._waiting.extend(self._framer.feed(data))
         except DecodeError as error:
-            self.end(str(error))
+            self.close(str(error))
             return
         if self._waiting and not is_waiting:
             # Reading pauses until these lines are served, so a miner cannot queue more than one read's worth.
@@ -115,30 +115,30 @@ class MinerConnection(asyncio.BufferedProtocol):
     def serve(self, now: Now) -> bool:
         """Handle one queued line. Returns True if more are queued, and otherwise resumes reading."""
         if self._waiting and self.session is not None:
-            self.carry(self.session.receive(self._waiting.popleft(), now))
+            self.execute_effects(self.session.receive(self._waiting.popleft(), now))
         if self._waiting:
             return True
         if self._transport is not None and self._reason is None:
             self._transport.resume_reading()
         return False
 
-    def carry(self, effects: list[Effect]) -> None:
+    def execute_effects(self, effects: list[Effect]) -> None:
         """Execute a session's effects: send its lines in one write, submit solved blocks, and close if it asks to."""
         lines = []
         for effect in effects:
             match effect:
-                case Say(line):
+                case SendLine(line):
                     lines.append(line)
                 case Solved():
-                    self._owner.solved(effect, self)
+                    self._owner.on_block_solved(effect, self)
                 case End(reason):
-                    self.say(b"".join(lines))
-                    self.end(reason)
+                    self.send(b"".join(lines))
+                    self.close(reason)
                     return
         if lines:
-            self.say(b"".join(lines))
+            self.send(b"".join(lines))
 
-    def say(self, data: bytes) -> None:
+    def send(self, data: bytes) -> None:
         """Send bytes if the connection is open. Aborts it if the miner has let too much data pile up."""
         if self._transport is None or self._transport.is_closing():
             return
@@ -146,7 +146,7 @@ class MinerConnection(asyncio.BufferedProtocol):
         if self._transport.get_write_buffer_size() > MAX_UNSENT_BYTES:
             self.abort("the miner does not read its data")
 
-    def end(self, reason: str) -> None:
+    def close(self, reason: str) -> None:
         """Close after sending what is buffered, or after `GRACE_S` at the latest."""
         if self._reason is None and self._transport is not None:
             self._reason = reason

@@ -21,8 +21,8 @@ from pychain.chain.hashes import hash_hex
 from pychain.daemon.clock import Clock
 from pychain.daemon.stratum.connection import MinerConnection
 from pychain.ledger.template import BlockTemplate
-from pychain.mining.stratum.server.fairness import Places, Standing, Turns
-from pychain.mining.stratum.server.jobs import Workbook
+from pychain.mining.stratum.server.fairness import ConnectionSlots, EvictionRank, RoundRobin
+from pychain.mining.stratum.server.jobs import JobCache
 from pychain.mining.stratum.server.limits import (
     EXTRANONCE1_BYTES,
     LOOP_TIME,
@@ -68,12 +68,12 @@ class StratumServer:
         self._ask = ask
         self._events = events
         self._max_connections = min(MAX_CONNECTIONS, room)
-        self._jobs = Workbook(entropy)
+        self._jobs = JobCache(entropy)
         self._registry = Registry(clock.now().mono_ns)
         self._extranonces = itertools.count(int.from_bytes(entropy.bytes(EXTRANONCE1_BYTES), "big"))
         self._connections: dict[MinerConnection, Session] = {}
-        self._slots: Places[MinerConnection] = Places()
-        self._turns: Turns[MinerConnection] = Turns()
+        self._slots: ConnectionSlots[MinerConnection] = ConnectionSlots()
+        self._turns: RoundRobin[MinerConnection] = RoundRobin()
         self._loop_time = TokenBucket(LOOP_TIME, clock.now().mono_ns)
         self._next_turn: asyncio.TimerHandle | None = None
         self._template_wanted = asyncio.Event()
@@ -128,7 +128,7 @@ class StratumServer:
         peer = NetAddress.observed(host, port).host_port
         session = Session(self._queries.spec, self._jobs, self._registry, peer, extranonce1, self.clock.now())
         self._connections[connection] = session
-        self._slots.enter(connection.host, connection)
+        self._slots.add(connection.host, connection)
         return session
 
     def wait_turn(self, connection: MinerConnection) -> None:
@@ -137,7 +137,7 @@ class StratumServer:
         if self._next_turn is None:
             self._serve_queued()
 
-    def solved(self, solved: Solved, connection: MinerConnection) -> None:
+    def on_block_solved(self, solved: Solved, connection: MinerConnection) -> None:
         """Submit a miner's solved block in the background."""
         assert connection.session is not None
         self._spawn(self._submit(solved, connection, connection.session))
@@ -147,7 +147,7 @@ class StratumServer:
         session = self._connections.pop(connection, None)
         if session is None:  # evicted before
             return
-        self._slots.leave(connection.host, connection)
+        self._slots.remove(connection.host, connection)
         session.close()
         _log.debug("stratum: %s disconnected: %s", session.peer, reason)
 
@@ -158,7 +158,7 @@ class StratumServer:
         """
         if len(self._connections) < self._max_connections:
             return True
-        evicted = self._slots.evicted_for(host)
+        evicted = self._slots.choose_victim(host)
         if evicted is None:
             return False
         evicted.abort("its place was needed")
@@ -185,7 +185,9 @@ class StratumServer:
         session = self._connections.get(connection)
         if session is not None and session.is_ready:
             working = session.tally.accepted > 0
-            self._slots.rise(connection.host, connection, Standing.WORKING if working else Standing.LOGGED_IN)
+            self._slots.set_rank(
+                connection.host, connection, EvictionRank.WORKING if working else EvictionRank.LOGGED_IN
+            )
             if self._jobs.template is None:
                 self._template_wanted.set()
 
@@ -203,7 +205,7 @@ class StratumServer:
                     await self._template_wanted.wait()
             self._template_wanted.clear()
             mines = any(session.is_ready for session in self._connections.values())
-            self._jobs.renew(await self._fetch_template() if mines and not self._queries.sync().behind else None)
+            self._jobs.set_template(await self._fetch_template() if mines and not self._queries.sync().behind else None)
             await self._for_each_session(Session.offer)
             async with self._jobs_sent:
                 self._jobs_sent.notify_all()
@@ -231,7 +233,7 @@ class StratumServer:
         """Call `act` on every session and execute its effects, yielding to the event loop between slices."""
         for served, connection in enumerate(list(self._connections), 1):
             if (session := self._connections.get(connection)) is not None:
-                connection.carry(act(session, self.clock.now()))
+                connection.execute_effects(act(session, self.clock.now()))
             if served % SLICE_CONNECTIONS == 0:
                 await asyncio.sleep(0)
 
@@ -255,13 +257,13 @@ class StratumServer:
         else:
             self._jobs.release(solved.block.header.prev_hash)
             _log.warning("stratum: block %s of %s was refused: %s", name, solved.worker.user, refused)
-        connection.say(solved.answer)
+        connection.send(solved.answer)
 
     async def _wait_for_next_job(self, block: Block) -> None:
         """Wait until the current jobs no longer build on this block's parent, for at most `NEXT_JOB_S`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(NEXT_JOB_S), self._jobs_sent:
-                await self._jobs_sent.wait_for(lambda: not self._jobs.is_on(block.header.prev_hash))
+                await self._jobs_sent.wait_for(lambda: not self._jobs.builds_on(block.header.prev_hash))
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         """Run a coroutine as a background task, which `close` cancels."""

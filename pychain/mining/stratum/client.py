@@ -17,7 +17,7 @@ from typing import Any, Final
 from pychain.base.errors import DecodeError
 from pychain.base.text import printable
 from pychain.chain.target import target_from_bits
-from pychain.mining.stratum.difficulty import is_difficulty, searched_target
+from pychain.mining.stratum.difficulty import is_difficulty, search_target
 from pychain.mining.stratum.jobs import NOTIFY, ROLLABLE_BITS, Job, hex_bytes, hex_word
 from pychain.mining.stratum.messages import NO_ID, Answer, Call, decode_message, encode_call, encode_result
 
@@ -90,7 +90,7 @@ class NewWork:
 
 
 @dataclass(frozen=True, slots=True)
-class Judged:
+class ShareResult:
     """The server's verdict on a share. `refusal` is the server's reason, or None if it accepted the share."""
 
     share: Share
@@ -112,7 +112,7 @@ class Lost:
     final: bool = False
 
 
-Event = Send | LoggedIn | NewWork | Judged | Told | Lost
+Event = Send | LoggedIn | NewWork | ShareResult | Told | Lost
 
 
 class PoolSession:
@@ -167,7 +167,9 @@ class PoolSession:
             f"{share.nonce:08x}",
             *rolled,
         ]
-        self._send_request("mining.submit", params, lambda answer: self._events.append(Judged(share, _refusal(answer))))
+        self._send_request(
+            "mining.submit", params, lambda answer: self._events.append(ShareResult(share, _refusal(answer)))
+        )
         return self._drain()
 
     def _drain(self) -> list[Event]:
@@ -246,7 +248,7 @@ class PoolSession:
             raise DecodeError(f"{NOTIFY} came before the subscription was answered")
         block_target = target_from_bits(job.bits)
         # If blocks are easier than shares, search for blocks, so that none is missed.
-        target = max(searched_target(self.difficulty), block_target)
+        target = max(search_target(self.difficulty), block_target)
         self._start_work(
             Assignment(
                 job=job,

@@ -19,7 +19,7 @@ HASHES_PER_DIFFICULTY = 2**32
 """Expected hashes of a share of difficulty 1, to four digits for either target."""
 
 
-def searched_target(difficulty: float) -> int:
+def search_target(difficulty: float) -> int:
     """Returns the target that a miner searches for at a difficulty. It is the stricter of the two conventions."""
     return _scaled(DIFFICULTY_1_TARGET, difficulty)
 
@@ -38,7 +38,7 @@ def _scaled(target_of_1: int, difficulty: float) -> int:
 def difficulty_of(target: int) -> float:
     """Convert a target to a difficulty, rounding down so that a miner at that difficulty misses no solution."""
     difficulty = DIFFICULTY_1_TARGET / target
-    while searched_target(difficulty) < target:
+    while search_target(difficulty) < target:
         difficulty = math.nextafter(difficulty, 0.0)
     return difficulty
 

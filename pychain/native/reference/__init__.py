@@ -9,7 +9,7 @@ from __future__ import annotations
 import platform
 
 from pychain.native._arguments import MAX_VERSIONS
-from pychain.native._errors import KernelError, unavailable
+from pychain.native._errors import KernelError, unavailable_kernel_error
 from pychain.native._libsodium import verify_strict, verify_strict_batch
 from pychain.native.cpu import CpuInfo, SearchBound
 from pychain.native.reference.draws import draws, waits
@@ -102,7 +102,7 @@ def kernel_in_use() -> str:
 def use(name: str) -> None:
     """Raise `KernelError` unless `name` is the only kernel."""
     if name != kernel:
-        raise unavailable(name, kernels())
+        raise unavailable_kernel_error(name, kernels())
 
 
 def release_memory() -> None:

@@ -15,11 +15,11 @@ from pychain.native._arguments import (
     PUBLIC_KEY_SIZE,
     Bytes,
     Entropy,
-    integer,
-    same_length,
-    seed,
-    signed,
-    sized,
+    batch_seed,
+    check_batch_lengths,
+    check_signature_arguments,
+    require_int,
+    require_size,
 )
 
 P = 2**255 - 19  # the field
@@ -132,7 +132,7 @@ def verify(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
 
     It is valid if S < L, A and R decompress, and [8][S]B = [8]R + [8][k]A, where k is the `challenge`.
     """
-    public_key, message, signature = signed(public_key, message, signature)
+    public_key, message, signature = check_signature_arguments(public_key, message, signature)
     s = int.from_bytes(signature[32:], "little")
     a, r = decompress(public_key), decompress(signature[:32])
     if s >= L or a is None or r is None:
@@ -153,9 +153,9 @@ def verify_batch(
 
     `entropy` and `threads` are checked but not used. They exist so that the arguments match the native function's.
     """
-    same_length(public_keys, messages, signatures)
-    integer(threads, 0, MAX_THREADS, "threads")
-    seed(entropy)
+    check_batch_lengths(public_keys, messages, signatures)
+    require_int(threads, 0, MAX_THREADS, "threads")
+    batch_seed(entropy)
     return [verify(*each) for each in zip(public_keys, messages, signatures, strict=True)]
 
 
@@ -164,6 +164,6 @@ def is_canonical_large_order(public_key: Bytes) -> bool:
 
     Anyone can forge signatures for a key of small order, so coins must not be paid to one.
     """
-    public_key = sized(public_key, PUBLIC_KEY_SIZE, "public key")
+    public_key = require_size(public_key, PUBLIC_KEY_SIZE, "public key")
     point = decompress(public_key)
     return point is not None and compress(point) == public_key and not is_identity(times_cofactor(point))

@@ -11,12 +11,12 @@ from pychain.native._arguments import (
     Bytes,
     Offsets,
     as_bytes,
-    bad_offset,
+    bad_offset_error,
+    check_search_range,
     merkle_leaves,
     message_offsets,
-    records,
-    search_range,
-    sized,
+    require_records,
+    require_size,
     version_words,
 )
 from pychain.native.stop import StopFlag
@@ -38,19 +38,19 @@ def sha256d_many(buffer: Bytes, offsets: Offsets) -> bytes:
     buffer, offsets = message_offsets(buffer, offsets)
     for index, offset in enumerate(offsets):
         if offset > len(buffer) or (index > 0 and offset < offsets[index - 1]):
-            raise bad_offset(offsets, index, len(buffer))
+            raise bad_offset_error(offsets, index, len(buffer))
     return b"".join(_double(buffer[offsets[i] : offsets[i + 1]]) for i in range(len(offsets) - 1))
 
 
 def sha256d_records(buffer: Bytes, size: int) -> bytes:
     """Returns the concatenated double hashes of the records of `size` bytes in `buffer`."""
-    buffer = records(buffer, size)
+    buffer = require_records(buffer, size)
     return b"".join(_double(buffer[at : at + size]) for at in range(0, len(buffer), size))
 
 
 def header_hash(header: Bytes) -> bytes:
     """Returns the hash of an 80-byte block header, in internal byte order."""
-    return _double(sized(header, HEADER_SIZE, "header"))
+    return _double(require_size(header, HEADER_SIZE, "header"))
 
 
 def merkle_root_checked(hashes: Bytes) -> tuple[bytes, bool]:
@@ -82,9 +82,9 @@ def _scan(
 
     Returns the hits as (nonce, index into `versions`), and the number of hashes tried.
     """
-    header = sized(header, HEADER_SIZE, "header")
+    header = require_size(header, HEADER_SIZE, "header")
     words = [header[:4]] if versions is None else [word.to_bytes(4, "little") for word in version_words(versions)]
-    search_range(target, start, count)
+    check_search_range(target, start, count)
     hits: list[tuple[int, int]] = []
     for done in range(count):
         if stop is not None and done % POLL == 0 and stop.is_set():

@@ -10,14 +10,14 @@ from pychain.native._arguments import (
     PUBLIC_KEY_SIZE,
     Bytes,
     Offsets,
+    check_account_indexes,
+    check_run_arguments,
+    check_table_size,
     field_bounds,
-    keys_from,
-    named_keys,
-    record_runs_of,
-    records,
+    key_index_error,
+    require_numbered_keys,
+    require_records,
     sortable_records,
-    table_of,
-    unknown_key,
 )
 
 
@@ -29,7 +29,7 @@ def sort_records(parts: Sequence[Bytes], size: int) -> memoryview:
 
 def record_runs(data: bytes | memoryview, size: int, key: int, longest: int) -> array[int]:
     """Returns the index at which each run of at most `longest` records with the same first `key` bytes begins."""
-    record_runs_of(data, size, key, longest)
+    check_run_arguments(data, size, key, longest)
     starts = array("I")
     for number, at in enumerate(range(0, len(data), size)):
         if not starts or number - starts[-1] == longest or data[at - size : at - size + key] != data[at : at + key]:
@@ -39,14 +39,14 @@ def record_runs(data: bytes | memoryview, size: int, key: int, longest: int) -> 
 
 def record_fields(data: Bytes, size: int, *fields: tuple[int, int]) -> bytes:
     """Returns the (start, end) byte ranges `fields` of every record of `size` bytes, all concatenated."""
-    data = records(data, size)
+    data = require_records(data, size)
     field_bounds(fields, size)
     return b"".join([data[at + begin : at + end] for at in range(0, len(data), size) for begin, end in fields])
 
 
 def filled_slots(hashes: array[int], size: int) -> array[int]:
     """Build a hash table with linear probing. Each slot holds the index of an item plus 1, or 0 if it is free."""
-    table_of(hashes, size)
+    check_table_size(hashes, size)
     slots, mask = array("I", bytes(4 * size)), size - 1
     for number, item in enumerate(hashes, 1):
         slot = item & mask
@@ -58,7 +58,7 @@ def filled_slots(hashes: array[int], size: int) -> array[int]:
 
 def touches(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> bytes:
     """Returns the history index records, a key and a transaction number each, for every sender and recipient."""
-    keys, senders, recipients = named_keys(keys, senders, recipients, first)
+    keys, senders, recipients = check_account_indexes(keys, senders, recipients, first)
     one_by_one = [keys[at : at + PUBLIC_KEY_SIZE] for at in range(0, len(keys), PUBLIC_KEY_SIZE)]
     made = []
     try:
@@ -66,12 +66,12 @@ def touches(keys: Bytes, senders: Offsets, recipients: Offsets, first: int) -> b
             named = (sender,) if sender == recipient else (sender, recipient)
             made += [one_by_one[index] + number.to_bytes(8, "big") for index in named]
     except IndexError:
-        raise unknown_key() from None
+        raise key_index_error() from None
     return b"".join(made)
 
 
 def numbered(keys: Bytes, first: int) -> bytes:
     """Returns each of the concatenated 32-byte `keys` followed by a big-endian u64 that counts up from `first`."""
-    keys = keys_from(keys, first)
+    keys = require_numbered_keys(keys, first)
     starts = enumerate(range(0, len(keys), KEY_SIZE), first)
     return b"".join([keys[at : at + KEY_SIZE] + number.to_bytes(8, "big") for number, at in starts])

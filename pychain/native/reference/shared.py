@@ -13,8 +13,8 @@ from pychain.native._arguments import (
     Bytes,
     Offsets,
     as_bytes,
+    incomplete_transfer_error,
     message_offsets,
-    not_a_transfer,
 )
 from pychain.native.shared import SharedError, SharedFault, SharedParts, Way
 
@@ -87,7 +87,7 @@ def read_shared(data: Bytes) -> SharedParts:
     return SharedParts(condition, end + 1, places[data[end]], signatures, signers, way.lock, way.until)
 
 
-def is_shared(data: bytes, start: int, end: int) -> SharedParts | None:
+def try_read_shared(data: bytes, start: int, end: int) -> SharedParts | None:
     """Returns the parts of `data[start:end]` if it is exactly one well-formed multisig transfer, and None otherwise."""
     whole = data[start:end]
     if end > len(data) or whole[:1] != b"\2" or len(whole) != 3 + int.from_bytes(whole[1:3], "little"):
@@ -119,8 +119,8 @@ def shared_locks(data: Bytes, offsets: Offsets) -> tuple[int, int]:
     for index in range(len(offsets) - 1):
         if data[offsets[index] : offsets[index] + 1] != b"\2":
             continue
-        parts = is_shared(data, offsets[index], offsets[index + 1])
+        parts = try_read_shared(data, offsets[index], offsets[index + 1])
         if parts is None:
-            raise not_a_transfer(index)
+            raise incomplete_transfer_error(index)
         latest[parts.lock] = max(latest[parts.lock], parts.until)
     return latest[1], latest[2]

@@ -10,9 +10,9 @@ from pychain.native._arguments import (
     SIP_KEY_SIZE,
     Bytes,
     as_bytes,
-    many_txids,
-    records,
-    sized,
+    count_txids,
+    require_records,
+    require_size,
 )
 
 _WORD = 2**64
@@ -50,7 +50,7 @@ def _rotated(word: int, bits: int) -> int:
 
 def short_ids(key: Bytes, txids: Bytes) -> bytes:
     """Returns the concatenated 6-byte short ids of the concatenated `txids`, under a 16-byte SipHash key (BIP 152)."""
-    key, count = sized(key, SIP_KEY_SIZE, "key"), many_txids(txids)
+    key, count = require_size(key, SIP_KEY_SIZE, "key"), count_txids(txids)
     data = as_bytes(txids, "txids")
     hashes = [siphash(key, data[HASH_SIZE * index : HASH_SIZE * (index + 1)]) for index in range(count)]
     return b"".join([value.to_bytes(8, "little")[:SHORT_ID_SIZE] for value in hashes])
@@ -62,7 +62,7 @@ def match_short_ids(ids: Bytes, key: Bytes, txids: Bytes) -> list[int] | None:
     Returns for each short id the first index of its txid, -1 if no txid matches, or -2 if different txids match.
     Returns None if two of the short ids are equal.
     """
-    wanted = _split(records(ids, SHORT_ID_SIZE), SHORT_ID_SIZE)
+    wanted = _split(require_records(ids, SHORT_ID_SIZE), SHORT_ID_SIZE)
     matches: dict[bytes, dict[bytes, int]] = {short_id: {} for short_id in wanted}
     known = _split(as_bytes(txids, "txids"), HASH_SIZE)
     for index, (short_id, txid) in enumerate(zip(_split(short_ids(key, txids), SHORT_ID_SIZE), known, strict=True)):

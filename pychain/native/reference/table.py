@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from pychain.native._arguments import KEY_SIZE, Bytes, records, row_size, same_row_size, sized
+from pychain.native._arguments import KEY_SIZE, Bytes, require_records, require_size, row_size, same_row_size
 
 
 class Table:
@@ -33,17 +33,17 @@ class Table:
 
 def look_up(keys: Bytes, tables: Iterable[Table], rest: Callable[[bytes], bytes]) -> bytes:
     """Returns the row for each key from the first table that has it. `rest` supplies the rows that no table has."""
-    keys, filled = records(keys, KEY_SIZE), [table for table in tables if table.count]
+    keys, filled = require_records(keys, KEY_SIZE), [table for table in tables if table.count]
     if not (keys and filled):
         return keys and rest(keys)
     wanted, size = _split(keys, KEY_SIZE), same_row_size([table.size for table in filled])
     rows = [next(filter(None, (table.get(key) for table in filled)), None) for key in wanted]
     missing = [key for key, row in zip(wanted, rows, strict=True) if row is None]
-    found = sized(rest(b"".join(missing)), len(missing) * size, "the other rows") if missing else b""
+    found = require_size(rest(b"".join(missing)), len(missing) * size, "the other rows") if missing else b""
     others = iter(_split(found, size))
     return b"".join([row or next(others) for row in rows])
 
 
 def _split(data: Bytes, size: int) -> list[bytes]:
-    data = records(data, size)
+    data = require_records(data, size)
     return [data[at : at + size] for at in range(0, len(data), size)]

@@ -15,18 +15,18 @@ from pychain.native._arguments import (
     Bytes,
     Entropy,
     Offsets,
+    batch_seed,
     extents,
+    incomplete_transfer_error,
+    key_index_error,
     message_offsets,
-    not_a_transfer,
-    not_rising,
-    records,
+    offset_order_error,
+    require_records,
     scan_range,
-    seed,
-    unknown_key,
 )
 from pychain.native._libsodium import verify_strict
 from pychain.native.reference import ed25519
-from pychain.native.reference.shared import HEAD, account_of, is_shared, signed_parts
+from pychain.native.reference.shared import HEAD, account_of, signed_parts, try_read_shared
 
 _TRANSFER = struct.Struct("<B32sQ32sQQH")
 _ROW = struct.Struct("=IIQQQ")
@@ -75,11 +75,11 @@ def transfer_rows(data: Bytes, offsets: Offsets) -> tuple[bytes, bytes]:
     rows = []
     for index in range(len(offsets) - 1):
         start, end = offsets[index], offsets[index + 1]
-        if (shared := is_shared(data, start, end)) is not None:
+        if (shared := try_read_shared(data, start, end)) is not None:
             _, _, sequence, recipient, amount, fee, _ = HEAD.unpack_from(data, start)
             sender = account_of(data[start + shared.condition : start + shared.body - 1])
         elif data[start : start + 1] != b"\1" or _end(data, start) != end:
-            raise not_a_transfer(index)
+            raise incomplete_transfer_error(index)
         else:
             _, sender, sequence, recipient, amount, fee, _ = _TRANSFER.unpack_from(data, start)
         places = [indexes.setdefault(key, len(indexes)) for key in (sender, recipient)]
@@ -91,7 +91,7 @@ def transaction_types(data: Bytes, offsets: Offsets) -> tuple[bytes, int]:
     """Returns the type byte of each transaction and the size of the longest single-key transfer, or 0."""
     data, offsets = message_offsets(data, offsets)
     if not all(start < end <= len(data) for start, end in pairwise(offsets)):
-        raise not_rising()
+        raise offset_order_error()
     longest = max((end - start for start, end in pairwise(offsets) if data[start] == 1), default=0)
     return bytes([data[start] for start in offsets[:-1]]), longest
 
@@ -101,7 +101,7 @@ def transfers_in_bounds(transfers: Bytes) -> int:
     a u64.
     """
     count = 0
-    for _, _, sequence, amount, fee in _ROW.iter_unpack(records(transfers, _ROW.size)):
+    for _, _, sequence, amount, fee in _ROW.iter_unpack(require_records(transfers, _ROW.size)):
         if sequence == _U64 or amount + fee > _U64:
             break
         count += 1
@@ -113,12 +113,12 @@ def apply_transfers(accounts: Bytes, transfers: Bytes) -> tuple[bytes, int, int]
 
     Returns the updated accounts, the number applied, and the sum of their fees.
     """
-    rows = list(_ACCOUNT.iter_unpack(records(accounts, _ACCOUNT.size)))
+    rows = list(_ACCOUNT.iter_unpack(require_records(accounts, _ACCOUNT.size)))
     keys, balances, sequences = ([row[column] for row in rows] for column in range(3))
     applied = fees = 0
-    for sender, recipient, sequence, amount, fee in _ROW.iter_unpack(records(transfers, _ROW.size)):
+    for sender, recipient, sequence, amount, fee in _ROW.iter_unpack(require_records(transfers, _ROW.size)):
         if max(sender, recipient) >= len(rows):
-            raise unknown_key()
+            raise key_index_error()
         if sequence != sequences[sender] or amount + fee > balances[sender]:
             break
         balances[sender] -= amount + fee
@@ -144,14 +144,14 @@ def verify_transfers(
     See `pychain.native.verify_transfers` for the arguments. Raises `ValueError` if an item is not a complete transfer.
     """
     data, starts, ends = extents(data, starts, ends)
-    seed(entropy)
+    batch_seed(entropy)
     valid = []
     for index, (start, end) in enumerate(zip(starts, ends, strict=True)):
-        if (shared := is_shared(data, start, end)) is not None:
+        if (shared := try_read_shared(data, start, end)) is not None:
             message = shared_prefix + data[start : start + shared.body]
             pairs = signed_parts(data[start:end], shared)
         elif data[start : start + 1] != b"\1" or _end(data, start) != end:
-            raise not_a_transfer(index)
+            raise incomplete_transfer_error(index)
         else:
             message = prefix + data[start : end - SIGNATURE_SIZE]
             pairs = [(data[start + 1 : start + 33], data[end - SIGNATURE_SIZE : end])]

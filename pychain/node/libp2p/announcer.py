@@ -8,7 +8,7 @@ from pychain.base.time import Now
 from pychain.libp2p.connection import Event, Identified
 from pychain.libp2p.identify import PUSH
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.p2p.advertised_addresses import Whereabouts
+from pychain.p2p.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.external import ExternalAddress
 from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.manager import Manager
@@ -20,7 +20,7 @@ from pychain.p2p.peers import Peers
 class Announcer(Manager):
     """Combines this node's local, public and relayed addresses, and advertises them when they change."""
 
-    def __init__(self, whereabouts: Whereabouts, external: ExternalAddress, peers: Peers) -> None:
+    def __init__(self, whereabouts: AdvertisedAddresses, external: ExternalAddress, peers: Peers) -> None:
         """`whereabouts` must initially hold the addresses of this machine."""
         self.whereabouts = whereabouts
         self._external = external
@@ -49,7 +49,7 @@ class Announcer(Manager):
 
     def _set_addresses(self, direct: tuple[Multiaddr, ...], relayed: tuple[Multiaddr, ...], now: Now) -> None:
         """Store new addresses. If they differ from the old ones, notify the listeners and all libp2p peers."""
-        if not self.whereabouts.change(direct, relayed, now.wall_s):
+        if not self.whereabouts.replace(direct, relayed, now.wall_s):
             return
         for listener in self.listeners:
             listener(self.whereabouts.all)
@@ -63,26 +63,26 @@ class Announcer(Manager):
         if any(isinstance(event, Identified) for event in events):
             self._push_addresses(peer, channel)
 
-    def seen_by(self, peer: Peer, channel: Libp2pChannel) -> tuple[Multiaddr, ...]:
+    def observed_addresses(self, peer: Peer, channel: Libp2pChannel) -> tuple[Multiaddr, ...]:
         """Returns the address at which a peer observes us, if we know no other that it can reach. Else it is empty.
 
         The address is unconfirmed, so it may be advertised only to that peer.
         """
-        seen = None if self.whereabouts.towards(peer.address) else self._external.seen_by(peer, channel)
+        seen = None if self.whereabouts.advertised_to(peer.address) else self._external.seen_by(peer, channel)
         return () if seen is None else _multiaddrs((seen,))
 
     def _push_addresses(self, peer: Peer, channel: Libp2pChannel) -> None:
         """Send our addresses to a peer that supports identify push, unless it has them already."""
         if PUSH not in channel.protocols:
             return
-        addresses = self.whereabouts.towards(peer.address)
+        addresses = self.whereabouts.advertised_to(peer.address)
         # The signed record leaves out the address that only this peer has observed, because the peer may pass the
         # record on.
-        record = self.whereabouts.record(addresses)
-        if seen := self.seen_by(peer, channel):
-            addresses = *seen, *self.whereabouts.concerning(peer.address)
-        if addresses != channel.told:
-            channel.tell(addresses, record)
+        record = self.whereabouts.signed_record(addresses)
+        if seen := self.observed_addresses(peer, channel):
+            addresses = *seen, *self.whereabouts.reachable_from(peer.address)
+        if addresses != channel.advertised:
+            channel.advertise(addresses, record)
 
 
 def _multiaddrs(addresses: tuple[NetAddress, ...]) -> tuple[Multiaddr, ...]:

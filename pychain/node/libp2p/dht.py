@@ -28,7 +28,7 @@ from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LIBP2P_SERVICE
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.libp2p_peers import Guests, concerning, dialable, network_of
+from pychain.p2p.libp2p_peers import Guests, dialable_addresses, network_of, scope_filter
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
@@ -120,14 +120,14 @@ class DhtMember(Manager):
                 self._peers.hang_up(peer.peer_id, GoodbyeCode.WRONG_NETWORK, text)
                 return
         if peer.peer_id not in self._links:
-            network, concerns = network_of(peer), concerning(peer)
-            seen = partial(self._announcer.seen_by, peer, channel)
+            network, concerns = network_of(peer), scope_filter(peer)
+            seen = partial(self._announcer.observed_addresses, peer, channel)
             link = KademliaLink(channel.connection, self._dht, PROTOCOL, network, now.mono_ns, concerns, seen)
             self._links[peer.peer_id] = peer, link
         link = self._links[peer.peer_id][1]
         took_part = [link.take(event, now.mono_ns) for event in events]
         if any(took_part):
-            self._guests.welcome(peer, now)
+            self._guests.admit(peer, now)
         for question in self._waiting.pop(peer.identity, ()):
             link.ask(question)
         self._send_queries(now)
@@ -189,4 +189,4 @@ class DhtMember(Manager):
 
 
 def _dialable(contact: Contact) -> list[NetAddress]:
-    return dialable(contact.addresses)
+    return dialable_addresses(contact.addresses)

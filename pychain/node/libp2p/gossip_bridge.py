@@ -121,7 +121,7 @@ class GossipBridge(Manager):
         if link.is_joined:
             link.relieve()
             self.wake(self._router.deadline() or now.mono_ns)
-            self._guests.welcome(peer, now)
+            self._guests.admit(peer, now)
             self._flush()
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
@@ -181,7 +181,7 @@ class GossipBridge(Manager):
             entry = self._tree.get(header.hash)
             assert entry is not None
             if isinstance(message, CompactBlock):
-                self._compact.gossiped(entry, peer, PartialBlock(message), now)
+                self._compact.on_gossiped_block(entry, peer, PartialBlock(message), now)
             self._sync.replan()
         is_news = not entry.invalid and entry.height + LATEST > self._tree.tip.height
         return Verdict.ACCEPT if is_news else Verdict.IGNORE
@@ -196,7 +196,7 @@ class GossipBridge(Manager):
         (txid,) = transaction_ids([arrived.data])
         if txid in self._ledger.transfers.mempool:
             return Verdict.ACCEPT
-        if txid in self._awaiting_verdict or not self._ledger.transfers.unknown((txid,)):
+        if txid in self._awaiting_verdict or not self._ledger.transfers.filter_unknown((txid,)):
             return Verdict.IGNORE
         self._awaiting_verdict[txid] = arrived.identifier
         # No peer is blamed for it, because gossip also passes through programs that validate nothing.

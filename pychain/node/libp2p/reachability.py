@@ -14,7 +14,7 @@ from pychain.base.entropy import Entropy
 from pychain.base.rate import TokenBucket
 from pychain.base.time import Now, earliest, seconds
 from pychain.ledger.outbox import Outbox
-from pychain.libp2p.autonat import PROTOCOL, AutonatLink, DialAsked, Reachability, Status, Witnesses
+from pychain.libp2p.autonat import PROTOCOL, AutonatLink, DialAsked, Reachability, ReachabilityVotes, Status
 from pychain.libp2p.autonat_v2 import NONCE_BYTES, REQUEST, AutonatV2Link, DialBacks
 from pychain.libp2p.connection import Connected, Event, Identified
 from pychain.libp2p.limits import ALL_DIAL_BACKS_RATE, DIAL_BACK_RATE, MAX_DIALLED_BACK
@@ -22,9 +22,9 @@ from pychain.libp2p.multiaddr import Multiaddr
 from pychain.node.config import Libp2pConfig
 from pychain.node.events import Notice
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.handshake import OurSide
+from pychain.p2p.handshake import LocalHello
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.libp2p_peers import Guests, dialable
+from pychain.p2p.libp2p_peers import Guests, dialable_addresses
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
@@ -70,7 +70,7 @@ class ReachabilityProbe(Manager):
     def __init__(
         self,
         config: Libp2pConfig,
-        ours: OurSide,
+        ours: LocalHello,
         peers: Peers,
         guests: Guests,
         outbox: Outbox,
@@ -94,7 +94,7 @@ class ReachabilityProbe(Manager):
         self._trials: dict[NetAddress, _DialBack] = {}
         self._rate = TokenBucket(ALL_DIAL_BACKS_RATE, 0)
         self._networks: dict[str, TokenBucket] = {}
-        self.witnesses = Witnesses()
+        self.witnesses = ReachabilityVotes()
         guests.on_failure = self._on_failure
 
     # --- connections
@@ -122,7 +122,7 @@ class ReachabilityProbe(Manager):
     def peer_closed(self, peer: Peer, now: Now) -> None:
         server = self._servers.pop(peer.peer_id, None)
         if server is not None:
-            server.second.closed()
+            server.second.on_closed()
         if not peer.inbound:
             self._on_failure(peer.address, now)
 
@@ -135,9 +135,9 @@ class ReachabilityProbe(Manager):
             server.next_ns = now.mono_ns + FIRST_NS
             self.wake(server.next_ns)
 
-    def reopen(self, now: Now) -> None:
+    def reset_verdict(self, now: Now) -> None:
         """Discard the results so far and ask all servers again soon, because this node's network has changed."""
-        self.witnesses = Witnesses()
+        self.witnesses = ReachabilityVotes()
         for server in self._servers.values():
             if server.next_ns is not None:
                 server.next_ns = min(server.next_ns, now.mono_ns + FIRST_NS)
@@ -184,9 +184,9 @@ class ReachabilityProbe(Manager):
     def _on_dial_back_request(self, server: _Server, asked: DialAsked, now: Now) -> None:
         """Handle a peer's dial-back request: dial its addresses, or refuse."""
         peer = server.peer
-        self._guests.welcome(peer, now)
+        self._guests.admit(peer, now)
         # Only the requester's own host is dialled, so that nobody can use this node to connect to third parties.
-        addresses = [each for each in dialable(asked.addresses) if each.host == peer.address.host]
+        addresses = [each for each in dialable_addresses(asked.addresses) if each.host == peer.address.host]
         if not addresses or not self._allow_request(peer, now):
             server.first.answer(asked.stream, Status.DIAL_REFUSED)
             return

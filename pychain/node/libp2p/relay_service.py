@@ -26,7 +26,7 @@ class RelayService(Manager):
             return
         took_part = [self._server.take(channel.connection, network_of(peer), event, now) for event in events]
         if any(took_part):
-            self._guests.welcome(peer, now)
+            self._guests.admit(peer, now)
             self._flush()
 
     def peer_closed(self, peer: Peer, now: Now) -> None:

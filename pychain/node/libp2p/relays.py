@@ -23,14 +23,14 @@ from pychain.libp2p.identify import About
 from pychain.libp2p.keys import PeerId
 from pychain.libp2p.limits import CIRCUIT_S, MAX_PUNCHED_ADDRESSES
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p.relay_client import Circuit, Parted, Refused, RelayClient, Relayed, Reserved, Told
+from pychain.libp2p.relay_client import Circuit, Parted, Refused, RelayClient, Relayed, RelayEvent, Reserved
 from pychain.libp2p.relay_messages import HOP, STOP, Reservation
 from pychain.node.config import Libp2pConfig
 from pychain.node.events import Notice
 from pychain.node.libp2p.announcer import Announcer
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.libp2p_peers import Guests, concerning, dialable
+from pychain.p2p.libp2p_peers import Guests, dialable_addresses, scope_filter
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import printable
 from pychain.p2p.netaddress import NetAddress
@@ -85,7 +85,7 @@ class Relays(Manager):
         self._others = {endpoint.address for endpoint in config.bootstrap}
         self._needs_relay = False
         self._relays: dict[int, _Relay] = {}
-        self.punching = Punching(peers)
+        self.punching = HolePunching(peers)
         self._wanted: dict[PeerId, RelayedEndpoint] = {}
         self._timers: Timers[PeerId] = Timers()
         """When to check next that each wanted peer is connected."""
@@ -176,7 +176,7 @@ class Relays(Manager):
         relay = self._relays.pop(peer.peer_id, None)
         if relay is not None:
             for circuit in relay.client.circuits.values():
-                self.punching.parted(circuit)
+                self.punching.on_circuit_closed(circuit)
             self._announce(now)
 
     def _on_identified(self, peer: Peer, channel: Libp2pChannel, now: Now) -> None:
@@ -208,7 +208,7 @@ class Relays(Manager):
         ours = About(agent=self._agent, protocols=(DCUTR,), addresses=self._announcer.whereabouts.direct)
         return Connection(self._config.identity, dialled, self._entropy, ours)
 
-    def _on_relay_event(self, relay: _Relay, relay_event: Told, now: Now) -> None:
+    def _on_relay_event(self, relay: _Relay, relay_event: RelayEvent, now: Now) -> None:
         """Handle an event of a relay client: a reservation, a refusal, or traffic on or the end of a circuit."""
         match relay_event:
             case Reserved(reservation):
@@ -219,9 +219,11 @@ class Relays(Manager):
             case Refused(target, reason):
                 self._notice(f"{target} was not reached through {relay.peer.multiaddr}: {printable(reason)}")
             case Relayed():
-                self.punching.took(relay.client, relay.peer.address, relay_event, self._punch_addresses(relay), now)
+                self.punching.on_relayed(
+                    relay.client, relay.peer.address, relay_event, self._punch_addresses(relay), now
+                )
             case Parted(circuit):
-                self.punching.parted(circuit)
+                self.punching.on_circuit_closed(circuit)
 
     def _notice(self, text: str) -> None:
         self._outbox.publish(Notice("info", text))
@@ -241,7 +243,7 @@ class Relays(Manager):
         assert relay.peer.identity is not None
         itself = Multiaddr.parse(str(relay.peer.address)).with_peer(relay.peer.identity)
         named = [address for address in reservation.addresses if address.peer_id == relay.peer.identity]
-        chosen = dict.fromkeys([itself, *filter(concerning(relay.peer), named)][:MAX_ADDRESSES_OF_RELAY])
+        chosen = dict.fromkeys([itself, *filter(scope_filter(relay.peer), named)][:MAX_ADDRESSES_OF_RELAY])
         relay.addresses = tuple([Multiaddr((*address.parts, ("p2p-circuit", ""))) for address in chosen])
         self._announce(now)
 
@@ -317,7 +319,7 @@ class _PunchState(Struct, eq=False):
     """The agreed addresses to dial, and the time to do so."""
 
 
-class Punching:
+class HolePunching:
     """Upgrades a node's relayed connections to direct ones by hole punching (DCUtR)."""
 
     def __init__(self, peers: Peers) -> None:
@@ -329,7 +331,7 @@ class Punching:
         self._called_back: dict[NetAddress, None] = {}
         """The public addresses that we are dialling directly for peers that reached us through a relay."""
 
-    def calls_back(self, address: NetAddress) -> bool:
+    def pop_callback(self, address: NetAddress) -> bool:
         """Whether a dial that has just ended was a callback to a peer that came through a relay.
 
         Forgets the address.
@@ -339,7 +341,7 @@ class Punching:
     def _is_connected(self, peer: PeerId) -> bool:
         return any(each.identity == peer and each.is_open for each in self._peers.all())
 
-    def met(self, address: NetAddress, now: Now) -> Endpoint | None:
+    def punched_endpoint(self, address: NetAddress, now: Now) -> Endpoint | None:
         """Returns the endpoint that we are hole punching to at this address, or None.
 
         If there is one, an inbound connection from there only means that the peer's packet was faster than ours. This
@@ -348,7 +350,7 @@ class Punching:
         peer, until_ns = self._dialled.get(address, (None, 0))
         return None if peer is None or until_ns < now.mono_ns else Endpoint(address, peer)
 
-    def took(
+    def on_relayed(
         self, client: RelayClient, relay: NetAddress, relay_event: Relayed, ours: Iterable[Multiaddr], now: Now
     ) -> None:
         """Handle the events of a relayed connection, and advance its hole punching.
@@ -372,7 +374,7 @@ class Punching:
         client.flush()
         self.poll(now)
 
-    def parted(self, circuit: Circuit) -> None:
+    def on_circuit_closed(self, circuit: Circuit) -> None:
         """Forget a relayed connection that has closed."""
         self._states.pop(circuit, None)
 
@@ -393,7 +395,7 @@ class Punching:
             if meeting.next_ns is not None and meeting.next_ns <= now.mono_ns:
                 self._start_exchange(meeting, now)
             if meeting.until_ns <= now.mono_ns:
-                self.parted(meeting.circuit)
+                self.on_circuit_closed(meeting.circuit)
                 meeting.client.part(meeting.circuit)
 
     def _begin(self, meeting: _PunchState, addresses: Iterable[Multiaddr], now: Now) -> None:
@@ -401,7 +403,7 @@ class Punching:
 
         Otherwise start hole punching.
         """
-        public = [address for address in dialable(addresses) if not address.is_local]
+        public = [address for address in dialable_addresses(addresses) if not address.is_local]
         if not public or not self._rate.take(1, now.mono_ns):
             self._start_exchange(meeting, now)
             return
@@ -425,7 +427,9 @@ class Punching:
         circuit = meeting.circuit
         if self._is_connected(circuit.peer) or (circuit.inbound and not self._rate.take(1, now.mono_ns)):
             return
-        addresses = [address for address in dialable(punch.addresses) if address.concerns(meeting.relay)]
+        addresses = [
+            address for address in dialable_addresses(punch.addresses) if address.is_in_scope_of(meeting.relay)
+        ]
         for address in addresses[:MAX_PUNCHED_ADDRESSES]:
             endpoint = Endpoint(address, circuit.peer)
             if not circuit.inbound:

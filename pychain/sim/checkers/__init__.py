@@ -8,8 +8,17 @@
 The `Inspector` is the watcher that runs the checkers during a simulation.
 """
 
-from pychain.sim.checkers.convergence import alive, books, check, convergence, supply
+from pychain.sim.checkers.convergence import audit_accounts, check, check_running, check_supply, convergence
 from pychain.sim.checkers.inspector import DISTANCE_S, Inspector
 from pychain.sim.checkers.violation import Violation
 
-__all__ = ["DISTANCE_S", "Inspector", "Violation", "alive", "books", "check", "convergence", "supply"]
+__all__ = [
+    "DISTANCE_S",
+    "Inspector",
+    "Violation",
+    "audit_accounts",
+    "check",
+    "check_running",
+    "check_supply",
+    "convergence",
+]

@@ -11,8 +11,8 @@ from pychain.base.time import NS
 from pychain.consensus.rulebook import Rulebook
 from pychain.sim.checkers.chains import ChainChecker, has_body
 from pychain.sim.checkers.links import Link, Links
-from pychain.sim.checkers.oracle import Judged, Oracle
-from pychain.sim.checkers.violation import Case, Violation, about
+from pychain.sim.checkers.oracle import JudgedBlock, Oracle
+from pychain.sim.checkers.violation import CheckContext, Violation, describe_block
 from pychain.sim.host import Host
 
 PATIENCE_NS = 180 * NS
@@ -24,7 +24,7 @@ BLOCK_NS = NS // 10
 class _Offer(Struct):
     """Since `since_ns`, a peer has had a block that is valid for the node and heavier than the node's tip."""
 
-    block: Judged
+    block: JudgedBlock
     since_ns: int
     due_ns: int
 
@@ -32,14 +32,14 @@ class _Offer(Struct):
 class BestChainChecker:
     """Checks that no node stays behind a peer that has a heavier valid chain."""
 
-    def __init__(self, case: Case, links: Links, chains: ChainChecker) -> None:
+    def __init__(self, case: CheckContext, links: Links, chains: ChainChecker) -> None:
         self._case = case
         self._chains = chains
         self._links = links
         self._oracles: list[tuple[Rulebook, Oracle]] = [(case.scene.rulebook, case.oracle)]
         self._offers: dict[Link, _Offer] = {}
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Report nodes that have stayed behind a peer for too long while nothing disturbed either of them."""
         offers, self._offers = self._offers, {}
         for host in filter(_is_ordinary, self._case.scene.hosts.values()):
@@ -47,33 +47,37 @@ class BestChainChecker:
             tip = self._judge(oracle, host, host.node.queries.tip.hash)
             if tip is None:
                 continue
-            for link in self._links.of(host):
+            for link in self._links.links_of(host):
                 offer = offers.get(link)
                 # The deadline restarts when the node has caught up, and whenever a fault has disturbed the link.
-                if offer is None or offer.block.weight <= tip.weight or not self._links.is_calm(link, offer.since_ns):
+                if (
+                    offer is None
+                    or offer.block.weight <= tip.weight
+                    or not self._links.is_undisturbed(link, offer.since_ns)
+                ):
                     offer = self._best_offer(oracle, link, tip)
                 elif offer.due_ns <= self._case.now_ns:
                     self._report(link, tip, offer)
                 if offer is not None:
                     self._offers[link] = offer
 
-    def _best_offer(self, oracle: Oracle, link: Link, tip: Judged) -> _Offer | None:
+    def _best_offer(self, oracle: Oracle, link: Link, tip: JudgedBlock) -> _Offer | None:
         """Return the peer's best block by the node's rules, with a deadline, if it is heavier than `tip`."""
         if not _is_ordinary(link.other):
             return None
         theirs = self._judge(oracle, link.other, link.other.node.queries.tip.hash)
-        best = None if theirs is None else next(block for block in theirs.down() if block.fault is None)
+        best = None if theirs is None else next(block for block in theirs.walk_to_genesis() if block.fault is None)
         if best is None or best.weight <= tip.weight:
             return None
         now_ns = self._case.now_ns
         return _Offer(best, now_ns, now_ns + PATIENCE_NS + BLOCK_NS * max(0, best.height - tip.height))
 
-    def _report(self, link: Link, tip: Judged, offer: _Offer) -> None:
+    def _report(self, link: Link, tip: JudgedBlock, offer: _Offer) -> None:
         waited_s = (self._case.now_ns - offer.since_ns) // NS
         text = (
             f"it stays on block {tip.height}, though its peer {link.other.name} has had a better chain for {waited_s} s"
         )
-        self._case.report(Violation("best-chain", link.host.name, text, self._case.now_ns, about(offer.block)))
+        self._case.report(Violation("best-chain", link.host.name, text, self._case.now_ns, describe_block(offer.block)))
 
     def _oracle_of(self, host: Host) -> Oracle:
         """Return the oracle for a host's consensus rules, creating it on first use."""
@@ -83,12 +87,12 @@ class BestChainChecker:
         self._oracles.append((host.rulebook, Oracle(host.rulebook)))
         return self._oracles[-1][1]
 
-    def _judge(self, oracle: Oracle, holder: Host, block_hash: bytes) -> Judged | None:
+    def _judge(self, oracle: Oracle, holder: Host, block_hash: bytes) -> JudgedBlock | None:
         """Validate a stored block of `holder` and its new ancestors.
 
         Returns None if the host cannot read one of them.
         """
-        judge = self._chains.learn if oracle is self._case.oracle else oracle.judge
+        judge = self._chains.judge_block if oracle is self._case.oracle else oracle.judge
         raws, at = [], block_hash
         while at not in oracle.blocks:
             raw = holder.store.body(at) if has_body(holder, at) else None

@@ -7,17 +7,17 @@ from collections.abc import Iterator, Sequence
 from pychain.consensus.specification.rules import BrokenRuleError
 from pychain.ledger.store import WritableStore
 from pychain.node.queries import Queries
-from pychain.sim.checkers.oracle import Oracle, shown, why
+from pychain.sim.checkers.oracle import Oracle, describe_rule, short_hash
 from pychain.sim.host import Host
 
 
 def check(hosts: Sequence[Host]) -> list[str]:
     """Return a message for each violation of: all hosts are running, agree on the tip, and have correct balances."""
     running = [host for host in hosts if host.is_running]
-    return [*alive(hosts), *convergence(running), *supply(running)]
+    return [*check_running(hosts), *convergence(running), *check_supply(running)]
 
 
-def alive(hosts: Sequence[Host]) -> list[str]:
+def check_running(hosts: Sequence[Host]) -> list[str]:
     """Return a message for each host that is not running."""
     return [f"{host.name} does not run: {host.fault or 'stopped'}" for host in hosts if not host.is_running]
 
@@ -29,17 +29,17 @@ def convergence(hosts: Sequence[Host]) -> list[str]:
         tips.setdefault(host.node.queries.tip.hash, []).append(host.name)
     if len(tips) <= 1:
         return []
-    sides = "; ".join(f"{shown(tip)} on {', '.join(names)}" for tip, names in tips.items())
+    sides = "; ".join(f"{short_hash(tip)} on {', '.join(names)}" for tip, names in tips.items())
     return [f"{len(tips)} tips: {sides}"]
 
 
-def supply(hosts: Sequence[Host]) -> list[str]:
+def check_supply(hosts: Sequence[Host]) -> list[str]:
     """Return a message for each host whose chain is invalid, or whose accounts do not match its chain or the supply."""
     oracle = Oracle(hosts[0].node.queries.rulebook) if hosts else None
-    return [f"{host.name}: {line}" for host in hosts for line in books(host.node.queries, host.store, oracle)]
+    return [f"{host.name}: {line}" for host in hosts for line in audit_accounts(host.node.queries, host.store, oracle)]
 
 
-def books(queries: Queries, store: WritableStore, oracle: Oracle | None = None) -> Iterator[str]:
+def audit_accounts(queries: Queries, store: WritableStore, oracle: Oracle | None = None) -> Iterator[str]:
     """Revalidate a node's chain from genesis, and yield a message for the first problem found.
 
     The chain must be valid, every account must match it, and the balances plus immature rewards must equal the supply.
@@ -59,7 +59,7 @@ def books(queries: Queries, store: WritableStore, oracle: Oracle | None = None) 
             if tip.fault is not None:
                 raise tip.fault
         except BrokenRuleError as broken:
-            yield f"block {height} of the chain is invalid: {broken.code}: {why(broken)}"
+            yield f"block {height} of the chain is invalid: {broken.code}: {describe_rule(broken)}"
             return
     state, held = oracle.state(tip), 0
     keys = dict.fromkeys(state.accounts)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from pychain.consensus.specification.transactions import Payment
-from pychain.sim.checkers.oracle import Judged, Oracle
+from pychain.sim.checkers.oracle import JudgedBlock, Oracle
 
 Slot = tuple[bytes, int]
 """An account and a sequence. A chain has at most one transfer in each slot."""
@@ -25,7 +25,7 @@ class History:
         self._by_txid: dict[bytes, Payment] = {}
         self._by_slot: dict[Slot, list[Payment]] = {}
         self._by_recipient: dict[bytes, list[Payment]] = {}
-        self._blocks: dict[bytes, list[Judged]] = {}
+        self._blocks: dict[bytes, list[JudgedBlock]] = {}
         self._contested: dict[bytes, int] = {}
         """By account, the lowest sequence for which it has signed several transfers."""
         self.bytes = 0
@@ -57,7 +57,7 @@ class History:
                     self._blocks.setdefault(transfer.txid, []).append(judged)
         self._indexed_blocks = len(blocks)
 
-    def blocks_with(self, transfer: Payment) -> list[Judged]:
+    def blocks_with(self, transfer: Payment) -> list[JudgedBlock]:
         """Return the valid blocks, on any branch, that contain a transfer."""
         return self._blocks.get(transfer.txid, [])
 
@@ -97,11 +97,11 @@ class History:
 class ChainView:
     """The transfers in one node's active chain, indexed by sender and sequence."""
 
-    def __init__(self, genesis: Judged) -> None:
+    def __init__(self, genesis: JudgedBlock) -> None:
         self.tip = genesis
         self.mined: dict[Slot, bytes] = {}
 
-    def move_to(self, tip: Judged) -> list[tuple[Payment, int]]:
+    def move_to(self, tip: JudgedBlock) -> list[tuple[Payment, int]]:
         """Switch to a new valid tip.
 
         Returns each transfer of a disconnected block, with its former confirmation count.
@@ -110,10 +110,10 @@ class ChainView:
         while old is not new:
             if old.height >= new.height:
                 disconnected += [(each, self.tip.height - old.height + 1) for each in _transfers(old)]
-                old = old.back(1)
+                old = old.ancestor_by(1)
             else:
                 connected += _transfers(new)
-                new = new.back(1)
+                new = new.ancestor_by(1)
         for transfer, _ in disconnected:
             del self.mined[slot_of(transfer)]
         self.mined.update({slot_of(transfer): transfer.txid for transfer in connected})
@@ -128,5 +128,5 @@ class ChainView:
         return self.mined.get(slot_of(transfer), transfer.txid) != transfer.txid
 
 
-def _transfers(judged: Judged) -> list[Payment]:
+def _transfers(judged: JudgedBlock) -> list[Payment]:
     return [] if judged.block is None else list(judged.block.transfers)

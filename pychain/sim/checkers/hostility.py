@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from pychain.base.time import NS
 from pychain.sim.checkers.links import Link, Links
-from pychain.sim.checkers.violation import Case
+from pychain.sim.checkers.violation import CheckContext
 from pychain.sim.host import Host
 
 PATIENCE_NS = 10 * NS
@@ -26,24 +26,24 @@ class _Offence(Struct):
 class HostilityChecker:
     """Checks that misbehaving peers are disconnected. The scenario reports each offence with `expect_disconnect`."""
 
-    def __init__(self, case: Case, links: Links) -> None:
+    def __init__(self, case: CheckContext, links: Links) -> None:
         self._case = case
         self._links = links
         self._offences: deque[_Offence] = deque()
 
-    def proved(self, hostile: str, victim: Host, what: str) -> None:
+    def expect_disconnect(self, hostile: str, victim: Host, what: str) -> None:
         """Record that host `hostile` is sending `victim` an invalid message, which `what` describes.
 
         Only the victim's inbound connections are checked, because nodes do not punish manual peers.
         """
-        for link in self._links.of(victim):
+        for link in self._links.links_of(victim):
             if link.other.name == hostile and link.inbound:
                 self._offences.append(_Offence(link, self._case.now_ns, what))
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Report each offender that is still connected after `PATIENCE_NS`, unless a fault has disturbed its link."""
         while self._offences and self._offences[0].since_ns + PATIENCE_NS <= self._case.now_ns:
             proof = self._offences.popleft()
-            if self._links.is_calm(proof.link, proof.since_ns):
+            if self._links.is_undisturbed(proof.link, proof.since_ns):
                 text = f"it stays connected to {proof.link.other.name}, which has sent it {proof.what}"
-                self._case.accuse("hostile-peer-believed", proof.link.host, text)
+                self._case.report_violation("hostile-peer-believed", proof.link.host, text)

@@ -16,7 +16,7 @@ from pychain.sim.checkers.oracle import Oracle
 from pychain.sim.checkers.payments import PaymentChecker
 from pychain.sim.checkers.relay import RelayChecker
 from pychain.sim.checkers.transfers import TransferChecker
-from pychain.sim.checkers.violation import Case, Scene, Violation
+from pychain.sim.checkers.violation import CheckContext, Violation, WorldView
 from pychain.sim.host import Host
 
 DISTANCE_S = 5.0
@@ -31,14 +31,14 @@ The first ones show the cause, and a bug in all nodes would produce thousands.
 class Inspector:
     """Runs all checkers on a world from its start. `violations` has the first violation of each rule by each host."""
 
-    def __init__(self, scene: Scene, distance_s: float = DISTANCE_S) -> None:
+    def __init__(self, scene: WorldView, distance_s: float = DISTANCE_S) -> None:
         """distance_s: the virtual time between two rounds of periodic checks, or 0 for a round after every event."""
         self.violations: list[Violation] = []
         self.oracle = Oracle(scene.rulebook)
         self._scene = scene
         self._distance_ns = seconds(distance_s)
         self._seen: dict[tuple[str, str], None] = {}
-        case = Case(scene, self.oracle, self._report)
+        case = CheckContext(scene, self.oracle, self._report)
         self.links = Links(case)
         self.chains = ChainChecker(case)
         self.transfers = TransferChecker(case, self.chains)
@@ -76,38 +76,38 @@ class Inspector:
         if self.checks_progress:
             self.payments.published(host, event)
         if not self._distance_ns:
-            self.look()
+            self.run_checks()
 
     # --- periodic checks
 
     def _run_periodically(self) -> None:
-        self.look()
+        self.run_checks()
         self._scene.heap.after(self._distance_ns, self._run_periodically)
 
-    def look(self) -> None:
+    def run_checks(self) -> None:
         """Run one round of the periodic checks on all hosts."""
         hosts = list(self._scene.hosts.values())
         # This comes first, because the other checkers excuse nodes and links that were disturbed.
-        self.links.look(hosts)
+        self.links.record_disturbances(hosts)
         running = [host for host in hosts if host.is_running and not host.is_paused]
-        self.chains.look(running)
-        self.transfers.look()
-        self.relay.look()
-        self.hostility.look()
+        self.chains.check(running)
+        self.transfers.check()
+        self.relay.check()
+        self.hostility.check()
         if self.checks_progress:
             self.links.check_penalties(running)
-            self.payments.look()
-            self.best_chain.look()
+            self.payments.check()
+            self.best_chain.check()
 
-    def examine(self, hosts: Iterable[Host]) -> None:
+    def run_final_checks(self, hosts: Iterable[Host]) -> None:
         """Run the periodic checks, and then the expensive checks of these hosts.
 
         Call this when a run ends or is stuck.
         """
-        self.look()
+        self.run_checks()
         hosts = list(hosts)
-        self.links.examine(hosts)
+        self.links.check_manual_peers(hosts)
         for host in hosts:
             if host.is_running:
-                self.chains.examine(host)
-                self.memory.examine(host)
+                self.chains.check_final(host)
+                self.memory.check_final(host)

@@ -12,7 +12,7 @@ from msgspec import Struct
 from pychain.base.time import NS
 from pychain.node.events import Event, NewTip, PeerDown, PeerUp
 from pychain.p2p.misbehaviour import Offence
-from pychain.sim.checkers.violation import Case, is_honest
+from pychain.sim.checkers.violation import CheckContext, is_honest
 from pychain.sim.host import Host
 
 ACCUSATIONS = ("misbehaviour", "protocol_error")
@@ -42,7 +42,7 @@ class Link(Struct, eq=False):
 class Links:
     """Tracks the open connections, and checks that honest nodes stay connected and do not punish each other."""
 
-    def __init__(self, case: Case) -> None:
+    def __init__(self, case: CheckContext) -> None:
         self._case = case
         self._links: dict[str, dict[int, Link]] = {}
         self._disturbed_ns: dict[str, int] = {}
@@ -69,15 +69,15 @@ class Links:
             accused = event.reason.partition(":")[0] in ACCUSATIONS
             if ended is not None and accused and is_honest(host) and is_honest(ended.other):
                 text = f"it and {ended.other.name} are honest, but disconnected: {event.reason}"
-                self._case.accuse("honest-peer-accused", host, text)
+                self._case.report_violation("honest-peer-accused", host, text)
 
-    def of(self, host: Host) -> Iterator[Link]:
+    def links_of(self, host: Host) -> Iterator[Link]:
         """Yield the open links of a host, ignoring those from before its last start."""
         for link in self._links.get(host.name, {}).values():
             if link.life_ns == host.started_ns:
                 yield link
 
-    def look(self, hosts: Iterable[Host]) -> None:
+    def record_disturbances(self, hosts: Iterable[Host]) -> None:
         """Record which hosts are down, paused, syncing or on a faulty disk now, and which links are cut."""
         now_ns = self._case.now_ns
         for host in hosts:
@@ -87,7 +87,7 @@ class Links:
                 self._caught_up_ns[host.name] = now_ns
         if self._case.scene.network.has_cuts:
             for host in hosts:
-                for link in self.of(host):
+                for link in self.links_of(host):
                     if self._case.scene.network.is_cut(host.name, link.other.name):
                         self._cut_ns[host.name, link.other.name] = now_ns
 
@@ -98,18 +98,18 @@ class Links:
         disconnected.
         """
         for host in filter(is_honest, hosts):
-            for link in self.of(host):
+            for link in self.links_of(host):
                 for offence in host.node.queries.offences(link.peer):
                     if offence not in BAD_LUCK and is_honest(link.other):
                         text = f"it has penalised {link.other.name}, which is honest: {offence.value}"
-                        self._case.accuse("honest-peer-penalised", host, text)
+                        self._case.report_violation("honest-peer-penalised", host, text)
 
-    def examine(self, hosts: Iterable[Host]) -> None:
+    def check_manual_peers(self, hosts: Iterable[Host]) -> None:
         """Report nodes that lack a connection to a reachable manual peer, with both undisturbed for `REDIAL_NS`."""
         by_address = {host.address: host for host in self._case.scene.hosts.values()}
         since_ns = self._case.now_ns - REDIAL_NS
         for host in hosts:
-            connected = [link.other.name for link in self.of(host)] if host.is_running else []
+            connected = [link.other.name for link in self.links_of(host)] if host.is_running else []
             for endpoint in host.node.queries.manual_peers() if host.is_running else ():
                 other = by_address.get(endpoint.address)
                 can_dial = other is not None and self._case.scene.network.can_dial(host.name, other.name)
@@ -117,7 +117,7 @@ class Links:
                     continue
                 if self._is_undisturbed(host, since_ns) and self._is_undisturbed(other, since_ns):
                     text = f"it has no connection to {other.name}, which is a manual peer"
-                    self._case.accuse("not-connected", host, text)
+                    self._case.report_violation("not-connected", host, text)
 
     def _is_undisturbed(self, host: Host, since_ns: int) -> bool:
         """Return True if a host has been running since before `since_ns`, without a fault or a cut link since then."""
@@ -128,7 +128,7 @@ class Links:
         """Return True if a host may have been syncing or reorganising at any time since `since_ns`."""
         return self._caught_up_ns.get(host.name, -1) >= since_ns
 
-    def is_calm(self, link: Link, since_ns: int) -> bool:
+    def is_undisturbed(self, link: Link, since_ns: int) -> bool:
         """Return True if a link has been open since `since_ns`, and no fault has affected it or its hosts since."""
         one, other = link.host, link.other
         return (

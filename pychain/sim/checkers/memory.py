@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterable
 from types import BuiltinFunctionType, FunctionType, ModuleType
 
-from pychain.sim.checkers.violation import Case
+from pychain.sim.checkers.violation import CheckContext
 from pychain.sim.host import Host
 
 BASE = 400_000
@@ -22,7 +22,7 @@ PER_PENDING_TRANSFER = 500
 SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType)
 
 
-def weigh(root: object, without: tuple[object, ...] = ()) -> int:
+def deep_size(root: object, without: tuple[object, ...] = ()) -> int:
     """Return the size in bytes of all objects reachable from `root`, excluding code and the objects in `without`."""
     seen = {id(each) for each in without}
     waiting, size = [root], 0
@@ -38,7 +38,7 @@ def weigh(root: object, without: tuple[object, ...] = ()) -> int:
 class MemoryChecker:
     """Measures the memory of nodes at the end of a run, and before and after an idle period."""
 
-    def __init__(self, case: Case) -> None:
+    def __init__(self, case: CheckContext) -> None:
         self._case = case
         self._idle_start: dict[str, tuple[int, int]] = {}
         """By host name, the node's start time and its size without the mempool when the idle period began."""
@@ -46,28 +46,30 @@ class MemoryChecker:
     def _node_bytes(self, host: Host) -> int:
         """Return the size of a host's node in bytes, without its store and the objects that all hosts share."""
         rulebook = self._case.scene.rulebook
-        return weigh(host.node, without=(host.store, rulebook, rulebook.spec, host.node.config.codec))
+        return deep_size(host.node, without=(host.store, rulebook, rulebook.spec, host.node.config.codec))
 
     def _bytes_without_mempool(self, host: Host) -> int:
         """Return the size of a node without its mempool, which rebroadcast transfers can grow even while idle."""
         return self._node_bytes(host) - PER_PENDING_TRANSFER * len(host.node.queries.mempool)
 
-    def rest(self, hosts: Iterable[Host]) -> None:
+    def begin_idle(self, hosts: Iterable[Host]) -> None:
         """Record the size of these nodes at the start of an idle period, for `check_idle_growth`."""
         self._idle_start = {
             host.name: (host.started_ns, self._bytes_without_mempool(host)) for host in hosts if host.is_running
         }
 
-    def wake(self) -> None:
+    def check_idle_growth(self) -> None:
         """Report nodes that have grown by more than `IDLE_GROWTH` since `begin_idle`."""
         for name, (life_ns, before) in self._idle_start.items():
             host = self._case.scene.hosts[name]
             if host.is_running and host.started_ns == life_ns:
                 grown = self._bytes_without_mempool(host) - before
                 if grown > IDLE_GROWTH:
-                    self._case.accuse("bounded-memory", host, f"its node grew by {grown} bytes while nothing happened")
+                    self._case.report_violation(
+                        "bounded-memory", host, f"its node grew by {grown} bytes while nothing happened"
+                    )
 
-    def examine(self, host: Host) -> None:
+    def check_final(self, host: Host) -> None:
         """Report a node that uses more memory than the budget for its blocks, transfers and peers."""
         queries, oracle = host.node.queries, self._case.oracle
         peers = len(list(queries.peers()))
@@ -75,4 +77,4 @@ class MemoryChecker:
         held = self._node_bytes(host)
         if held > bound:
             text = f"its node holds {held} bytes, but {bound} are enough for its blocks, transfers and {peers} peers"
-            self._case.accuse("bounded-memory", host, text)
+            self._case.report_violation("bounded-memory", host, text)

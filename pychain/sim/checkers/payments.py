@@ -19,8 +19,8 @@ from pychain.consensus.specification.transactions import Payment
 from pychain.node.events import Event, NewTip, TransferAccepted, TransferDropped
 from pychain.node.requests import Answer, DropTransfer, Refused, SubmitTransfer
 from pychain.sim.checkers.history import ChainView, History, Slot, slot_of
-from pychain.sim.checkers.oracle import shown
-from pychain.sim.checkers.violation import Case, is_honest
+from pychain.sim.checkers.oracle import short_hash
+from pychain.sim.checkers.violation import CheckContext, is_honest
 from pychain.sim.host import Host
 
 KEPT_DEPTH = 100
@@ -67,7 +67,7 @@ class _NodePayments(Struct, eq=False):
 class PaymentChecker:
     """Checks that each transfer accepted through `submit` is mined, is pending, or is dropped for a true reason."""
 
-    def __init__(self, case: Case) -> None:
+    def __init__(self, case: CheckContext) -> None:
         self._case = case
         self._history = History(case.oracle)
         self._nodes: dict[str, _NodePayments] = {}
@@ -142,7 +142,7 @@ class PaymentChecker:
 
     # --- at regular intervals
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Check that each node accounts for every transfer that it has accepted."""
         for tracked in self._nodes.values():
             self._check(tracked)
@@ -246,7 +246,7 @@ class PaymentChecker:
 
     # --- at the end
 
-    def waiting(self, hosts: Iterable[Host]) -> list[tuple[Host, Payment]]:
+    def waiting_transfers(self, hosts: Iterable[Host]) -> list[tuple[Host, Payment]]:
         """Return the accepted transfers that these nodes have neither mined nor dropped, without an excuse."""
         found = []
         for tracked in [self._nodes[host.name] for host in hosts if host.name in self._nodes]:
@@ -291,16 +291,16 @@ class PaymentChecker:
         accepted = [tracked.unmined.get(transfer.txid) for tracked in self._nodes.values()]
         return any(each is not None and each.reason is not None for each in accepted)
 
-    def examine(self, hosts: Iterable[Host], blocks: int) -> None:
+    def check_final(self, hosts: Iterable[Host], blocks: int) -> None:
         """Report each transfer that is still waiting.
 
         `blocks` is the number of blocks with free space that did not include it.
         """
-        for host, transfer in self.waiting(hosts):
+        for host, transfer in self.waiting_transfers(hosts):
             self._report(
                 "payment-not-mined", host, transfer, f"is still pending after {blocks} blocks with room for it"
             )
 
     def _report(self, rule: str, host: Host, transfer: Payment, text: str) -> None:
-        which = f"{shown(transfer.txid)} (account {transfer.sender.hex()[:8]}, sequence {transfer.sequence})"
-        self._case.accuse(rule, host, f"its accepted transfer {which} {text}")
+        which = f"{short_hash(transfer.txid)} (account {transfer.sender.hex()[:8]}, sequence {transfer.sequence})"
+        self._case.report_violation(rule, host, f"its accepted transfer {which} {text}")

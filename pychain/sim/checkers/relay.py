@@ -10,9 +10,9 @@ from pychain.base.time import NS
 from pychain.node.events import Event, NewTip, TransferAccepted
 from pychain.sim.checkers.chains import ChainChecker
 from pychain.sim.checkers.links import Link, Links
-from pychain.sim.checkers.oracle import Judged, shown
+from pychain.sim.checkers.oracle import JudgedBlock, short_hash
 from pychain.sim.checkers.transfers import TransferChecker
-from pychain.sim.checkers.violation import Case, is_honest
+from pychain.sim.checkers.violation import CheckContext, is_honest
 from pychain.sim.host import Host
 from pychain.sim.network import Stream
 
@@ -38,14 +38,14 @@ class _PendingRelay(Struct):
 
     host: Host
     since_ns: int
-    block: Judged | None = None
+    block: JudgedBlock | None = None
     txid: bytes = b""
 
 
 class RelayChecker:
     """Checks that each block and transfer is relayed over each undisturbed link before a deadline."""
 
-    def __init__(self, case: Case, links: Links, chains: ChainChecker, transfers: TransferChecker) -> None:
+    def __init__(self, case: CheckContext, links: Links, chains: ChainChecker, transfers: TransferChecker) -> None:
         self._case = case
         self._links = links
         self._chains = chains
@@ -64,7 +64,7 @@ class RelayChecker:
             if event.transfer.txid[0] % strides == 0:
                 self._pending_transfers.append(_PendingRelay(host, self._case.now_ns, txid=event.transfer.txid))
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Check the blocks and transfers whose relay deadline has passed."""
         network, hosts = self._case.scene.network, self._case.scene.hosts.values()
         # Access links, regions, block padding and CPU queues make delays unbounded, so no deadline applies. Only the
@@ -89,7 +89,7 @@ class RelayChecker:
         block = pending.block
         if block is None or block.fault is not None or not pending.host.is_running:
             return
-        for link in self._links.of(pending.host):
+        for link in self._links.links_of(pending.host):
             lacks = self._chains.tip(link.other).weight < block.weight
             if (
                 lacks
@@ -98,22 +98,22 @@ class RelayChecker:
             ):
                 late_s = (self._case.now_ns - pending.since_ns) / NS
                 text = f"it still lacks a block that its peer {pending.host.name} has had for {late_s:.1f} s"
-                self._case.accuse("block-relay", link.other, text, block)
+                self._case.report_violation("block-relay", link.other, text, block)
 
     def _check_transfer(self, pending: _PendingRelay) -> None:
         """Report each peer that still lacks a pending transfer, unless it has an excuse."""
         # Transfers that return from disconnected blocks are not announced again.
         is_back = self._links.was_behind(pending.host, pending.since_ns - NS)
-        if is_back or not pending.host.is_running or not self._transfers.is_wanted(pending.host, pending.txid):
+        if is_back or not pending.host.is_running or not self._transfers.is_minable(pending.host, pending.txid):
             return
-        for link in self._links.of(pending.host):
+        for link in self._links.links_of(pending.host):
             other = link.other
             if self._links.was_behind(other, pending.since_ns) or not self._transfers.lacks(other, pending.txid):
                 continue
             if self._should_have_received(link, pending.since_ns) and _relays_transfers(link):
                 late_s = (self._case.now_ns - pending.since_ns) / NS
-                text = f"it still lacks transfer {shown(pending.txid)}, which its peer {pending.host.name} has had"
-                self._case.accuse("transfer-relay", other, f"{text} for {late_s:.1f} s")
+                text = f"it still lacks transfer {short_hash(pending.txid)}, which its peer {pending.host.name} has had"
+                self._case.report_violation("transfer-relay", other, f"{text} for {late_s:.1f} s")
 
     def _should_have_received(self, link: Link, since_ns: int) -> bool:
         """Return True if the peer is honest, and the link is fast, lossless and undisturbed since `since_ns`."""
@@ -121,7 +121,7 @@ class RelayChecker:
         usual_ns = network.link.latency_ns + network.link.lag_ns
         ways = (network.link_between(*ends), network.link_between(*reversed(ends)))  # announcements and requests
         is_slow = any(way.latency_ns + way.lag_ns > usual_ns or way.loss > 0 for way in ways)
-        return is_honest(link.other) and not is_slow and self._links.is_calm(link, since_ns)
+        return is_honest(link.other) and not is_slow and self._links.is_undisturbed(link, since_ns)
 
 
 def _relays_transfers(link: Link) -> bool:

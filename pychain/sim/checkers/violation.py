@@ -9,8 +9,8 @@ from msgspec import Struct
 
 from pychain.base.time import NS
 from pychain.consensus.rulebook import Rulebook
-from pychain.sim.block_padding import Bulk
-from pychain.sim.checkers.oracle import Judged, Oracle, shown
+from pychain.sim.block_padding import BlockPadding
+from pychain.sim.checkers.oracle import JudgedBlock, Oracle, short_hash
 from pychain.sim.events import EventHeap
 from pychain.sim.host import Host
 from pychain.sim.network import Network
@@ -38,29 +38,29 @@ class Violation(Struct, frozen=True):
         return f"{self.host} at {self.at_ns / NS:.3f} s: {self.rule}: {self.text}{block}"
 
 
-def about(judged: Judged) -> str:
+def describe_block(judged: JudgedBlock) -> str:
     """Format a block's height and short hash for a message."""
-    return f"{judged.height}, {shown(judged.hash)}"
+    return f"{judged.height}, {short_hash(judged.hash)}"
 
 
-class Scene(Protocol):
+class WorldView(Protocol):
     """The parts of a `World` that checkers use."""
 
     rulebook: Rulebook
     heap: EventHeap
     network: Network
     hosts: dict[str, Host]
-    bulk: Bulk | None
+    bulk: BlockPadding | None
 
     def other_end(self, host: Host, peer: int) -> str:
         """Return the name of the host at the other end of an open connection."""
         ...
 
 
-class Case(Struct):
+class CheckContext(Struct):
     """The context that all checkers of a run share. `report` is called with each violation."""
 
-    scene: Scene
+    scene: WorldView
     oracle: Oracle
     report: Callable[[Violation], None]
 
@@ -68,10 +68,10 @@ class Case(Struct):
     def now_ns(self) -> int:
         return self.scene.heap.now_ns
 
-    def accuse(self, rule: str, host: Host, text: str, judged: Judged | None = None) -> None:
+    def report_violation(self, rule: str, host: Host, text: str, judged: JudgedBlock | None = None) -> None:
         """Report that a host violates a rule now. Does nothing for a host that is not honest (see `is_honest`)."""
         if is_honest(host):
-            self.report(Violation(rule, host.name, text, self.now_ns, "" if judged is None else about(judged)))
+            self.report(Violation(rule, host.name, text, self.now_ns, "" if judged is None else describe_block(judged)))
 
 
 def is_honest(host: Host) -> bool:

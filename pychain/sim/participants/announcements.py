@@ -7,7 +7,7 @@ from pychain.chain.header import HEADER_BYTES
 from pychain.p2p.messages import Block, CompactBlock, Fields, GetHeaders, Headers, Inv, Kind, Want
 
 
-def told_of(message: Fields) -> bytes | None:
+def announced_block(message: Fields) -> bytes | None:
     """Return the hash of the last block that a message announces or contains, or None if it has no block."""
     match message:
         case Headers(headers=(*_, last)):
@@ -21,7 +21,7 @@ def told_of(message: Fields) -> bytes | None:
     return None
 
 
-class Questions:
+class PeerRequests:
     """Tracks the unanswered requests of peers, to distinguish responses from unsolicited announcements."""
 
     def __init__(self) -> None:
@@ -29,19 +29,19 @@ class Questions:
         """The number of unanswered `GetHeaders` requests of each peer."""
         self._blocks: dict[tuple[str, bytes], None] = {}
 
-    def received(self, peer: str, message: Fields) -> None:
+    def record_request(self, peer: str, message: Fields) -> None:
         """Record a peer's message if it requests headers or blocks."""
         if isinstance(message, GetHeaders):
             self._headers[peer] = self._headers.get(peer, 0) + 1
         elif isinstance(message, Want) and message.kind is not Kind.TRANSACTION:
             self._blocks.update(dict.fromkeys([(peer, block_hash) for block_hash in message.hashes]))
 
-    def are_answered(self, peer: str, message: Fields) -> bool:
+    def match_response(self, peer: str, message: Fields) -> bool:
         """Return True if an outgoing message answers a request of the peer, and then forget that request."""
         if isinstance(message, Headers):
             due = self._headers.get(peer, 0)
             self._headers[peer] = max(0, due - 1)
             return due > 0
         if isinstance(message, (Block, CompactBlock)):
-            return self._blocks.pop((peer, told_of(message) or b""), message) is None
+            return self._blocks.pop((peer, announced_block(message) or b""), message) is None
         return False

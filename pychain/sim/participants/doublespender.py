@@ -44,7 +44,7 @@ class DoubleSpender(Withholding):
         """The tip of the hidden branch."""
         self._has_goods = False
 
-    def delivered(self) -> None:
+    def on_delivery(self) -> None:
         """Record that the merchant has accepted the payment, so that the private branch may now be published."""
         self._has_goods = True
         self.host.after(0, self._decide)

@@ -59,7 +59,7 @@ class Strategist(Withholding):
     def _decide(self, public: Entry, fork: Fork) -> None:
         """Ask the strategy what to do at the current lengths of both branches, do it, and resume mining."""
         tip = self._tip or public
-        fork_point = parting(tip, public)
+        fork_point = common_ancestor(tip, public)
         own, others = tip.height - fork_point.height, public.height - fork_point.height
         if own or others:
             self._act(self._strategy(own, others, fork), tip, public)
@@ -110,7 +110,7 @@ def ancestor(entry: Entry, height: int) -> Entry:
     return entry
 
 
-def parting(one: Entry, other: Entry) -> Entry:
+def common_ancestor(one: Entry, other: Entry) -> Entry:
     """Return the last common ancestor of two blocks."""
     height = min(one.height, other.height)
     one, other = ancestor(one, height), ancestor(other, height)

@@ -98,7 +98,7 @@ def finish(stage: Stage, blocks: int, interval_s: float, honest: list[Host]) -> 
     attacker = stage.world.hosts[ATTACKER]
     stage.world.start()
     stage.play_to(blocks, interval_s * PATIENCE)
-    leave(stage, attacker, honest)
+    stop_attack(stage, attacker, honest)
     stage.settle(honest, interval_s)
     figures = stage.close(honest)
     chain = stage.chronicle.chain(honest[0])
@@ -108,7 +108,7 @@ def finish(stage: Stage, blocks: int, interval_s: float, honest: list[Host]) -> 
     )
 
 
-def leave(stage: Stage, attacker: Host, honest: list[Host]) -> None:
+def stop_attack(stage: Stage, attacker: Host, honest: list[Host]) -> None:
     """Stop the attacker and all mining, and run until the messages in flight have arrived."""
     attacker.stop()
     for host in honest:

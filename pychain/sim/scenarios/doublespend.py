@@ -96,7 +96,7 @@ class Merchant:
         if self._paid_at is not None and event.height >= self._paid_at + self._confirmations - 1:
             self._paid_at = None
             self.deliveries += 1
-            self._attacker.delivered()
+            self._attacker.on_delivery()
 
     def found(self, host: Host, block: Block) -> None:
         """Do nothing, because the merchant sees only the blocks that its node connects."""

@@ -63,7 +63,7 @@ class Ties:
         self._stage = stage
         self._spread_ns = int(SPREAD_DELAYS * delay_ms * MS)
 
-    def began(self, entry: Entry) -> None:
+    def on_tie(self, entry: Entry) -> None:
         """Count a tie that the attacker's block `entry` has started, and schedule its measurement."""
         self.count += 1
         self._stage.world.heap.after(self._spread_ns, lambda: self._measure(entry))
@@ -79,7 +79,7 @@ class Ties:
 def play(stage: Stage, duel: Duel, strategy: Strategy) -> DuelFigures:
     """Run a withholding strategy against the honest miners, and return its measured and theoretical revenue."""
     ties = Ties(stage, duel.delay)
-    ties.honest = build(stage, duel, Strategist(strategy, [NEAR] if duel.gamma else [], ties.began))
+    ties.honest = build(stage, duel, Strategist(strategy, [NEAR] if duel.gamma else [], ties.on_tie))
     figures = finish(stage, duel.blocks, duel.interval, ties.honest)
     return DuelFigures(
         **asdict(figures),

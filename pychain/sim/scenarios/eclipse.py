@@ -92,7 +92,7 @@ def play(stage: Stage, eclipse: Eclipse) -> EclipseFigures:
         world.run_for(OFF_S)
         victim.start()
         world.run_for(SETTLED_S)
-        shares.append(captured(victim, {world.address_of(name).host: None for name in names}))
+        shares.append(hostile_share(victim, {world.address_of(name).host: None for name in names}))
     for sybil in sybils:
         sybil.stop()
     stage.settle([first], eclipse.interval, [*honest[1:], victim])
@@ -106,7 +106,7 @@ def play(stage: Stage, eclipse: Eclipse) -> EclipseFigures:
     )
 
 
-def captured(victim: Host, hostile: dict[str, None]) -> float:
+def hostile_share(victim: Host, hostile: dict[str, None]) -> float:
     """Return the fraction of a node's outbound peers whose IP addresses are in `hostile`."""
     chosen = [peer.address.host in hostile for peer in victim.node.queries.peers() if not peer.inbound]
     return ratio(sum(chosen), len(chosen))

@@ -16,7 +16,7 @@ from pychain.base.entropy import Random
 from pychain.base.time import NS, seconds
 from pychain.libp2p.gossipsub import PROTOCOLS, Arrived, Gossipsub, Verdict
 from pychain.libp2p.keys import PeerId, peer_id
-from pychain.libp2p.protobuf import take_prefixed
+from pychain.libp2p.protobuf import pop_prefixed
 from pychain.libp2p.pubsub import Message, decode_rpc
 from pychain.sim.chronicle import MS, Figures, percentile_ms, ratio
 from pychain.sim.scenario import Delay, Parameters, Scenario
@@ -124,7 +124,7 @@ class _Network:
     def _deliver(self, host: _Host, sender: PeerId, data: bytes) -> None:
         """Pass received RPCs to a host's router, and schedule the validation of each new message."""
         incoming = bytearray(data)
-        while (rpc := take_prefixed(incoming, MAX_RPC)) is not None:
+        while (rpc := pop_prefixed(incoming, MAX_RPC)) is not None:
             self.copies += len(decode_rpc(rpc).messages)
             for event in host.router.receive(sender, rpc, self.heap.now_ns):
                 if isinstance(event, Arrived):
@@ -135,7 +135,7 @@ class _Network:
         """Record a message's propagation delay and accept it, so that the router forwards it."""
         host.heard[arrived.data] = None
         self.delays_ns.append(self.heap.now_ns - self._published[arrived.data])
-        self.trace.note(self.heap.now_ns, host.name, "heard", arrived.identifier)
+        self.trace.record(self.heap.now_ns, host.name, "heard", arrived.identifier)
         host.router.judge(arrived.identifier, Verdict.ACCEPT)
         self._send(host)
 

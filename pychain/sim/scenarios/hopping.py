@@ -21,7 +21,7 @@ from pychain.node.config import NodeConfig
 from pychain.sim.chronicle import Figures, percentile_ms, ratio
 from pychain.sim.participants.hopper import Hopper
 from pychain.sim.scenario import Delay, Parameters, Retarget, Scenario
-from pychain.sim.scenarios.attack import leave
+from pychain.sim.scenarios.attack import stop_attack
 from pychain.sim.stage import GENESIS_WORK, PATIENCE, Stage, reward_key, spec_of
 
 HERE, AWAY = "here", "away"
@@ -93,7 +93,7 @@ def play(stage: Stage, hopping: Hopping) -> HoppingFigures:
     stage.play_to(hopping.blocks, interval * PATIENCE)
     lasted_ns, mined_ns = world.heap.now_ns, hopper.mining_ns
     world.hosts[AWAY].stop()
-    leave(stage, hopper, steady)
+    stop_attack(stage, hopper, steady)
     stage.settle(steady, interval * (1 + hopping.power))
     # Blocks of the other chain would otherwise count as stale blocks of this one.
     finder = stage.chronicle.finder

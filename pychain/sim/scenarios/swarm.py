@@ -77,7 +77,7 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     traffic = stage.pay(layout.hosts, 1 / plan.payments_s if plan.payments_s else 0)
     world.run_for(CALM_BLOCKS * plan.interval_s)
     payers.crashes = True
-    trouble(stage, plan, layout.hosts, forger, payers, faults, coverage)
+    run_fault_phase(stage, plan, layout.hosts, forger, payers, faults, coverage)
     payers.crashes = False
     faults.end()
     world.run_for(1)
@@ -94,14 +94,14 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     if traffic is not None:
         traffic.is_over = True
     stage.settle(miners, PATIENCE * plan.interval_s, [host for host in hosts if host not in miners])
-    mine_what_waits(stage, hosts, miners[-1], max(plan.interval_s, MIN_STEP_S))
+    mine_waiting_payments(stage, hosts, miners[-1], max(plan.interval_s, MIN_STEP_S))
     if plan.rests:
-        rest(stage, hosts)
+        check_idle_memory(stage, hosts)
     figures = stage.close(hosts)
     return SwarmFigures(
         **asdict(figures),
         nodes=len(hosts),
-        faults=sum(faults.happened.values()),
+        faults=sum(faults.counts.values()),
         forged=sum(forger.answers.values()),
         rules=len(forger.answers),
         accepted=payments.accepted,
@@ -109,34 +109,34 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     )
 
 
-def mine_what_waits(stage: Stage, hosts: list[Host], miner: Host, step_s: int) -> None:
+def mine_waiting_payments(stage: Stage, hosts: list[Host], miner: Host, step_s: int) -> None:
     """Mine blocks one by one until no accepted payment is waiting. Reports the waiting ones if progress stops."""
     world, payments = stage.world, stage.inspector.payments
     patience = IDLE_BLOCKS + -(-RECOVERY_S // step_s)
     miner.set_hash_rate(0)
     miner.ask(SetMining(reward_key(0)))
     idle = 0
-    while (waiting := len(payments.waiting(hosts))) and idle < patience:
+    while (waiting := len(payments.waiting_transfers(hosts))) and idle < patience:
         world.run_for(step_s)
         block = miner.find_block()
         world.run_for(1)
         stage.until(lambda: one_tip(hosts), TRAVEL_S)
         # A block with other transfers may have had no room, or may have brought the funding of those that wait.
-        is_progress = (block is not None and block.count > 1) or len(payments.waiting(hosts)) < waiting
+        is_progress = (block is not None and block.count > 1) or len(payments.waiting_transfers(hosts)) < waiting
         idle = 0 if is_progress else idle + 1
     miner.ask(SetMining(None))
-    payments.examine(hosts, idle)
+    payments.check_final(hosts, idle)
 
 
-def rest(stage: Stage, hosts: list[Host]) -> None:
+def check_idle_memory(stage: Stage, hosts: list[Host]) -> None:
     """Leave the network idle for a while, and check that no node's memory grows."""
     stage.world.run_for(REST_S / 4)
-    stage.inspector.memory.rest(hosts)
+    stage.inspector.memory.begin_idle(hosts)
     stage.world.run_for(REST_S)
-    stage.inspector.memory.wake()
+    stage.inspector.memory.check_idle_growth()
 
 
-def trouble(
+def run_fault_phase(
     stage: Stage, plan: Plan, hosts: list[Host], forger: Forger, payers: Payers, faults: Faults, coverage: Coverage
 ) -> None:
     """Run the fault phase: rounds of faults, forged blocks, payment episodes and reorganisations."""
@@ -151,7 +151,7 @@ def trouble(
                 forger.heavier_but_shorter(one)
             forger.forge(one)
             forger.forge(other)
-            forger.cheat(third)
+            forger.submit_bad_transfer(third)
         if number < len(episodes):
             name, size = episodes[number]
             EPISODES[name](payers, size)
@@ -160,10 +160,10 @@ def trouble(
         if number == flood_round:
             flood(stage, plan, hosts, payers)
         if number < plan.rounds:
-            coverage.look(hosts, faults.next())
-            stage.inspector.payments.look()  # a node that has just restarted must know its payments at once
+            coverage.record_states(hosts, faults.inject_next())
+            stage.inspector.payments.check()  # a node that has just restarted must know its payments at once
     for code in forger.answers:
-        coverage.note("answered", code)
+        coverage.record("answered", code)
 
 
 def flood(stage: Stage, plan: Plan, hosts: list[Host], payers: Payers) -> None:

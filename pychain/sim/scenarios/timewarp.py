@@ -16,7 +16,7 @@ from pychain.consensus.retarget import RETARGET_RULES
 from pychain.sim.chronicle import Figures, ratio
 from pychain.sim.participants.timewarper import TimeWarper
 from pychain.sim.scenario import Delay, Parameters, Retarget, Scenario
-from pychain.sim.scenarios.attack import ATTACKER, leave
+from pychain.sim.scenarios.attack import ATTACKER, stop_attack
 from pychain.sim.stage import GENESIS_WORK, PATIENCE, Stage, reward_key, spec_of
 
 FUTURE_SPACINGS = 12
@@ -72,7 +72,7 @@ def play(stage: Stage, timewarp: Timewarp) -> TimewarpFigures:
     world.start()
     end = timewarp.windows * timewarp.window
     stage.play_to(end, interval * PATIENCE)
-    leave(stage, attacker, honest)
+    stop_attack(stage, attacker, honest)
     stage.settle(honest, interval)
     figures = stage.close(honest)
     targets = [

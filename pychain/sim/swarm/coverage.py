@@ -21,30 +21,30 @@ class Coverage:
     def published(self, host: Host, event: Event) -> None:
         """Record rejection codes, drop and disconnect reasons, and the bit length of reorganisation depths."""
         if isinstance(event, NewTip) and event.disconnected:
-            self.note("reorganisation", str(len(event.disconnected).bit_length()))
+            self.record("reorganisation", str(len(event.disconnected).bit_length()))
         elif isinstance(event, BlockRefused):
-            self.note("refused", event.code)
+            self.record("refused", event.code)
         elif isinstance(event, TransferDropped):
-            self.note("dropped", event.reason)
+            self.record("dropped", event.reason)
         elif isinstance(event, PeerDown):
             code, _, text = event.reason.partition(": ")
-            self.note("parted", code, text.partition(":")[0])
+            self.record("parted", code, text.partition(":")[0])
 
-    def note(self, *words: str) -> None:
+    def record(self, *words: str) -> None:
         """Record the feature that consists of these words."""
         self.features[" ".join(words)] = None
 
-    def look(self, hosts: Iterable[Host], fault: str) -> None:
+    def record_states(self, hosts: Iterable[Host], fault: str) -> None:
         """Record the sync, mempool and branch state of each node at the moment of a fault."""
         for host in hosts:
             if not host.is_running or host.is_paused:
-                self.note("down at", fault)
+                self.record("down at", fault)
                 continue
             queries = host.node.queries
             sync = queries.sync()
             states = [name for name in ("in_flight", "verifying", "behind") if getattr(sync, name)]
             states += ["settling"] if queries.is_settling else []
             states += ["pending"] if len(queries.mempool) else []
-            self.note("state", *states, "at", fault)
+            self.record("state", *states, "at", fault)
             for tip in queries.tips():
-                self.note("branch", tip.status, "of", str(tip.branch_length.bit_length()))
+                self.record("branch", tip.status, "of", str(tip.branch_length.bit_length()))

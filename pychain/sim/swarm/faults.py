@@ -19,21 +19,21 @@ class Faults:
         self._hosts = hosts
         self._random = random
         self._weighted_names = [name for name, weight in zip(FAULTS, weights, strict=True) for _ in range(weight)]
-        self.happened: dict[str, int] = {}
+        self.counts: dict[str, int] = {}
         """The number of times that each fault was injected."""
 
-    def next(self) -> str:
+    def inject_next(self) -> str:
         """Inject one random fault, or undo one, and return its name. Returns "rest" if all weights are 0."""
         if not self._weighted_names:
             return "rest"
         name = self._weighted_names[self._random.below(len(self._weighted_names))]
         FAULTS[name](self, self._hosts[self._random.below(len(self._hosts))])
-        self.happened[name] = self.happened.get(name, 0) + 1
+        self.counts[name] = self.counts.get(name, 0) + 1
         return name
 
     def end(self) -> None:
         """Undo all link and disk faults, and resume or restart every host."""
-        self._world.network.forget_links()
+        self._world.network.reset_links()
         self._world.heal()
         for host in self._hosts:
             host.disk.calm()
@@ -90,7 +90,7 @@ class Faults:
         other = self._hosts[self._random.below(len(self._hosts))]
         link = self._world.network.link
         slow = replace(link, latency_ns=10 * link.latency_ns, loss=0.05 * self._random.below(3), bytes_per_s=50_000)
-        self._world.network.set_way(host.name, other.name, slow)
+        self._world.network.set_one_way_link(host.name, other.name, slow)
 
 
 FAULTS: Mapping[str, Callable[[Faults, Host], None]] = MappingProxyType(

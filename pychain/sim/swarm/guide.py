@@ -54,7 +54,7 @@ class Guide:
                 return configuration
         raise AssertionError("a lot lies within the sum of all")
 
-    def learn(self, configuration: Configuration, features: Iterable[str]) -> int:
+    def record_run(self, configuration: Configuration, features: Iterable[str]) -> int:
         """Record the features of a run, add it to the corpus if any is new, and return the number of new ones."""
         news = 0
         for feature in features:

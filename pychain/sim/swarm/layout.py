@@ -73,7 +73,7 @@ class Layout:
             return
         for host in world.hosts.values():
             host.disk.store = past.copy()
-            stage.inspector.chains.starts_on(host, stage.inspector.chains.heaviest)
+            stage.inspector.chains.set_initial_tip(host, stage.inspector.chains.heaviest)
 
     def _add(self, name: str, connect: Sequence[str], rulebook: Rulebook, hash_rate: float = 0) -> Host:
         """Add a host with the plan's settings for encryption, discovery and the mempool."""

@@ -128,7 +128,7 @@ class Payers:
         if self.crashes and host.is_running:
             host.crash()
             host.start()
-            self.checker.look()
+            self.checker.check()
 
     # --- the episodes
 
@@ -165,7 +165,7 @@ class Payers:
 
         def reorganise() -> None:
             if not self.is_over:
-                self._forger.take_back(self._any_host(), source, conflicts=bool(conflicts))
+                self._forger.disconnect_transfers(self._any_host(), source, conflicts=bool(conflicts))
 
         wallet.then = lambda transfer: self._soon(30, reorganise) if transfer.sequence == 0 else None
 

@@ -13,7 +13,7 @@ from pychain.base.registry import Origin, Plugin, Registry
 from pychain.sim.registries import REGISTRIES
 from pychain.sim.scenario import Scenario
 from pychain.sim.scenarios import SCENARIOS
-from pychain.system.plugins import is_reference, joined, load_again, load_one, load_plugins
+from pychain.system.plugins import is_reference, load_one, load_plugins, merge_plugins, reload_plugin
 
 
 class Choice(NamedTuple):
@@ -44,7 +44,7 @@ def choose(scenario: str, grid: Mapping[str, Sequence[str]], references: Sequenc
         else [str(value) for value in values]
         for parameter, values in chosen.todays(grid).items()
     }
-    return Choice(chosen, named, joined(plugins, *REGISTRIES))
+    return Choice(chosen, named, merge_plugins(plugins, *REGISTRIES))
 
 
 def _name(word: str, registry: Registry[Any], plugins: list[Plugin]) -> str:
@@ -56,7 +56,7 @@ def _name(word: str, registry: Registry[Any], plugins: list[Plugin]) -> str:
     return plugin.name
 
 
-def recorded(origins: Iterable[Origin], references: Sequence[str]) -> tuple[Plugin, ...]:
+def load_recorded_plugins(origins: Iterable[Origin], references: Sequence[str]) -> tuple[Plugin, ...]:
     """Load the plug-ins of a recorded run, from `references` if given there and otherwise from the recorded files.
 
     Raises ConfigError if a recorded file is missing or has changed.
@@ -69,7 +69,7 @@ def recorded(origins: Iterable[Origin], references: Sequence[str]) -> tuple[Plug
     plugins = []
     for origin in origins:
         try:
-            plugins.append(given.get((origin.kind, origin.name)) or load_again(origin, *REGISTRIES))
+            plugins.append(given.get((origin.kind, origin.name)) or reload_plugin(origin, *REGISTRIES))
         except ConfigError as error:
             raise ConfigError(f"{error}; give {origin.kind} '{origin.name}' with --plugin FILE.py") from None
-    return joined(plugins, *REGISTRIES)
+    return merge_plugins(plugins, *REGISTRIES)

@@ -21,7 +21,7 @@ from pychain.sim.registries import REGISTRIES
 from pychain.sim.sweep.results import RunFailedError
 from pychain.sim.sweep.sources import Code, own_code
 from pychain.sim.sweep.sweeps import Cell, Outcome, run_cell
-from pychain.system.plugins import Source, load_again, source_of
+from pychain.system.plugins import Source, reload_plugin, source_of
 
 if TYPE_CHECKING:
     from distributed import Client, as_completed
@@ -77,7 +77,7 @@ def _run_all(client: Client, cells: Sequence[Cell], done: Callable[[Report], Non
     from distributed.scheduler import KilledWorker
 
     sources = {origin.file: source_of(origin) for cell in cells[:1] for origin in cell.plugins}
-    futures = client.map(run_there, cells, sources=sources, code=own_code(), pure=False)
+    futures = client.map(run_on_worker, cells, sources=sources, code=own_code(), pure=False)
     waited = {future.key: (index, future) for index, future in enumerate(futures)}
     results = as_completed(futures, loop=client.loop)
     del futures  # workers keep results while their futures exist, and recompute them if a worker dies
@@ -133,7 +133,7 @@ def _check_workers(client: Client, scheduler: str) -> None:
             raise RunFailedError(f"worker {worker} has {found}, not {mine}: install the same on all machines")
 
 
-def run_there(cell: Cell, sources: Mapping[str, Source], code: Code) -> Outcome:
+def run_on_worker(cell: Cell, sources: Mapping[str, Source], code: Code) -> Outcome:
     """Run one cell on a Dask worker, and abort if its task is cancelled. Raises OtherCodeError if the code differs."""
     from distributed import get_worker
     from distributed.worker import thread_state
@@ -142,7 +142,7 @@ def run_there(cell: Cell, sources: Mapping[str, Source], code: Code) -> Outcome:
         raise OtherCodeError(f"a worker has {own_code()}, not {code}: install the same on all machines")
     with _LOADING:
         for origin in cell.plugins:
-            load_again(origin, *REGISTRIES, given=sources[origin.file])
+            reload_plugin(origin, *REGISTRIES, given=sources[origin.file])
     tasks, key = get_worker().state.tasks, thread_state.key
     checked_at = time.monotonic()
 

@@ -39,7 +39,7 @@ def choose_against(
     return choice._replace(grid={**choice.grid, name: [*choice.grid[name], str(usual)]}), name
 
 
-def widest(result: Sweep, figure: str) -> float:
+def widest_margin(result: Sweep, figure: str) -> float:
     """Return the widest confidence margin of a metric over the rows, or over their differences in a paired comparison.
 
     Returns infinity if a row has too few runs for a margin.
@@ -49,7 +49,7 @@ def widest(result: Sweep, figure: str) -> float:
     return max([inf if measure is None or measure.margin is None else measure.margin for measure in measures])
 
 
-def needed(seeds: int, margin: float, wanted: float) -> int:
+def seeds_needed(seeds: int, margin: float, wanted: float) -> int:
     """Estimate how many seeds reach the margin `wanted`, given that `seeds` seeds gave `margin`."""
     if margin <= wanted:
         return seeds

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from pychain.base.time import NS
 from pychain.sim.events import Mark, Trace
-from pychain.sim.record import parting, record_of
+from pychain.sim.record import find_divergent_events, record_of
 from pychain.sim.sweep.results import RunFailedError
 from pychain.sim.sweep.sweeps import Cell, play_cell, starting_workers, worker_pool
 from pychain.sim.world import World
@@ -36,7 +36,7 @@ def check_repeatable(cell: Cell) -> None:
         return
     first, *others = _trace_with_hash_seeds(cell, HASH_SEEDS, range(0))
     for hash_seed, other in zip(HASH_SEEDS[1:], others, strict=True):
-        apart = parting(first.marks, other.marks)
+        apart = find_divergent_events(first.marks, other.marks)
         if apart is not None:
             one, another = [run.events for run in _trace_with_hash_seeds(cell, (HASH_SEEDS[0], hash_seed), apart)]
             number = next((each for each in apart if one.get(each) != another.get(each)), apart.start)

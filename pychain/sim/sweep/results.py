@@ -18,7 +18,7 @@ class RunFailedError(PychainError):
     """A check failed, in one run or several."""
 
 
-def repeated(report: Report, scenario: Scenario[Any]) -> str:
+def repeat_command(report: Report, scenario: Scenario[Any]) -> str:
     """Return the shell command that repeats a run, with its plug-in files and non-default parameters."""
     defaults = values(scenario.parameters())
     changed = [f"{name}={value}" for name, value in report.parameters.items() if value != defaults[name]]
@@ -29,17 +29,17 @@ def repeated(report: Report, scenario: Scenario[Any]) -> str:
 
 def as_json(report: Report, scenario: Scenario[Any]) -> dict[str, object]:
     """Return a report as a dictionary for JSON, with the source digest and the command that repeats the run."""
-    return {**asdict(report), "sources": own_code().digest, "command": repeated(report, scenario)}
+    return {**asdict(report), "sources": own_code().digest, "command": repeat_command(report, scenario)}
 
 
-def number(value: Value) -> str:
+def format_value(value: Value) -> str:
     """Format a value for a table: strings and whole numbers in full, and other numbers to about four digits."""
     if isinstance(value, float) and not value.is_integer():
         return f"{value:,.1f}" if abs(value) >= 1000 else f"{value:.4g}"
     return value if isinstance(value, str) else f"{value:,.0f}"
 
 
-def assignments(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, str]:
+def parse_assignments(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, str]:
     """Merge `KEY=VALUE` settings and shorthand options into one dictionary.
 
     Raises ConfigError for a malformed setting.

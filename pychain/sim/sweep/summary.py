@@ -14,7 +14,7 @@ from pychain.base.registry import Plugin
 from pychain.sim.play import Report, Value
 from pychain.sim.scenario import Scenario
 from pychain.sim.sweep.choice import Choice
-from pychain.sim.sweep.results import repeated
+from pychain.sim.sweep.results import repeat_command
 
 T = TypeVar("T")
 # fmt: off
@@ -82,7 +82,7 @@ class Sweep(Struct, kw_only=True):
     failures: list[Failure]
 
 
-def summed(choice: Choice, seeds: range, reports: Sequence[Report], against: str | None = None) -> Sweep:
+def summarise_sweep(choice: Choice, seeds: range, reports: Sequence[Report], against: str | None = None) -> Sweep:
     """Summarise the reports of a sweep, with one row per combination of parameters.
 
     against: the parameter whose first value is the baseline of a paired comparison.
@@ -105,7 +105,7 @@ def summed(choice: Choice, seeds: range, reports: Sequence[Report], against: str
                 difference={} if against is None or reference is group else _differences(group, reference),
             )
         )
-    failures = [Failure(repeated(report, scenario), report.failures) for report in reports if report.failures]
+    failures = [Failure(repeat_command(report, scenario), report.failures) for report in reports if report.failures]
     return Sweep(scenario=scenario.name, seeds=[seeds.start, seeds.stop - 1], rows=rows, failures=failures)
 
 
@@ -143,10 +143,10 @@ def _adjust_headline(
         return {}
     name, (control, expected) = scenario.headline[0], scenario.luck(scenario.read(reports[0].parameters, plugins))
     values, lucks = ([figures[each] for figures in ended] for each in (name, control))
-    return {} if min(lucks) == max(lucks) else {name: controlled(values, lucks, expected)}
+    return {} if min(lucks) == max(lucks) else {name: apply_control_variate(values, lucks, expected)}
 
 
-def controlled(values: Sequence[float], lucks: Sequence[float], expected: float) -> Measure:
+def apply_control_variate(values: Sequence[float], lucks: Sequence[float], expected: float) -> Measure:
     """Return the statistics of `values` corrected by the control variate `lucks`, whose true mean is `expected`.
 
     The corrected mean is the value of the least-squares line at `expected`.

@@ -21,9 +21,9 @@ from pychain.sim.registries import REGISTRIES
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.series import Series, SeriesRecorder
 from pychain.sim.sweep.choice import Choice
-from pychain.sim.sweep.results import RunFailedError, assignments
+from pychain.sim.sweep.results import RunFailedError, parse_assignments
 from pychain.sim.world import World
-from pychain.system.plugins import Source, load_again
+from pychain.system.plugins import Source, reload_plugin
 from pychain.system.processes import isolated_workers, stop_on_eof
 
 MAX_RUNS = 100_000
@@ -48,7 +48,7 @@ class Outcome(Struct, frozen=True):
     series: Series | None = None
 
 
-def seeds_of(text: str) -> range:
+def parse_seeds(text: str) -> range:
     """Parse a single seed or an inclusive range `A..B`. Raises ConfigError if it is malformed, empty or too large."""
     first, dots, last = text.partition("..")
     try:
@@ -62,9 +62,9 @@ def seeds_of(text: str) -> range:
     return seeds
 
 
-def grid_of(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, list[str]]:
+def parse_grid(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, list[str]]:
     """Parse `KEY=V1,V2,...` settings and shorthand options into the list of values of each parameter."""
-    return {name: listed.split(",") for name, listed in assignments(settings, shorthands).items()}
+    return {name: listed.split(",") for name, listed in parse_assignments(settings, shorthands).items()}
 
 
 def cells_of(choice: Choice, seeds: range, detailed: bool = False) -> list[Cell]:
@@ -149,7 +149,7 @@ def play_cell(
     progress: Progress = lambda *now: None,
 ) -> Run:
     """Load a cell's plug-ins again and run its scenario. Raises ConfigError if a plug-in's file has changed."""
-    plugins = [load_again(origin, *REGISTRIES, given=sources.get(origin.file)) for origin in cell.plugins]
+    plugins = [reload_plugin(origin, *REGISTRIES, given=sources.get(origin.file)) for origin in cell.plugins]
     return play(SCENARIOS.named(cell.scenario, plugins), cell.seed, cell.parameters, progress, plugins, watch)
 
 

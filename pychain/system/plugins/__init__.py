@@ -8,6 +8,6 @@ A file is executed once per process, as a module, and may import installed packa
 """
 
 from pychain.system.plugins.files import Source
-from pychain.system.plugins.loading import is_reference, joined, load_again, load_one, load_plugins, source_of
+from pychain.system.plugins.loading import is_reference, load_one, load_plugins, merge_plugins, reload_plugin, source_of
 
-__all__ = ["Source", "is_reference", "joined", "load_again", "load_one", "load_plugins", "source_of"]
+__all__ = ["Source", "is_reference", "load_one", "load_plugins", "merge_plugins", "reload_plugin", "source_of"]

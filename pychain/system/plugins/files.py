@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from pychain.base.errors import ConfigError
 from pychain.system.plugins.purity import builtins_of_plugins
-from pychain.system.reading import found, read_bytes
+from pychain.system.reading import expand_home, read_bytes
 
 MAX_SOURCE_BYTES = 1_000_000
 """A larger file is refused before it is parsed."""
@@ -52,7 +52,7 @@ class Source(NamedTuple):
 
 def read_source(path: str, limit: int) -> Source:
     """Read a plug-in file. Raises ConfigError if it is unreadable or has more than `limit` bytes."""
-    return Source(os.path.abspath(found(Path(path))), read_bytes(path, limit))
+    return Source(os.path.abspath(expand_home(Path(path))), read_bytes(path, limit))
 
 
 def read_file(path: str, given: Source | None = None) -> UserFile:

@@ -26,10 +26,10 @@ def load_plugins(references: Iterable[str], *registries: Registry[Any]) -> tuple
     `FILE.py:NAME` names one plug-in, and `FILE.py` names all that the file defines. Raises ConfigError if a reference
     has no matching plug-in, or if two plug-ins have the same name.
     """
-    return joined([plugin for each in references for plugin in _load_reference(each, registries)], *registries)
+    return merge_plugins([plugin for each in references for plugin in _load_reference(each, registries)], *registries)
 
 
-def joined(plugins: Iterable[Plugin], *registries: Registry[Any]) -> tuple[Plugin, ...]:
+def merge_plugins(plugins: Iterable[Plugin], *registries: Registry[Any]) -> tuple[Plugin, ...]:
     """Remove duplicates from a list of plug-ins. Raises ConfigError if two different ones have the same name."""
     once = tuple({plugin.origin or id(plugin.value): plugin for plugin in plugins}.values())
     if once:  # without any there is no need to search installed packages
@@ -47,14 +47,14 @@ def load_one(reference: str, registry: Registry[Any]) -> Plugin:
     return first
 
 
-def load_again(origin: Origin, *registries: Registry[Any], given: Source | None = None) -> Plugin:
+def reload_plugin(origin: Origin, *registries: Registry[Any], given: Source | None = None) -> Plugin:
     """Reload a plug-in from its recorded origin, or from the source `given` if it was read on another machine.
 
     Raises ConfigError if the file is missing or has changed.
     """
     if is_table(origin.file):  # its columns may also match other kinds of table
         registries = tuple([each for each in registries if each.kind == origin.kind]) or registries
-    (plugin,) = joined(_load_reference(str(origin), registries, given), *registries)
+    (plugin,) = merge_plugins(_load_reference(str(origin), registries, given), *registries)
     if plugin.origin != origin:
         raise ConfigError(f"{origin.file} has changed since {origin} was loaded from it")
     return plugin

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from math import isfinite
 
-from pychain.base.input import described, visible
+from pychain.base.input import describe_character, strip_invisible
 
 _OTHER_MARK = {".": ",", ",": "."}
 _USUAL_MARK = {",": ".", "": ".", ";": ","}
@@ -20,12 +20,12 @@ _GROUPED = re.compile(r"([+-]?[1-9]\d{0,2}([., '\u2019])\d{3}(?:\2\d{3})*)(?:(?!
 _MAX_SHOWN = 40
 
 
-def tidy(cell: str) -> str:
+def clean_cell(cell: str) -> str:
     """Returns a cell without the blanks around it, and with ASCII in place of full-width digits and no-break spaces."""
     # Normalisation would turn a superscript into a digit, so that ten squared became 102.
     if cell.isascii() or any(each.isnumeric() and not each.isdecimal() for each in cell):
         return cell.strip()
-    return visible(cell).replace("\u2212", "-").strip()
+    return strip_invisible(cell).replace("\u2212", "-").strip()
 
 
 class Numbers:
@@ -51,13 +51,13 @@ class Numbers:
             whole, group_mark, mark, fraction = grouped.groups("")
             mark, digits = mark or _OTHER_MARK.get(group_mark, ""), f"{whole.replace(group_mark, '')}.{fraction}"
         else:
-            odd = next((f" (it has {described(each)})" for each in text if not each.isascii()), "")
+            odd = next((f" (it has {describe_character(each)})" for each in text if not each.isascii()), "")
             raise ValueError(f"'{text[:_MAX_SHOWN]}' is not a number{odd}" if text else "the cell is empty")
         if mark:
             self._marks[mark] = None
         return _parse_finite(digits, text)
 
-    def settle(self, text: str) -> float:
+    def resolve_ambiguous(self, text: str) -> float:
         """Returns the value of a number such as `1.200`, using the decimal mark that the file's other numbers show.
 
         Raises ValueError if it is still ambiguous.

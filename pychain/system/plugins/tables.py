@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from pychain.base.errors import ConfigError, DecodeError
-from pychain.base.input import same_name, text_of
+from pychain.base.input import decode_utf8, normalise_name
 from pychain.base.registry import MAX_NAME, NAME_PATTERN, Origin, Plugin, Registry, Table, name_of
 from pychain.system.plugins.files import Source, read_source
-from pychain.system.plugins.numbers import Numbers, tidy
+from pychain.system.plugins.numbers import Numbers, clean_cell
 
 TABLE_ENDING = ".csv"
 MAX_TABLE_BYTES = 64_000_000
@@ -56,7 +56,7 @@ def read_table(path: str, registries: Iterable[Registry[Any]], given: Source | N
     """
     source = (given or read_source(path, MAX_TABLE_BYTES)).content
     try:
-        lines = StringIO(text_of(source), newline="")
+        lines = StringIO(decode_utf8(source), newline="")
         header = _find_header(lines, registries)
         rows = _read_rows(lines, header)
         if not rows:
@@ -95,7 +95,7 @@ def _find_header(lines: Iterator[str], registries: Iterable[Registry[Any]]) -> _
     for number, line in enumerate(islice(lines, MAX_TITLE_LINES + 1), 1):
         for separator in _SEPARATORS:
             _, cells = next(_read_cells([line], separator, number - 1))
-            names = [re.sub("[ -]", "_", same_name(cell).lstrip("# ")) for cell in cells]
+            names = [re.sub("[ -]", "_", normalise_name(cell).lstrip("# ")) for cell in cells]
             fitting = [(registry, table) for registry, table in known if all(each in names for each in table.columns)]
             if len(fitting) > 1:
                 kinds = " and of a ".join([registry.kind for registry, _ in fitting])
@@ -117,7 +117,7 @@ def _read_cells(lines: Iterable[str], separator: str, before: int) -> Iterator[t
     reader = csv.reader(lines, delimiter=separator or ";", skipinitialspace=True)
     try:
         for cells in reader:
-            yield before + reader.line_num, [tidy(cell) for cell in cells]
+            yield before + reader.line_num, [clean_cell(cell) for cell in cells]
     except csv.Error as error:
         raise _LineError(before + reader.line_num, str(error)) from None
 
@@ -172,7 +172,7 @@ def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]
     # Only now have all numbers had the chance to show the file's decimal mark.
     for line, at, column, text in ambiguous:
         try:
-            rows[at] = (*rows[at][:column], numbers.settle(text), *rows[at][column + 1 :])
+            rows[at] = (*rows[at][:column], numbers.resolve_ambiguous(text), *rows[at][column + 1 :])
         except ValueError as error:
             raise _LineError(line, f"column '{header.names[positions[column]]}': {error}") from None
     divisors = [100 / header.table.percent[header.names[positions[at]]] if it else 1 for at, it in in_percent.items()]

@@ -44,7 +44,7 @@ class Row(NamedTuple):
         return self.height + len(self.blocks) - 1
 
 
-def tree(chain: Row, branches: Sequence[Row], columns: int, most: int) -> Text:
+def draw_fork_tree(chain: Row, branches: Sequence[Row], columns: int, most: int) -> Text:
     """Draw the active chain and up to `most` branches for a terminal that is `columns` wide.
 
     Branches that are in use are preferred, and then those with the most recent fork point.

@@ -39,7 +39,7 @@ def facts(rows: Facts) -> Text:
     return Text("\n").join(Text.assemble((name.ljust(width), "dim"), value) for name, value in rows)
 
 
-def fitted(console: Console, sections: Sequence[Section], rows: int) -> list[str]:
+def fit_sections(console: Console, sections: Sequence[Section], rows: int) -> list[str]:
     """Render sections to at most `rows` lines, dropping the least important ones until the rest fit.
 
     Sections are separated by blank lines if there is room.

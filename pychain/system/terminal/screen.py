@@ -20,7 +20,7 @@ from typing import Any
 
 from rich.console import Console
 
-from pychain.system.terminal.layout import Section, fitted
+from pychain.system.terminal.layout import Section, fit_sections
 
 ENTER = b"\x1b[?1049h\x1b[?25l"
 """Switch to the alternate screen and hide the cursor (xterm's control sequences)."""
@@ -33,7 +33,7 @@ MIN_COLUMNS, MIN_ROWS = 8, 1
 _FATAL_SIGNALS = (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM)
 """Signals that end the program at once, unless it handles them itself."""
 
-Picture = Callable[[int, int], list[Section]]
+Renderer = Callable[[int, int], list[Section]]
 """A function that returns a dashboard's sections, top to bottom, for a number of columns and rows."""
 
 
@@ -43,7 +43,7 @@ class Screen:
     It installs signal handlers, so it must be entered on the main thread.
     """
 
-    def __init__(self, picture: Picture) -> None:
+    def __init__(self, picture: Renderer) -> None:
         self._picture = picture
         drawn = TextIOWrapper(BytesIO(), encoding=sys.stdout.encoding)  # a closed terminal would fail the drawing
         self._console = Console(file=drawn, force_terminal=True, highlight=False)
@@ -97,7 +97,7 @@ class Screen:
                 return
         columns, rows = self._size()
         self._console.width = columns
-        lines = fitted(self._console, self._picture(columns, rows), rows)
+        lines = fit_sections(self._console, self._picture(columns, rows), rows)
         text = "\x1b[K\r\n".join(lines).encode(self._console.encoding, "replace")
         enter = b"" if self._is_shown else ENTER
         self._is_shown = True  # set early, because Ctrl-C may interrupt the next line

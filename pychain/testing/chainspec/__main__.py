@@ -8,7 +8,7 @@ import sys
 import click
 
 from pychain.testing.chainspec.cases import CASES
-from pychain.testing.chainspec.running import Implementation, hold
+from pychain.testing.chainspec.running import Implementation, run_case
 
 
 @click.command(context_settings={"max_content_width": 120})
@@ -38,7 +38,7 @@ def main(patterns: tuple[str, ...], listed: bool, path: str, login: str, cookie:
         raise click.UsageError("give the command that starts the implementation, after --")
     has_failed = False
     for case in chosen:
-        outcome = hold(Implementation(command, path, login, cookie), case)
+        outcome = run_case(Implementation(command, path, login, cookie), case)
         has_failed = has_failed or outcome.result == "FAILED"
         click.echo(f"{outcome.result:<8}  {outcome.case}" + (f": {outcome.why}" if outcome.why else ""))
     sys.exit(has_failed)

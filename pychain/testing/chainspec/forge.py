@@ -80,7 +80,7 @@ def forge(
     if transactions is None:
         fees = sum(int.from_bytes(transfer[FEES[transfer[0]]], "little") for transfer in transfers)
         claim = network.subsidy(true_height) + fees if claim is None else claim
-        extra = marked(network, true_height, sha256(name.encode()).digest()) if extra is None else extra
+        extra = with_upgrade_mark(network, true_height, sha256(name.encode()).digest()) if extra is None else extra
         reward = wire.coinbase(true_height if height is None else height, miner, claim, extra)
         transactions = (reward, *transfers)
     root = wire.root_of(transactions) if root is None else root
@@ -88,7 +88,7 @@ def forge(
     return Forged(name, header, tuple(transactions), true_height, time, bits)
 
 
-def marked(network: Network, height: int, extra: bytes) -> bytes:
+def with_upgrade_mark(network: Network, height: int, extra: bytes) -> bytes:
     """Return the coinbase's `extra` data, prefixed with the upgrade mark if the block at `height` needs one."""
     mark = network.rules_at(height).mark
     return mark + extra.rjust(MAX_EXTRA_BYTES + 1 - len(mark), b"\0") if mark else extra

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from pychain.chain.address import encode_address
 from pychain.testing.chainspec.driver import ACCEPTED, UnsupportedError, Verdict, pending, rejected
-from pychain.testing.chainspec.wire import sha256d, shown
+from pychain.testing.chainspec.wire import display_hash, sha256d
 
 TIMEOUT_S = 60.0
 METHOD_NOT_FOUND = -32601
@@ -113,10 +113,10 @@ class RpcChain:
         self._call_required("setmocktime", wall_s)
 
     def invalidate(self, block_hash: bytes) -> None:
-        self._call_required("invalidateblock", shown(block_hash))
+        self._call_required("invalidateblock", display_hash(block_hash))
 
     def reconsider(self, block_hash: bytes) -> None:
-        self._call_required("reconsiderblock", shown(block_hash))
+        self._call_required("reconsiderblock", display_hash(block_hash))
 
     def _call_required(self, method: str, *params: Any) -> None:
         """Call a method that the case cannot do without. Raises UnsupportedError if the node returns an error."""

@@ -49,7 +49,7 @@ class Implementation(NamedTuple):
     cookie: str = ""
 
 
-def hold(implementation: Implementation, case: Case) -> Outcome:
+def run_case(implementation: Implementation, case: Case) -> Outcome:
     """Start the implementation in a temporary directory, run one case on it, stop it, and return the outcome."""
     story = case.make()
     with tempfile.TemporaryDirectory(prefix="chainspec-") as directory:

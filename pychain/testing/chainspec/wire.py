@@ -19,7 +19,7 @@ from pychain.consensus.specification.transactions import shared_signing_message 
 from pychain.consensus.specification.transactions import signing_message as signing_message
 
 
-def shown(digest: bytes) -> str:
+def display_hash(digest: bytes) -> str:
     """Return a hash in display order: its bytes reversed, in hex."""
     return digest[::-1].hex()
 
@@ -83,7 +83,7 @@ def root_of(transactions: Sequence[bytes]) -> bytes:
     return merkle_root([sha256d(transaction) for transaction in transactions])
 
 
-def meets(raw_header: bytes, target: int) -> bool:
+def meets_target(raw_header: bytes, target: int) -> bool:
     """Return True if the header's hash is at most `target`."""
     return int.from_bytes(sha256d(raw_header), "little") <= target
 
@@ -94,4 +94,4 @@ def solve(version: int, prev_hash: bytes, root: bytes, time: int, bits: int, *, 
     """
     target = target_of(bits)
     attempts = (header(version, prev_hash, root, time, bits, nonce) for nonce in count())
-    return next(attempt for attempt in attempts if meets(attempt, target) is wanted)
+    return next(attempt for attempt in attempts if meets_target(attempt, target) is wanted)

@@ -27,7 +27,7 @@ from pychain.testing.netview.recording import (
     Recording,
     TipChanged,
     Traffic,
-    rounded,
+    round_time,
 )
 
 POLL_S = 0.5
@@ -55,7 +55,7 @@ class DevnetRecorder:
 
     @property
     def _now_s(self) -> float:
-        return rounded(time.monotonic() - self._begun)
+        return round_time(time.monotonic() - self._begun)
 
     async def run(self) -> None:
         """Record until the task is cancelled or the devnet is stopped."""

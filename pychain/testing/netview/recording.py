@@ -33,20 +33,20 @@ LinkState = Literal["open", "cut", "closed"]
 NodeState = Literal["running", "paused", "down"]
 
 
-class Happening(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class RecordedEvent(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The base class of recorded events. `at` is the time in seconds."""
 
     at: float
 
 
-class NodeAdded(Happening, tag="node", frozen=True, gc=False):
+class NodeAdded(RecordedEvent, tag="node", frozen=True, gc=False):
     """A node joined the recording. `url` is its explorer's URL, or empty if it is not served."""
 
     name: str
     url: str
 
 
-class BlockKnown(Happening, tag="block", frozen=True, gc=False):
+class BlockKnown(RecordedEvent, tag="block", frozen=True, gc=False):
     """A block was seen for the first time.
 
     `parent` is the parent's hash, and `finder` is the node that mined it, if known.
@@ -58,7 +58,7 @@ class BlockKnown(Happening, tag="block", frozen=True, gc=False):
     finder: int | None
 
 
-class TipChanged(Happening, tag="tip", frozen=True, gc=False):
+class TipChanged(RecordedEvent, tag="tip", frozen=True, gc=False):
     """A node has a new tip. `left` is the number of blocks that it disconnected."""
 
     node: int
@@ -66,7 +66,7 @@ class TipChanged(Happening, tag="tip", frozen=True, gc=False):
     left: int
 
 
-class Carried(Happening, tag="hop", frozen=True, gc=False):
+class Carried(RecordedEvent, tag="hop", frozen=True, gc=False):
     """A message that `source` sent at time `sent` reached `target`.
 
     It brought a block that was new to `target`, or transfers if `block` is None.
@@ -78,7 +78,7 @@ class Carried(Happening, tag="hop", frozen=True, gc=False):
     block: int | None
 
 
-class LinkChanged(Happening, tag="link", frozen=True, gc=False):
+class LinkChanged(RecordedEvent, tag="link", frozen=True, gc=False):
     """The link between two nodes was opened, cut or closed."""
 
     one: int
@@ -86,14 +86,14 @@ class LinkChanged(Happening, tag="link", frozen=True, gc=False):
     state: LinkState
 
 
-class NodeChanged(Happening, tag="state", frozen=True, gc=False):
+class NodeChanged(RecordedEvent, tag="state", frozen=True, gc=False):
     """A node is now running, paused or down."""
 
     node: int
     state: NodeState
 
 
-class Traffic(Happening, tag="bytes", frozen=True, gc=False):
+class Traffic(RecordedEvent, tag="bytes", frozen=True, gc=False):
     """The total bytes that all nodes have sent each other so far."""
 
     total: int
@@ -111,7 +111,7 @@ class _Update(msgspec.Struct):
     now: float
     count: int
     whole: bool
-    happenings: list[Happening]
+    happenings: list[RecordedEvent]
 
 
 class Recording:
@@ -124,7 +124,7 @@ class Recording:
         self.now_s = 0.0
         self.count = 0
         """The number of events recorded so far, including those that compaction has dropped."""
-        self._happenings: list[Happening] = []
+        self._happenings: list[RecordedEvent] = []
         self._compact_at = MAX_HAPPENINGS
         self._whole_from = 0
         """A reader that has seen fewer events than this must reload everything, because compaction has changed the
@@ -132,7 +132,7 @@ class Recording:
         """
         self._blocks: dict[str, int] = {}
 
-    def add(self, happening: Happening) -> None:
+    def add(self, happening: RecordedEvent) -> None:
         """Append an event, and compact the recording if it has grown too large."""
         self._happenings.append(happening)
         self.count += 1
@@ -213,6 +213,6 @@ class Recording:
         self._compact_at = max(MAX_HAPPENINGS, 2 * len(self._happenings))
 
 
-def rounded(seconds: float) -> float:
+def round_time(seconds: float) -> float:
     """Round a time to the precision of recordings."""
     return round(seconds, DIGITS)

@@ -33,7 +33,7 @@ from pychain.testing.netview.recording import (
     Recording,
     TipChanged,
     Traffic,
-    rounded,
+    round_time,
 )
 
 SAMPLE_NS = NS // 4
@@ -112,7 +112,7 @@ class SimulationRecorder:
 
     @property
     def _now_s(self) -> float:
-        return rounded(self._world.heap.now_ns / NS)
+        return round_time(self._world.heap.now_ns / NS)
 
     # --- the world's watcher
 
@@ -171,7 +171,7 @@ class SimulationRecorder:
 
     def _record_hops(self, payload: bytes, sent_ns: int, source: Host, target: Host) -> None:
         """Record a hop for a message with transfers, or for each block in the message that is new to `target`."""
-        at_s, sent_s = self._now_s, rounded(sent_ns / NS)
+        at_s, sent_s = self._now_s, round_time(sent_ns / NS)
         ends = self._node_number(source), self._node_number(target)
         if payload[0] == messages.MessageType.TXS:
             self._recording.add(Carried(at_s, sent_s, *ends, None))

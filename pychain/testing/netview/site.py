@@ -12,7 +12,7 @@ from urllib.parse import parse_qs
 from pychain.api.http.assets import load_files
 from pychain.api.http.guard import BasicAuth, HostGuard
 from pychain.api.http.limiter import RateLimiter
-from pychain.api.http.message import JSON, SNIFF_NOT, Files, Request, Response, RouteDef
+from pychain.api.http.message import JSON, NO_SNIFF, Files, Request, Response, RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import HttpServer
 from pychain.testing.netview.document import PLACES, document
@@ -27,14 +27,14 @@ def routes(recording: Recording) -> Iterator[RouteDef]:
     def news(request: Request) -> Response:
         after = parse_qs(request.target.partition(b"?")[2].decode("ascii", "replace")).get("after", ["0"])[0]
         count = int(after) if after.isascii() and after.isdecimal() and len(after) < 16 else 0
-        return Response(HTTPStatus.OK, recording.since(count), (JSON, SNIFF_NOT))
+        return Response(HTTPStatus.OK, recording.since(count), (JSON, NO_SNIFF))
 
     async def save(request: Request) -> Response:
         body = await asyncio.to_thread(document, recording.since(0))
         headers = (
             (b"content-type", b"text/html; charset=utf-8"),
             (b"content-disposition", f'attachment; filename="{FILE}"'.encode()),
-            SNIFF_NOT,
+            NO_SNIFF,
         )
         return Response(HTTPStatus.OK, body, headers)
 

@@ -51,7 +51,7 @@ class Gate:
             raise ConfigError("the scenario opened no world")
         return self._world
 
-    def pass_for(self, duration_s: float) -> None:
+    def run_for(self, duration_s: float) -> None:
         """Advance virtual time by `duration_s`, running the scenario if it has not finished."""
         self._allowed_ns = self.world.heap.now_ns + seconds(duration_s)
         if not self._has_ended:

@@ -16,14 +16,14 @@ from pychain.api.endpoint import ROOT
 from pychain.api.events.stream import EventStream
 from pychain.api.http.guard import BasicAuth, HostGuard, credential
 from pychain.api.http.limiter import RateLimiter
-from pychain.api.http.message import Outcome, Request, Response, RouteDef, Sink, line
+from pychain.api.http.message import Outcome, Request, Response, RouteDef, Sink, text_response
 from pychain.api.http.router import Router
 from pychain.api.http.server import HttpServer
 from pychain.api.jsonrpc import OPERATOR
 from pychain.sim.api import HostDownError, Pending
 from pychain.sim.host import Host
 from pychain.sim.server import Server
-from pychain.testing.sim_server.turns import Turns
+from pychain.testing.sim_server.world_lock import WorldLock
 
 MAX_BODY_BYTES = 130_000_000
 """The largest block that any chain spec allows, in hex."""
@@ -43,7 +43,7 @@ class HostSite:
     As with a daemon, GET requests are open to this machine, and POST requests need the login.
     """
 
-    def __init__(self, host: Host, turns: Turns, password: str) -> None:
+    def __init__(self, host: Host, turns: WorldLock, password: str) -> None:
         self._host = host
         self._lock = turns
         self.login = f"{USER}:{password}"
@@ -78,12 +78,12 @@ class HostSite:
             loop.call_soon_threadsafe(_resolve_future, answer, pending)
 
         waits = _rpc_method(request) in LONG_POLLS
-        request.caller.waits(waits)
+        request.caller.set_waiting(waits)
         try:
             # Use a worker thread, because waiting for the lock and running the simulation would block the event loop.
             pending = await asyncio.to_thread(self._lock.serve, self._host, request, answered, waits=waits)
         except HostDownError as error:
-            return line(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
+            return text_response(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
         try:
             return await answer
         except CutError as cut:
@@ -96,36 +96,36 @@ class HostSite:
         """Open the node's event stream for a real connection. Returns status 503 if the node is down."""
         request.headers[OPERATOR] = b"1"  # injected API faults do not apply to streams here
         try:
-            server, outcome = await asyncio.to_thread(self._lock.take, lambda: self._host.api.stream(request))
+            server, outcome = await asyncio.to_thread(self._lock.run, lambda: self._host.api.stream(request))
         except HostDownError as error:
-            return line(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
+            return text_response(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
         return outcome if isinstance(outcome, Response) else _Stream(server, outcome, self._lock)
 
 
 class _Stream:
     """Connects a simulated node's event stream to a real connection."""
 
-    def __init__(self, server: Server, stream: EventStream, turns: Turns) -> None:
+    def __init__(self, server: Server, stream: EventStream, turns: WorldLock) -> None:
         self._server = server
         self._stream = stream
         self._lock = turns
         self._sink: _ThreadSafeSink | None = None
         self.headers = stream.headers
 
-    def opened(self, sink: Sink) -> None:
+    def on_open(self, sink: Sink) -> None:
         """Start sending the node's events to the connection's `sink`."""
         safe_sink = self._sink = _ThreadSafeSink(asyncio.get_running_loop(), sink)
-        self._lock.take(lambda: self._server.connect(self._stream, safe_sink))
+        self._lock.run(lambda: self._server.connect(self._stream, safe_sink))
 
-    def paused(self, paused: bool) -> None:
+    def on_pause(self, paused: bool) -> None:
         """Pass the connection's backpressure on to the node's stream."""
-        self._lock.take(lambda: self._stream.paused(paused))
+        self._lock.run(lambda: self._stream.on_pause(paused))
 
-    def gone(self) -> None:
+    def on_close(self) -> None:
         """Unsubscribe from the node's events, because the client has disconnected."""
         safe_sink = self._sink
         if safe_sink is not None:
-            self._lock.take(lambda: self._server.disconnect(safe_sink))
+            self._lock.run(lambda: self._server.disconnect(safe_sink))
 
 
 class _ThreadSafeSink:

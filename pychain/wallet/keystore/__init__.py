@@ -7,7 +7,7 @@
 - `agent`: the process that holds an unlocked wallet's keys for a limited time.
 """
 
-from pychain.wallet.keystore.accounts import DEFAULT_LABEL, AccountName, OpenWallet, wallet_of
+from pychain.wallet.keystore.accounts import DEFAULT_LABEL, AccountInfo, OpenWallet, wallet_of
 from pychain.wallet.keystore.errors import KeystoreError, WrongPasswordError
 from pychain.wallet.keystore.files import DEFAULT_WALLET, Keystore
 from pychain.wallet.keystore.kdf import COSTS, DEFAULT_COST, KdfCost
@@ -18,7 +18,7 @@ __all__ = [
     "DEFAULT_COST",
     "DEFAULT_LABEL",
     "DEFAULT_WALLET",
-    "AccountName",
+    "AccountInfo",
     "KdfCost",
     "Keystore",
     "KeystoreError",

@@ -6,8 +6,8 @@ import itertools
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from pychain.base.input import same_name
-from pychain.base.text import is_line
+from pychain.base.input import normalise_name
+from pychain.base.text import is_safe_line
 from pychain.chain.condition import Condition
 from pychain.wallet.derivation import account_path, derive, parse_path
 from pychain.wallet.keys import PrivateKey
@@ -20,7 +20,7 @@ MAX_LABEL_CHARACTERS = 64
 
 
 @dataclass(frozen=True, slots=True)
-class AccountName:
+class AccountInfo:
     """The public part of a wallet's account, which can be read without the password.
 
     public_key: the account's key. For a multisig (shared) account it is derived from `condition`.
@@ -49,7 +49,7 @@ class AccountName:
 class OpenWallet:
     """A decrypted wallet: its accounts and their secrets. It is immutable, and `repr` shows no secret."""
 
-    accounts: tuple[AccountName, ...] = ()
+    accounts: tuple[AccountInfo, ...] = ()
     mnemonic: str | None = None
     passphrase: str = ""
     imported: Mapping[str, PrivateKey] = field(default_factory=dict)
@@ -78,7 +78,7 @@ class OpenWallet:
     def with_derived(self, label: str) -> OpenWallet:
         """Return a wallet with one more account, derived from the recovery phrase at `next_index`."""
         path = account_path(self.next_index)
-        return self._with_account(AccountName(label, derive(self._seed(), path).private_key.public_key, path))
+        return self._with_account(AccountInfo(label, derive(self._seed(), path).private_key.public_key, path))
 
     def with_derived_up_to(self, count: int) -> OpenWallet:
         """Return a wallet with the derived accounts from `next_index` to `count - 1` added, labelled `account-N`.
@@ -86,14 +86,14 @@ class OpenWallet:
         Keys that the wallet already has are skipped, and so is everything beyond `MAX_ACCOUNTS`.
         """
         seed, accounts = self._seed(), list(self.accounts)
-        labels, keys = {same_name(each.label) for each in accounts}, {each.public_key for each in accounts}
+        labels, keys = {normalise_name(each.label) for each in accounts}, {each.public_key for each in accounts}
         for index in range(self.next_index, count):
             path = account_path(index)
             key = derive(seed, path).private_key.public_key
             if key not in keys and len(accounts) < MAX_ACCOUNTS:
                 label = free_label("account", labels, index + 1)
                 labels.add(label)
-                accounts.append(AccountName(label, key, path))
+                accounts.append(AccountInfo(label, key, path))
         return replace(self, accounts=tuple(accounts))
 
     def _seed(self) -> bytes:
@@ -104,12 +104,12 @@ class OpenWallet:
 
     def with_imported(self, label: str, key: PrivateKey) -> OpenWallet:
         """Return a wallet with one more account, which uses an imported key."""
-        wallet = self._with_account(AccountName(label, key.public_key))
+        wallet = self._with_account(AccountInfo(label, key.public_key))
         return replace(wallet, imported={**self.imported, label: key})
 
     def with_watched(self, label: str, public_key: bytes) -> OpenWallet:
         """Return a wallet with one more watch-only account."""
-        return self._with_account(AccountName(label, public_key, watched=True))
+        return self._with_account(AccountInfo(label, public_key, watched=True))
 
     def with_shared(self, label: str, condition: Condition, *, agreed: bool) -> OpenWallet:
         """Return a wallet with a multisig account added.
@@ -118,18 +118,18 @@ class OpenWallet:
         """
         existing = next((each for each in self.accounts if each.public_key == condition.account), None)
         if existing is None:
-            return self._with_account(AccountName(label, condition.account, None, True, condition.raw, agreed))
+            return self._with_account(AccountInfo(label, condition.account, None, True, condition.raw, agreed))
         known = replace(existing, condition=condition.raw, agreed=agreed or existing.agreed)
         return replace(self, accounts=tuple(known if each is existing else each for each in self.accounts))
 
-    def _with_account(self, account: AccountName) -> OpenWallet:
+    def _with_account(self, account: AccountInfo) -> OpenWallet:
         """Return a wallet with `account` appended.
 
         Raises KeystoreError for a duplicate, a bad label or a full wallet.
         """
         check_label(account.label)
         for other in self.accounts:
-            if same_name(other.label) == same_name(account.label):
+            if normalise_name(other.label) == normalise_name(account.label):
                 raise KeystoreError(f"the wallet already has an account '{other.label}'")
             if other.public_key == account.public_key:
                 raise KeystoreError(f"this account is already in the wallet, as '{other.label}'")
@@ -137,7 +137,7 @@ class OpenWallet:
             raise KeystoreError(f"a wallet has at most {MAX_ACCOUNTS} accounts")
         return replace(self, accounts=(*self.accounts, account))
 
-    def check(self, clear: Sequence[AccountName]) -> None:
+    def check(self, clear: Sequence[AccountInfo]) -> None:
         """Raise KeystoreError unless `clear`, the file's unencrypted account list, matches this wallet and its keys."""
         keys = self.keys()
         shown = {each.label: each.public_key for each in self.accounts if not each.watched}
@@ -160,5 +160,5 @@ def free_label(stem: str, taken: Container[str], first: int = 1) -> str:
 
 def check_label(label: str) -> None:
     """Raise KeystoreError unless `label` is one short printable line without leading or trailing spaces."""
-    if not is_line(label) or label != label.strip() or not 1 <= len(label) <= MAX_LABEL_CHARACTERS:
+    if not is_safe_line(label) or label != label.strip() or not 1 <= len(label) <= MAX_LABEL_CHARACTERS:
         raise KeystoreError(f"a label must have 1 to {MAX_LABEL_CHARACTERS} printable characters, and no outer spaces")

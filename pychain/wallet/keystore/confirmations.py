@@ -8,10 +8,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from pychain.chain.condition import Condition
-from pychain.system.files import replaced
+from pychain.system.files import atomic_replace
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keystore.errors import KeystoreError
-from pychain.wallet.keystore.locks import exclusive
+from pychain.wallet.keystore.locks import exclusive_lock
 from pychain.wallet.shared import MAX_DOCUMENT_BYTES, SharedAccount, decode_shared_account, encode_shared_account
 
 
@@ -35,9 +35,9 @@ class Confirmations:
 
     def add(self, account: SharedAccount) -> None:
         """Stores an account's confirmations, in addition to those that are stored already."""
-        with exclusive(self._directory / ".lock", "the list of confirmations"):
-            data = encode_shared_account(account.merged(self.load(account.condition)))
-            with replaced(self._path(account.condition)) as out:
+        with exclusive_lock(self._directory / ".lock", "the list of confirmations"):
+            data = encode_shared_account(account.with_confirmations_from(self.load(account.condition)))
+            with atomic_replace(self._path(account.condition)) as out:
                 out.write(data)
 
     def _path(self, condition: Condition) -> Path:

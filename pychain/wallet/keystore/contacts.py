@@ -13,12 +13,12 @@ import msgspec
 
 from pychain.base.errors import DecodeError
 from pychain.base.formats import decode_document, encode_document
-from pychain.base.input import same_name
+from pychain.base.input import normalise_name
 from pychain.chain.address import MAX_ADDRESS_CHARACTERS
-from pychain.system.files import replaced
+from pychain.system.files import atomic_replace
 from pychain.wallet.keystore.accounts import check_label
 from pychain.wallet.keystore.errors import KeystoreError
-from pychain.wallet.keystore.locks import exclusive
+from pychain.wallet.keystore.locks import exclusive_lock
 
 FILE = "contacts.json"
 MAX_CONTACTS = 10_000
@@ -81,12 +81,12 @@ class Contacts:
 
     def _change(self, change: Callable[[Mapping[str, str]], dict[str, str]]) -> None:
         """Load the contacts, apply `change`, and write the result atomically, all under a file lock."""
-        with exclusive(self.path.with_suffix(".lock"), "the address book"):
+        with exclusive_lock(self.path.with_suffix(".lock"), "the address book"):
             file = _File("pychain-contacts", 1, change(self.load()))
-            with replaced(self.path) as out:
+            with atomic_replace(self.path) as out:
                 out.write(encode_document(file))
 
 
 def _matching_names(name: str, contacts: Iterable[str]) -> list[str]:
     """Return the contact names that equal `name` after normalisation by `same_name`."""
-    return [other for other in contacts if same_name(other) == same_name(name)]
+    return [other for other in contacts if normalise_name(other) == normalise_name(name)]

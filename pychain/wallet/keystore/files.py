@@ -12,7 +12,7 @@ from pychain.wallet.keystore.accounts import OpenWallet
 from pychain.wallet.keystore.errors import KeystoreError
 from pychain.wallet.keystore.format import MAX_FILE_BYTES, decode, encode
 from pychain.wallet.keystore.kdf import DEFAULT_COST, KdfCost
-from pychain.wallet.keystore.locks import exclusive
+from pychain.wallet.keystore.locks import exclusive_lock
 from pychain.wallet.keystore.sealed import SealedWallet, seal
 
 DEFAULT_WALLET = "default"
@@ -99,11 +99,11 @@ class Keystore:
 
     def locked(self, name: str) -> AbstractContextManager[None]:
         """Lock a wallet's file against other processes."""
-        return exclusive(self.path(name).with_suffix(".lock"), f"wallet '{name}'")
+        return exclusive_lock(self.path(name).with_suffix(".lock"), f"wallet '{name}'")
 
     def sequence_locked(self, public_key: bytes) -> AbstractContextManager[None]:
         """Lock an account against other processes, so that two payments cannot choose the same sequence number."""
-        return exclusive(self.directory / f"account-{public_key.hex()}.lock", "this account")
+        return exclusive_lock(self.directory / f"account-{public_key.hex()}.lock", "this account")
 
     def path(self, name: str) -> Path:
         """Return the file path for a wallet name, whether or not it exists.

@@ -31,7 +31,7 @@ from pychain.base.formats import decode_document, encode_document
 from pychain.chain.condition import decode_condition
 from pychain.wallet.derivation import parse_path
 from pychain.wallet.errors import WalletError
-from pychain.wallet.keystore.accounts import MAX_ACCOUNTS, AccountName, check_label
+from pychain.wallet.keystore.accounts import MAX_ACCOUNTS, AccountInfo, check_label
 from pychain.wallet.keystore.errors import KeystoreError
 from pychain.wallet.keystore.kdf import MAX_MEMORY, MAX_OPERATIONS, MIN_MEMORY, MIN_OPERATIONS, KdfCost
 from pychain.wallet.keystore.sealed import Box, Row, SealedWallet
@@ -138,7 +138,7 @@ def _box(kdf: _Kdf, sealed: str, version: int) -> Box:
     return Box(KdfCost(kdf.operations, kdf.memory), bytes.fromhex(kdf.salt), bytes.fromhex(sealed), version)
 
 
-def _check_accounts(accounts: Sequence[AccountName]) -> None:
+def _check_accounts(accounts: Sequence[AccountInfo]) -> None:
     """Validate the labels, derivation paths and conditions of a file's accounts, raising an error for the first bad
     one.
     """

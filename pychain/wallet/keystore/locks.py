@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from pychain.system.files import make_directory, open_own
+from pychain.system.files import make_directory, open_internal
 from pychain.wallet.keystore.errors import KeystoreError
 
 LOCK_WAIT_S = 30.0
@@ -18,13 +18,13 @@ _POLL_S = 0.05
 
 
 @contextmanager
-def exclusive(path: Path, what: str) -> Iterator[None]:
+def exclusive_lock(path: Path, what: str) -> Iterator[None]:
     """Hold an exclusive lock on the file `path`, creating it if needed.
 
     Raises KeystoreError, naming the locked thing as `what`, if the lock is not free within `LOCK_WAIT_S`.
     """
     make_directory(path.parent)
-    descriptor = open_own(path, os.O_RDWR)
+    descriptor = open_internal(path, os.O_RDWR)
     try:
         _acquire(descriptor, what)
         yield

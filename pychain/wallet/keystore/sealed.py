@@ -14,10 +14,10 @@ import msgspec
 from nacl import exceptions, utils
 from nacl.secret import SecretBox
 
-from pychain.base.input import same_name
+from pychain.base.input import normalise_name
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import PrivateKey
-from pychain.wallet.keystore.accounts import DEFAULT_LABEL, MAX_ACCOUNTS, AccountName, OpenWallet
+from pychain.wallet.keystore.accounts import DEFAULT_LABEL, MAX_ACCOUNTS, AccountInfo, OpenWallet
 from pychain.wallet.keystore.errors import KeystoreError, WrongPasswordError
 from pychain.wallet.keystore.kdf import DEFAULT_COST, SALT_BYTES, KdfCost, box_key
 
@@ -35,14 +35,14 @@ class Row(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     agreed: bool = False
 
     @classmethod
-    def of(cls, account: AccountName) -> Row:
+    def of(cls, account: AccountInfo) -> Row:
         condition = account.condition.hex()
         return cls(account.label, account.public_key.hex(), account.path, account.watched, condition, account.agreed)
 
     @property
-    def account(self) -> AccountName:
+    def account(self) -> AccountInfo:
         key, condition = bytes.fromhex(self.public_key), bytes.fromhex(self.condition)
-        return AccountName(self.label, key, self.path, self.watched, condition, self.agreed)
+        return AccountInfo(self.label, key, self.path, self.watched, condition, self.agreed)
 
 
 class _Secrets(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -79,7 +79,7 @@ class Box:
 class SealedWallet:
     """An encrypted wallet, as stored on disk. `box` is None for a watch-only wallet."""
 
-    accounts: tuple[AccountName, ...]
+    accounts: tuple[AccountInfo, ...]
     box: Box | None
 
     @property
@@ -87,21 +87,21 @@ class SealedWallet:
         """The wallet's key derivation cost, or the default if it is watch-only."""
         return DEFAULT_COST if self.box is None else self.box.cost
 
-    def account(self, label: str | None) -> AccountName:
+    def account(self, label: str | None) -> AccountInfo:
         """Return the account with this label. Raises KeystoreError if there is none.
 
         With None, returns the default account: `main` if it exists, and otherwise the first.
         """
         if label is None:
             return next((account for account in self.accounts if account.label == DEFAULT_LABEL), self.accounts[0])
-        alike = [account for account in self.accounts if same_name(account.label) == same_name(label)]
+        alike = [account for account in self.accounts if normalise_name(account.label) == normalise_name(label)]
         for account in alike:
             if account.label == label or len(alike) == 1:
                 return account
         labels = ", ".join(account.label for account in self.accounts)
         raise KeystoreError(f"the wallet has no account '{label}'; it has {labels}")
 
-    def account_of(self, public_key: bytes) -> AccountName | None:
+    def account_of(self, public_key: bytes) -> AccountInfo | None:
         """Return the account with this public key, or None if the wallet does not have it."""
         return next((account for account in self.accounts if account.public_key == public_key), None)
 
@@ -155,7 +155,7 @@ def _decrypt_box(box: Box, password: str) -> OpenWallet:
             for each in msgspec.json.decode(content, type=list[_Secret])
         }
         return OpenWallet(
-            tuple(AccountName(label, key.public_key) for label, key in imported.items()), imported=imported
+            tuple(AccountInfo(label, key.public_key) for label, key in imported.items()), imported=imported
         )
     secrets = msgspec.json.decode(content, type=_Secrets)
     return OpenWallet(

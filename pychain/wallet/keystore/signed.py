@@ -14,9 +14,9 @@ import msgspec
 
 from pychain.base.errors import DecodeError
 from pychain.base.formats import decode_document, encode_document
-from pychain.system.files import replaced
+from pychain.system.files import atomic_replace
 from pychain.wallet.keystore.errors import KeystoreError
-from pychain.wallet.keystore.locks import exclusive
+from pychain.wallet.keystore.locks import exclusive_lock
 
 FILE = "signed.json"
 MAX_SIGNED = 1_000
@@ -36,18 +36,18 @@ class SignedPayments:
     def __init__(self, datadir: Path) -> None:
         self._path = datadir / FILE
 
-    def other(self, account: bytes, sequence: int, digest: bytes) -> bool:
+    def has_conflict(self, account: bytes, sequence: int, digest: bytes) -> bool:
         """Return True if a payment other than `digest` was signed for this account and sequence."""
         return self._load().get(_record_key(account, sequence), digest.hex()) != digest.hex()
 
     def add(self, account: bytes, sequence: int, digest: bytes) -> None:
         """Record that the payment `digest` was signed, dropping the oldest record if there are too many."""
-        with exclusive(self._path.with_suffix(".lock"), "the list of signed payments"):
+        with exclusive_lock(self._path.with_suffix(".lock"), "the list of signed payments"):
             signed = self._load()
             signed.pop(_record_key(account, sequence), None)
             signed[_record_key(account, sequence)] = digest.hex()
             kept = dict(list(signed.items())[-MAX_SIGNED:])
-            with replaced(self._path) as out:
+            with atomic_replace(self._path) as out:
                 out.write(encode_document(_File("pychain-signed", 1, kept)))
 
     def _load(self) -> dict[str, str]:

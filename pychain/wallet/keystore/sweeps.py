@@ -15,9 +15,9 @@ import msgspec
 
 from pychain.base.errors import DecodeError
 from pychain.base.formats import decode_document, encode_document
-from pychain.system.files import replaced
+from pychain.system.files import atomic_replace
 from pychain.wallet.keystore.errors import KeystoreError
-from pychain.wallet.keystore.locks import exclusive
+from pychain.wallet.keystore.locks import exclusive_lock
 
 MAX_SWEEPS = 4_000
 """The number of payments that are remembered. That is enough to sweep every account and bump each fee three times."""
@@ -45,9 +45,9 @@ class Sweeps:
         if self.has(account, sequence, digest) == is_sweep:
             return
         entry = _entry(account, sequence, digest)
-        with exclusive(self._path.with_suffix(".lock"), "the list of payments of `all`"):
+        with exclusive_lock(self._path.with_suffix(".lock"), "the list of payments of `all`"):
             sweeps = [each for each in self._load() if each != entry] + [entry] * is_sweep
-            with replaced(self._path) as out:
+            with atomic_replace(self._path) as out:
                 out.write(encode_document(_File("pychain-sweeps", 1, sweeps[-MAX_SWEEPS:])))
 
     def _load(self) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from pychain.daemon.discovery.mdns import SERVICE, LocalPeers, own_hosts
+from pychain.daemon.discovery.mdns import SERVICE, LocalPeers, local_ipv4_hosts
 from tests.conftest import Run
 from tests.daemon.process import Daemon
 
@@ -41,6 +41,6 @@ def test_multiaddrs_arrive_as_they_were_announced(run: Run[None]) -> None:
 
 
 def test_all_interfaces_are_their_addresses_without_loopback() -> None:
-    assert own_hosts([LOOPBACK, "::1"]) == [LOOPBACK]
-    assert LOOPBACK not in own_hosts(["0.0.0.0", "::"])
+    assert local_ipv4_hosts([LOOPBACK, "::1"]) == [LOOPBACK]
+    assert LOOPBACK not in local_ipv4_hosts(["0.0.0.0", "::"])
     assert SERVICE == "_p2p._udp.local."

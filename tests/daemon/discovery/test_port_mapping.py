@@ -141,9 +141,9 @@ def test_without_any_router_the_log_says_so(run: Run[None], caplog: pytest.LogCa
 @given(st.binary(max_size=80))
 def test_any_answer_is_read_or_refused(data: bytes) -> None:
     reads: list[Any] = [
-        lambda: pcp.map_answer(data, bytes(12), OWN),
-        lambda: natpmp.map_answer(data, OWN),
-        lambda: natpmp.address_answer(data),
+        lambda: pcp.decode_map_response(data, bytes(12), OWN),
+        lambda: natpmp.decode_map_response(data, OWN),
+        lambda: natpmp.decode_address_response(data),
     ]
     for read in reads:
         try:

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.chain.hashes import hash_hex
-from pychain.daemon.store.block_files import START, BlockFiles, Place, Position
+from pychain.daemon.store.block_files import START, BlockFiles, BodyLocation, Position
 from pychain.ledger.store import DamagedBlockError, StoreError
 
 HEAD_BYTES = 12
@@ -39,13 +39,13 @@ def test_appended_bodies_are_read_back_from_any_number_of_files(
     directory = tmp_path_factory.mktemp("blocks")
     files = BlockFiles(directory, roll_bytes=100)
     bodies = named(*(b"%02d" % number + bytes(size) for number, size in enumerate(sizes)))
-    end, places, group = START, dict[bytes, Place](), dict[bytes, bytes]()
+    end, places, group = START, dict[bytes, BodyLocation](), dict[bytes, bytes]()
     for number, (block_hash, body) in enumerate(bodies.items()):
         group[block_hash] = body
         if number in cuts or number == len(bodies) - 1:
             appended = files.append(end, group)
             end, group = appended.end, {}
-            places.update(appended.places)
+            places.update(appended.locations)
     assert {block_hash: files.read(block_hash, place) for block_hash, place in places.items()} == bodies
     for path in directory.iterdir():
         assert path.stat().st_size <= 100
@@ -58,15 +58,15 @@ def test_a_body_larger_than_a_file_has_one_of_its_own(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path, roll_bytes=100)
     bodies = named(b"small", bytes(1_000), b"also small")
     appended = files.append(START, bodies)
-    assert [place.file for place in appended.places.values()] == [0, 1, 2]
-    assert [files.read(block_hash, place) for block_hash, place in appended.places.items()] == list(bodies.values())
+    assert [place.file for place in appended.locations.values()] == [0, 1, 2]
+    assert [files.read(block_hash, place) for block_hash, place in appended.locations.items()] == list(bodies.values())
 
 
 def test_an_append_overwrites_what_an_earlier_one_left_behind_the_end(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
     kept = files.append(START, named(b"kept"))
     files.append(kept.end, named(bytes(500)))
-    (block_hash, place), *_ = files.append(kept.end, named(b"in its place")).places.items()
+    (block_hash, place), *_ = files.append(kept.end, named(b"in its place")).locations.items()
     assert files.read(block_hash, place) == b"in its place"
 
 
@@ -75,17 +75,17 @@ def test_a_cut_removes_what_is_behind_the_end_and_nothing_else(tmp_path: Path) -
     kept = files.append(START, named(b"a" * 50, b"b" * 50))
     files.append(kept.end, named(b"c" * 20, b"d" * 50, b"e" * 50))
     (tmp_path / "blk_notes.dat").write_bytes(b"somebody's")
-    files.cut(kept.end)
+    files.truncate(kept.end)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["blk00000.dat", "blk00001.dat", "blk_notes.dat"]
     assert (tmp_path / "blk00001.dat").stat().st_size == kept.end.offset
-    for block_hash, place in kept.places.items():
+    for block_hash, place in kept.locations.items():
         assert len(files.read(block_hash, place)) == 50
 
 
 def test_any_flipped_bit_is_found_and_named(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
     before = files.append(START, named(b"another"))
-    ((block_hash, place),) = files.append(before.end, named(bytes(range(60)))).places.items()
+    ((block_hash, place),) = files.append(before.end, named(bytes(range(60)))).locations.items()
     path = files.path(0)
     good = path.read_bytes()
     for offset in range(place.offset, len(good)):
@@ -102,7 +102,7 @@ def test_any_flipped_bit_is_found_and_named(tmp_path: Path) -> None:
 
 def test_any_missing_tail_is_found(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
-    ((block_hash, place),) = files.append(START, named(b"some body")).places.items()
+    ((block_hash, place),) = files.append(START, named(b"some body")).locations.items()
     good = files.path(0).read_bytes()
     for length in range(len(good)):
         files.path(0).write_bytes(good[:length])
@@ -112,7 +112,7 @@ def test_any_missing_tail_is_found(tmp_path: Path) -> None:
 
 def test_a_missing_file_is_a_damaged_block(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
-    ((block_hash, place),) = files.append(START, named(b"body")).places.items()
+    ((block_hash, place),) = files.append(START, named(b"body")).locations.items()
     files.path(0).unlink()
     with pytest.raises(
         DamagedBlockError, match=r"blk00000.dat at offset 0 is damaged: it cannot be read \(No such file"
@@ -125,7 +125,7 @@ def test_another_whole_record_in_its_place_is_found(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
     first = files.append(START, named(b"body one"))
     files.append(START, named(b"body two"))
-    ((block_hash, place),) = first.places.items()
+    ((block_hash, place),) = first.locations.items()
     with pytest.raises(DamagedBlockError, match="record header"):
         files.read(block_hash, place)
 

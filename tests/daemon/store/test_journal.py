@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from pychain.consensus.state import Account
 from pychain.daemon.store.journal import ROW_BYTES, account_rows, block_rows, replay, row_key
-from pychain.daemon.store.members import Members, members_of
-from pychain.daemon.store.records import entry_of, history_key, seal
+from pychain.daemon.store.members import BlockAccounts, collect_block_accounts
+from pychain.daemon.store.records import add_checksum, entry_of, history_key
 from pychain.ledger.store import DamagedStoreError
 from tests.support.blocks import plain_block, unsigned
 
@@ -29,9 +29,9 @@ def keyed(rows: list[bytes], first: int = 0) -> list[tuple[bytes, bytes]]:
     return [(row_key(number), row) for number, row in enumerate(rows, first)]
 
 
-def block(number: int, pairs: list[tuple[bytes, bytes]]) -> tuple[Members, bytes]:
+def block(number: int, pairs: list[tuple[bytes, bytes]]) -> tuple[BlockAccounts, bytes]:
     made = plain_block(number, KEYS[0], [unsigned(*pair, i) for i, pair in enumerate(pairs)])
-    return members_of(number, made), made.txids
+    return collect_block_accounts(number, made), made.txids
 
 
 @given(commits=st.lists(st.tuples(changes, st.lists(transfers, max_size=3)), max_size=4), first=st.integers(0, 2**40))
@@ -40,7 +40,7 @@ def test_rows_are_read_back(
 ) -> None:
     rows: list[bytes] = []
     accounts: dict[bytes, Account] = {}
-    blocks: list[tuple[Members, bytes]] = []
+    blocks: list[tuple[BlockAccounts, bytes]] = []
     for changed, connected in commits:
         made = [block(len(blocks) + i, pairs) for i, pairs in enumerate(connected)]
         rows += [*account_rows(changed), *block_rows(made)]
@@ -50,7 +50,7 @@ def test_rows_are_read_back(
     assert layer.accounts == accounts
     assert layer.blocks == [members for members, _ in blocks]
     assert layer.end == (first + len(rows) if rows else 0)
-    assert dict(struct.iter_unpack(">32sQ", layer.places.rows())) == {
+    assert dict(struct.iter_unpack(">32sQ", layer.locations.rows())) == {
         txids[at : at + 32]: entry_of(members.number, at // 32)
         for members, txids in blocks
         for at in range(0, len(txids), 32)
@@ -72,10 +72,10 @@ def test_touches_are_what_members_name() -> None:
 
 
 def test_an_account_is_not_found_across_two_others() -> None:
-    members = Members(0, KEYS[0] + KEYS[1], array("I", (0,)), array("I", (1,)))
+    members = BlockAccounts(0, KEYS[0] + KEYS[1], array("I", (0,)), array("I", (1,)))
     assert members.positions((KEYS[0] + KEYS[1])[7:39]) == []
     joined = KEYS[0][16:] + KEYS[1][:16]
-    assert Members(0, KEYS[0] + KEYS[1] + joined, array("I", (2,)), array("I", (2,))).positions(joined) == [0]
+    assert BlockAccounts(0, KEYS[0] + KEYS[1] + joined, array("I", (2,)), array("I", (2,))).positions(joined) == [0]
 
 
 def test_long_changes_are_cut_into_rows() -> None:
@@ -116,10 +116,10 @@ def test_a_flipped_bit_is_damage(which: tuple[bytes, bytes], bit: int) -> None:
 )
 def test_sealed_garbage_is_damage_or_harmless(content: bytes) -> None:
     with suppress(DamagedStoreError):
-        replay([(row_key(0), seal(content))])
+        replay([(row_key(0), add_checksum(content))])
 
 
 def test_indexes_of_accounts_that_are_not_there_are_damage() -> None:
-    wrong = Members(0, KEYS[0], array("I", (1,)), array("I", (0,)))
+    wrong = BlockAccounts(0, KEYS[0], array("I", (1,)), array("I", (0,)))
     with pytest.raises(DamagedStoreError, match="account index"):
         replay(keyed([*block_rows([(wrong, KEYS[5])])]))

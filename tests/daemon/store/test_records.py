@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 
 from pychain import native
 from pychain.chain.header import new_header
-from pychain.consensus.accounts import accounts_in, encode_rows
+from pychain.consensus.accounts import decode_accounts, encode_rows
 from pychain.consensus.state import ABSENT, Account, Reward
 from pychain.daemon.store import records
-from pychain.daemon.store.block_files import Place, Position
+from pychain.daemon.store.block_files import BodyLocation, Position
 from pychain.ledger.store import DamagedStoreError, IndexRecord, Status
 from tests.support.index import unpacked
 
@@ -30,14 +30,14 @@ def test_rows_have_the_documented_bytes() -> None:
     record = IndexRecord.of(HEADER, 258, Status.BODY | Status.INVALID)
     assert records.index_rows([record]) == [(b"\0\0\1\2" + HEADER.hash, HEADER.raw + b"\x09")]
     accounts = {KEY: Account(1, 2), KEY[::-1]: ABSENT}
-    assert encode_rows(accounts.items()) == KEY + struct.pack("<QQ", 1, 2) + KEY[::-1] + records.GONE
+    assert encode_rows(accounts.items()) == KEY + struct.pack("<QQ", 1, 2) + KEY[::-1] + records.DELETED_ACCOUNT
     assert records.encode_reward(Reward(KEY, 3)) == KEY + struct.pack("<Q", 3)
     assert records.number_key(258) == b"\0\0\1\2"
     assert native.numbered(KEY, records.entry_of(7, 5)) == KEY + struct.pack(">II", 7, 5)
     assert records.history_key(KEY, 7 << 32 | 5) == KEY + bytes((0, 0, 0, 7, 0, 0, 0, 5))
-    assert records.encode_place(Place(1, 2, 3, 4)) == struct.pack("<IQII", 1, 2, 3, 4)
+    assert records.encode_body_location(BodyLocation(1, 2, 3, 4)) == struct.pack("<IQII", 1, 2, 3, 4)
     assert records.encode_end(Position(1, 2), [KEY]) == struct.pack("<IQ", 1, 2) + KEY
-    assert records.seal(b"data") == struct.pack("<I", zlib.crc32(b"data")) + b"data"
+    assert records.add_checksum(b"data") == struct.pack("<I", zlib.crc32(b"data")) + b"data"
 
 
 @given(balance=u64, sequence=u64, height=u32, status=st.integers(0, 15), number=u32, position=u32)
@@ -54,29 +54,29 @@ def test_rows_are_read_back(balance: int, sequence: int, height: int, status: in
     entries = [number, balance, sequence]
     others = struct.pack(">QQ", *entries[1:])
     assert records.decode_history(records.history_key(KEY, number), others) == entries
-    place, end = Place(number, balance, position, height), Position(number, balance)
-    assert records.decode_place(records.encode_place(place)) == place
+    place, end = BodyLocation(number, balance, position, height), Position(number, balance)
+    assert records.decode_body_location(records.encode_body_location(place)) == place
     assert records.decode_end(records.encode_end(end, [KEY, KEY[::-1]])) == (end, [KEY, KEY[::-1]])
 
 
 @given(data=st.binary(max_size=200))
 def test_sealed_bytes_are_read_back(data: bytes) -> None:
-    assert records.unseal(records.seal(data), "it") == data
+    assert records.strip_checksum(records.add_checksum(data), "it") == data
 
 
 @given(data=st.binary(max_size=60), bit=st.integers(0, 8 * 64 - 1))
 def test_a_flipped_bit_of_sealed_bytes_is_found(data: bytes, bit: int) -> None:
-    sealed = bytearray(records.seal(data))
+    sealed = bytearray(records.add_checksum(data))
     sealed[bit // 8 % len(sealed)] ^= 1 << bit % 8
     with pytest.raises(DamagedStoreError, match="the thing is damaged"):
-        records.unseal(bytes(sealed), "the thing")
+        records.strip_checksum(bytes(sealed), "the thing")
 
 
 @given(st.lists(st.none() | st.tuples(u64, u64), max_size=9))
 def test_accounts_are_read_back_together(accounts: list[tuple[int, int] | None]) -> None:
     rows = [None if values is None else struct.pack("<QQ", *values) for values in accounts]
     expected = [ABSENT if values is None else Account(*values) for values in accounts]
-    assert accounts_in(records.keyed_accounts([KEY] * len(rows), rows)) == expected
+    assert decode_accounts(records.keyed_accounts([KEY] * len(rows), rows)) == expected
 
 
 def test_one_damaged_account_among_many_is_found() -> None:
@@ -93,9 +93,9 @@ DECODERS: list[Callable[[bytes], object]] = [
     records.decode_number_key,
     records.decode_entry,
     lambda row: records.decode_history(row[:40], row[40:]),
-    records.decode_place,
+    records.decode_body_location,
     records.decode_end,
-    lambda row: records.unseal(row, "it"),
+    lambda row: records.strip_checksum(row, "it"),
     lambda row: records.decode_index([(row[:36], row[36:])]),
 ]
 

@@ -45,8 +45,8 @@ def settled(cost_ns: int, sync_ns: int) -> int:
     """The rows per step if a row costs `cost_ns`, and each step a sync."""
     pace = Pace()
     for _ in range(200):
-        pace.took(MIN_ROWS // 4, MIN_ROWS // 4 * cost_ns + sync_ns)  # now and then one has little to write
-        pace.took(pace.rows, pace.rows * cost_ns + sync_ns)
+        pace.record_step(MIN_ROWS // 4, MIN_ROWS // 4 * cost_ns + sync_ns)  # now and then one has little to write
+        pace.record_step(pace.rows, pace.rows * cost_ns + sync_ns)
     return pace.rows
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from pychain.chain.spec import packaged_spec
-from pychain.devnet.audit import audit, settle
+from pychain.devnet.audit import audit, wait_for_agreement
 from pychain.devnet.load import Traffic
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.observer import Observer
@@ -59,7 +59,7 @@ async def race(directory: Path, seconds: float, cut_seconds: float) -> None:
         paying.cancel()
         with suppress(asyncio.CancelledError):
             await paying
-        picture = await settle(devnet, observer, SETTLE_TIMEOUT_S)
+        picture = await wait_for_agreement(devnet, observer, SETTLE_TIMEOUT_S)
         assert len({node.tip for node in picture.alive}) == 1
         assert len(picture.alive) == NODES
         assert await forks(devnet) >= 1, "the cut left no fork"
@@ -72,7 +72,7 @@ async def watch(observer: Observer, seconds: float) -> None:
     """Observe the network regularly, so that the observer sees changes."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
-        await observer.look()
+        await observer.poll()
         await asyncio.sleep(0.5)
 
 

@@ -8,14 +8,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.mining.stratum.server.fairness import Places, Standing, Turns
+from pychain.mining.stratum.server.fairness import ConnectionSlots, EvictionRank, RoundRobin
 
 hosts = st.sampled_from("abcd")
 
 
 @given(st.lists(hosts, max_size=60))
 def test_hosts_take_turns_and_everybody_is_served_once(waiting: list[str]) -> None:
-    turns: Turns[tuple[str, int]] = Turns()
+    turns: RoundRobin[tuple[str, int]] = RoundRobin()
     for number, host in enumerate(waiting):
         turns.add(host, (host, number))
     served = []
@@ -30,15 +30,15 @@ def test_hosts_take_turns_and_everybody_is_served_once(waiting: list[str]) -> No
         turns.next()
 
 
-def places(*members: tuple[str, str, Standing]) -> Places[str]:
-    made: Places[str] = Places()
+def places(*members: tuple[str, str, EvictionRank]) -> ConnectionSlots[str]:
+    made: ConnectionSlots[str] = ConnectionSlots()
     for host, member, standing in members:
-        made.enter(host, member)
-        made.rise(host, member, standing)
+        made.add(host, member)
+        made.set_rank(host, member, standing)
     return made
 
 
-CONNECTED, LOGGED_IN, WORKING = Standing
+CONNECTED, LOGGED_IN, WORKING = EvictionRank
 
 
 @pytest.mark.parametrize(
@@ -54,8 +54,10 @@ CONNECTED, LOGGED_IN, WORKING = Standing
         ([], "a", None),
     ],
 )
-def test_who_leaves_for_a_newcomer(members: list[tuple[str, str, Standing]], newcomer: str, leaves: str | None) -> None:
-    assert places(*members).evicted_for(newcomer) == leaves
+def test_who_leaves_for_a_newcomer(
+    members: list[tuple[str, str, EvictionRank]], newcomer: str, leaves: str | None
+) -> None:
+    assert places(*members).choose_victim(newcomer) == leaves
 
 
 @given(st.lists(hosts, max_size=200))
@@ -63,14 +65,14 @@ def test_a_host_alone_always_gets_a_place(flood: list[str]) -> None:
     """Ten places, others that come again and again and work, and one more host."""
     open_places, taken = places(), 0
     for number, host in enumerate(["a", "a", *flood]):
-        leaves = open_places.evicted_for(host) if taken == 10 else None
+        leaves = open_places.choose_victim(host) if taken == 10 else None
         if taken == 10 and leaves is None:
             continue
         if leaves is not None:
-            open_places.leave(leaves[0], leaves)
+            open_places.remove(leaves[0], leaves)
             taken -= 1
-        open_places.enter(host, f"{host}{number}")
-        open_places.rise(host, f"{host}{number}", Standing.WORKING)
+        open_places.add(host, f"{host}{number}")
+        open_places.set_rank(host, f"{host}{number}", EvictionRank.WORKING)
         taken += 1
     if taken == 10:
-        assert open_places.evicted_for("stranger") is not None
+        assert open_places.choose_victim("stranger") is not None

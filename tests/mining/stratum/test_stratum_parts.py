@@ -16,7 +16,7 @@ from pychain.mining.stratum.difficulty import (
     accepted_target,
     difficulty_of,
     is_difficulty,
-    searched_target,
+    search_target,
 )
 from pychain.mining.stratum.jobs import Job, swap_words
 from pychain.mining.stratum.lines import LineFramer
@@ -99,23 +99,23 @@ def test_ids_are_echoed_as_they_came() -> None:
 
 @given(difficulties)
 def test_searched_targets_are_always_accepted(difficulty: float) -> None:
-    searched, accepted = searched_target(difficulty), accepted_target(difficulty)
+    searched, accepted = search_target(difficulty), accepted_target(difficulty)
     assert 0 < searched <= accepted <= MAX_TARGET
     assert accepted - searched <= accepted >> 15, "65535 / 65536"
 
 
 def test_well_known_difficulties() -> None:
-    assert searched_target(1) == DIFFICULTY_1_TARGET
+    assert search_target(1) == DIFFICULTY_1_TARGET
     assert accepted_target(1) == 2**224
     assert accepted_target(MIN_DIFFICULTY) == MAX_TARGET
-    assert searched_target(MAX_DIFFICULTY) > 0
+    assert search_target(MAX_DIFFICULTY) > 0
     assert difficulty_of(DIFFICULTY_1_TARGET) == 1
 
 
 @given(st.integers(1, MAX_TARGET))
 def test_the_network_s_difficulty_misses_no_block(target: int) -> None:
     difficulty = difficulty_of(target)
-    assert searched_target(difficulty) >= target
+    assert search_target(difficulty) >= target
     assert difficulty == pytest.approx(DIFFICULTY_1_TARGET / target)
 
 

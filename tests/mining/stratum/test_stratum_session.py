@@ -17,7 +17,7 @@ from pychain.chain.target import bits_from_target
 from pychain.chain.transaction import Coinbase, Transfer, decode_transaction
 from pychain.consensus.semantic import check_block, verify_block
 from pychain.ledger.template import BlockTemplate
-from pychain.mining.stratum.server.jobs import Workbook
+from pychain.mining.stratum.server.jobs import JobCache
 from pychain.mining.stratum.server.limits import (
     BUSY_FACTOR,
     LOGIN_TIMEOUT_NS,
@@ -29,7 +29,7 @@ from pychain.mining.stratum.server.limits import (
     START_DIFFICULTY,
 )
 from pychain.mining.stratum.server.registry import Registry
-from pychain.mining.stratum.server.session import Effect, Say, Session, Solved
+from pychain.mining.stratum.server.session import Effect, SendLine, Session, Solved
 from pychain.mining.stratum.server.states import TRANSITIONS, WHY_NO_SHARE, SessionEvent, SessionState
 from pychain.sim.entropy import SeededEntropy
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
@@ -70,8 +70,8 @@ def template(bits: int = HARD_BITS, parent: bytes = b"\x11" * 32, transfers: int
 class Line:
     """A session and the miner at the other end of its line."""
 
-    def __init__(self, workbook: Workbook | None = None, extranonce1: bytes = b"\x00\x00\x00\x07") -> None:
-        self.workbook = workbook or Workbook(SeededEntropy(1, "stratum"))
+    def __init__(self, workbook: JobCache | None = None, extranonce1: bytes = b"\x00\x00\x00\x07") -> None:
+        self.workbook = workbook or JobCache(SeededEntropy(1, "stratum"))
         self.registry = Registry(NOW.mono_ns)
         self.session = Session(SPEC, self.workbook, self.registry, "192.0.2.1:5", extranonce1, NOW)
         self.client = MinerClient()
@@ -83,7 +83,7 @@ class Line:
         """The messages among effects."""
         lines = []
         for effect in effects:
-            if isinstance(effect, Say):
+            if isinstance(effect, SendLine):
                 lines.append(effect.line)
             elif isinstance(effect, Solved):
                 self.solved.append(effect)
@@ -115,7 +115,7 @@ class Line:
         return self
 
     def renew(self, made: BlockTemplate) -> Line:
-        self.workbook.renew(made)
+        self.workbook.set_template(made)
         self.carry(self.session.offer(self.now))
         return self
 
@@ -128,7 +128,7 @@ class Line:
 
 def ready(password: str = f"x,d={EASY}", made: BlockTemplate | None = None) -> Line:
     line = Line()
-    line.workbook.renew(made or template())
+    line.workbook.set_template(made or template())
     return line.log_in(password=password)
 
 
@@ -143,7 +143,7 @@ def test_the_table_has_a_row_for_every_state_and_event() -> None:
 @pytest.mark.parametrize("authorize_first", [False, True])
 def test_work_comes_after_both_steps_in_any_order(authorize_first: bool) -> None:
     line = Line()
-    line.workbook.renew(template())
+    line.workbook.set_template(template())
     share = ("mining.submit", MINER, "1", "00000000", "00000000", "00000000")
     assert line.refuses(*share) == 25
     if authorize_first:
@@ -219,7 +219,7 @@ def test_a_farm_behind_one_connection_is_refused_only_where_the_server_is_full(m
 
 def test_spaces_around_a_user_name_mean_nothing() -> None:
     line = Line()
-    line.workbook.renew(template())
+    line.workbook.set_template(template())
     line.client.subscribed(line.call("mining.subscribe"))
     assert line.call("mining.authorize", f" {MINER}.rig\n", f"x d={EASY}") is True
     assert line.submit(line.client.search(), user=f"{MINER}.rig ") is True
@@ -229,7 +229,7 @@ def test_spaces_around_a_user_name_mean_nothing() -> None:
 @pytest.mark.parametrize("agent", ["ckpool/0.9.9", "NiceHash/1.0.0", "stratum-proxy/0.8.1", "Stratum Proxy"])
 def test_a_proxy_gets_room_for_its_own_miners(agent: str) -> None:
     line = Line()
-    line.workbook.renew(template(bits=bits_from_target(2**252)))
+    line.workbook.set_template(template(bits=bits_from_target(2**252)))
     assert line.call("mining.subscribe", "minerd/2.5.1")[2] == 4
     line.call("mining.authorize", MINER, f"d={EASY}")
     line.client.subscribed(line.call("mining.subscribe", agent))
@@ -336,9 +336,9 @@ def test_a_new_tip_cleans_the_table_and_a_fresh_template_does_not() -> None:
 def test_a_share_on_an_old_tip_is_stale_before_the_new_job_is_sent() -> None:
     line = ready()
     found = line.client.search()
-    line.workbook.renew(template(parent=b"\x22" * 32))
+    line.workbook.set_template(template(parent=b"\x22" * 32))
     assert line.refuses_share(found) == 21
-    line.workbook.renew(None)
+    line.workbook.set_template(None)
     assert line.refuses_share(found) == 21
 
 
@@ -356,15 +356,15 @@ def test_jobs_are_dropped_in_order() -> None:
 
 
 def test_two_connections_never_hash_the_same_header() -> None:
-    book = Workbook(SeededEntropy(1, "stratum"))
-    book.renew(template())
+    book = JobCache(SeededEntropy(1, "stratum"))
+    book.set_template(template())
     headers = set()
     for number in range(1, 4):
         line = Line(book, extranonce1=number.to_bytes(4, "big")).log_in()
         work = line.client.work
         assert work is not None
         headers.add(work.header(line.client.extranonce1, bytes(4), work.time, 0, work.version))
-    book.renew(template())  # the same template again
+    book.set_template(template())  # the same template again
     again = Line(book, extranonce1=(1).to_bytes(4, "big")).log_in()
     assert again.client.work is not None
     headers.add(again.client.work.header(again.client.extranonce1, bytes(4), again.client.work.time, 0, 1))
@@ -472,7 +472,7 @@ def test_time_may_be_rolled_as_far_as_blocks_may_be_in_the_future() -> None:
 
 def test_versions_are_rolled_inside_the_agreed_mask() -> None:
     line = Line()
-    line.workbook.renew(template(bits=bits_from_target(2**252)))
+    line.workbook.set_template(template(bits=bits_from_target(2**252)))
     granted = line.call(
         "mining.configure",
         ["version-rolling", "subscribe-extranonce", "info", "a-novelty"],
@@ -550,7 +550,7 @@ def test_a_share_counts_by_the_difficulty_of_its_job() -> None:
 
 def test_whole_difficulties_are_written_without_a_fraction() -> None:
     line = Line()
-    line.workbook.renew(template(bits=bits_from_target(2**180)))
+    line.workbook.set_template(template(bits=bits_from_target(2**180)))
     line.log_in(password="d=1024")
     assert line.client.told[0] == ("mining.set_difficulty", [1024])
     assert isinstance(line.client.told[0][1][0], int)
@@ -559,20 +559,20 @@ def test_whole_difficulties_are_written_without_a_fraction() -> None:
 @pytest.mark.parametrize("password", ["d=0.5", "D=0.5", "x,d=.5", "x d=0.5", "x; diff=0.5;y"])
 def test_a_password_may_choose_the_difficulty(password: str) -> None:
     line = Line()
-    line.workbook.renew(template(bits=bits_from_target(2**180)))
+    line.workbook.set_template(template(bits=bits_from_target(2**180)))
     assert line.log_in(password=password).client.difficulty == 0.5
 
 
 @pytest.mark.parametrize("password", ["x", "", "d=", "d=0", "d=nan", "d=-5", "x;e=5", "d=1e400", None, 5])
 def test_other_passwords_choose_no_difficulty(password: Any) -> None:
     line = Line()
-    line.workbook.renew(template(bits=bits_from_target(2**180)))
+    line.workbook.set_template(template(bits=bits_from_target(2**180)))
     assert line.log_in(password=password).client.difficulty == START_DIFFICULTY
 
 
 def test_a_demanded_minimum_is_kept() -> None:
     line = Line()
-    line.workbook.renew(template(bits=bits_from_target(2**180)))
+    line.workbook.set_template(template(bits=bits_from_target(2**180)))
     granted = line.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": 64})
     assert granted == {"minimum-difficulty": True}
     assert line.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": -1}) == {
@@ -590,7 +590,7 @@ def test_a_miner_gets_what_it_has_set_also_where_blocks_are_easier() -> None:
     easiest = template(bits=0x207FFFFF)
     assert ready(password="d=2048", made=easiest).client.difficulty == 2048
     line = Line()
-    line.workbook.renew(easiest)
+    line.workbook.set_template(easiest)
     line.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": 2048})
     assert line.log_in().client.difficulty == 2048
 
@@ -646,7 +646,7 @@ def test_shares_that_could_never_count_end_the_connection() -> None:
 
 def test_notifications_are_served_and_not_answered() -> None:
     line = Line()
-    line.workbook.renew(template())
+    line.workbook.set_template(template())
     assert line.say(b'{"id":null,"method":"mining.subscribe","params":[]}') == []
     assert line.say(b'{"method":"nothing"}') == []
     assert line.say(b'{"id":5,"result":true,"error":null}') == []

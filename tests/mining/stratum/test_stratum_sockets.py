@@ -255,7 +255,7 @@ def test_the_server_survives_a_stopped_node(run: Run[None], monkeypatch: pytest.
 def test_a_flood_waits_loses_nothing_and_lets_others_through(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "LOOP_TIME", Rate(tokens=NS // 50, period_ns=NS, burst=1))
     hosts = itertools.count()
-    monkeypatch.setattr(connection_module, "subscriber", lambda _: str(next(hosts)))  # as if on four machines
+    monkeypatch.setattr(connection_module, "subscriber_network", lambda _: str(next(hosts)))  # as if on four machines
 
     async def flood(client: Client) -> None:
         calls = [client.client.request("mining.extranonce.subscribe") for _ in range(40)]

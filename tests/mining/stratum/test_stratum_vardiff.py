@@ -49,7 +49,7 @@ def mine(
         shares += 1
         if meter is not None:
             meter.add(vardiff.difficulty, round(now * NS))
-        vardiff.share(vardiff.difficulty, searched / (1 - random.unit()), round(now * NS))
+        vardiff.add_share(vardiff.difficulty, searched / (1 - random.unit()), round(now * NS))
     return shares
 
 
@@ -93,7 +93,7 @@ def test_no_step_is_larger_than_allowed(shares: list[tuple[float, int]]) -> None
     for difficulty, later in shares:
         now += later
         before = vardiff.difficulty
-        changed = vardiff.share(difficulty, vardiff.difficulty, now) if later % 2 else vardiff.tick(now)
+        changed = vardiff.add_share(difficulty, vardiff.difficulty, now) if later % 2 else vardiff.tick(now)
         assert changed == (vardiff.difficulty != before)
         assert before / MAX_RETARGET_FACTOR <= vardiff.difficulty <= before * MAX_RETARGET_FACTOR
         assert min(IDLE_DIFFICULTY, before) <= vardiff.difficulty <= MAX_DIFFICULTY
@@ -101,7 +101,7 @@ def test_no_step_is_larger_than_allowed(shares: list[tuple[float, int]]) -> None
 
 def test_shares_in_one_read_raise_it_at_once() -> None:
     vardiff = VarDiff(0)
-    changes = [vardiff.share(vardiff.difficulty, vardiff.difficulty, 5) for _ in range(RETARGET_SHARES)]
+    changes = [vardiff.add_share(vardiff.difficulty, vardiff.difficulty, 5) for _ in range(RETARGET_SHARES)]
     assert changes == [False] * (RETARGET_SHARES - 1) + [True]
     assert vardiff.difficulty == START_DIFFICULTY * MAX_RETARGET_FACTOR
 
@@ -111,7 +111,7 @@ def test_a_miner_s_requests() -> None:
     suggested.suggest(0.3, 0)
     assert suggested.difficulty == 0.3
     fixed.fix(0.7)
-    floored.demand(4)
+    floored.set_minimum(4)
     assert floored.difficulty == 4
     for window in range(1, 20):
         for each in (suggested, fixed, floored):

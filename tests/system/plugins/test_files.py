@@ -12,7 +12,7 @@ from pychain.base.registry import Plugin, Registry
 from pychain.consensus.fork_choice import FORK_CHOICE_RULES, ForkChoiceRule
 from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.rulebook import Rulebook
-from pychain.system.plugins import is_reference, load_again, load_one, load_plugins
+from pychain.system.plugins import is_reference, load_one, load_plugins, reload_plugin
 from pychain.system.plugins.files import MAX_SOURCE_BYTES
 from pychain.testing.chainspec.network import Network
 from tests.support.branches import timed_branch
@@ -127,13 +127,13 @@ def test_annotations_of_a_file_are_found(tmp_path: Path) -> None:
 def test_a_plug_in_again(file: str) -> None:
     plugin = load_one(f"{file}:Steady", RETARGET_RULES)
     assert plugin.origin is not None
-    assert load_again(plugin.origin, FORK_CHOICE_RULES, RETARGET_RULES) == plugin
+    assert reload_plugin(plugin.origin, FORK_CHOICE_RULES, RETARGET_RULES) == plugin
     Path(file).write_text(RULES + "\n")
     with pytest.raises(ConfigError, match=r"rules\.py has changed since .*rules\.py:Steady was loaded from it"):
-        load_again(plugin.origin, RETARGET_RULES)
+        reload_plugin(plugin.origin, RETARGET_RULES)
     Path(file).unlink()
     with pytest.raises(ConfigError, match=r"there is no file .*rules\.py"):
-        load_again(plugin.origin, RETARGET_RULES)
+        reload_plugin(plugin.origin, RETARGET_RULES)
 
 
 def test_two_files_with_one_name(file: str, tmp_path: Path) -> None:

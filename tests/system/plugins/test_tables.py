@@ -13,7 +13,7 @@ from pychain.base.errors import ConfigError
 from pychain.sim.hashrate_profiles import HASH_TRACES
 from pychain.sim.regions import Geography
 from pychain.sim.registries import REGISTRIES
-from pychain.system.plugins import load_again, load_one, load_plugins
+from pychain.system.plugins import load_one, load_plugins, reload_plugin
 
 
 def read(tmp_path: Path, text: str) -> Any:
@@ -101,7 +101,7 @@ def test_a_file_with_the_columns_of_two_kinds_needs_its_kind(tmp_path: Path) -> 
         read(tmp_path, "second,factor,hash_share\n1,2,3\n")
     origin = load_one(str(tmp_path / "table.csv"), HASH_TRACES).origin
     assert origin is not None
-    assert load_again(origin, *REGISTRIES).origin == origin
+    assert reload_plugin(origin, *REGISTRIES).origin == origin
 
 
 def test_many_regions_cost_only_the_links_in_use(tmp_path: Path) -> None:

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from rich.console import Console
 from rich.text import Text
 
-from pychain.system.terminal.forks import Block, Row, tree
-from pychain.system.terminal.layout import Section, facts, fitted, title
+from pychain.system.terminal.forks import Block, Row, draw_fork_tree
+from pychain.system.terminal.layout import Section, facts, fit_sections, title
 
 
 def row(height: int, signs: str, label: str = "") -> Row:
@@ -19,7 +19,7 @@ def row(height: int, signs: str, label: str = "") -> Row:
 def test_branches_hang_below_the_blocks_that_they_follow() -> None:
     chain = row(100, "01120012012", "node0")
     branches = [row(104, "22", "node2"), row(108, "1", "stale"), row(104, "1", "stale"), row(101, "1" * 9, "node3")]
-    lines = [line.rstrip() for line in tree(chain, branches, 80, most=5).plain.split("\n")]
+    lines = [line.rstrip() for line in draw_fork_tree(chain, branches, 80, most=5).plain.split("\n")]
     assert lines == [
         "0─1─1─2─0─0─1─2─0─1─2  node0",
         "│     │       └─1      stale",
@@ -27,13 +27,13 @@ def test_branches_hang_below_the_blocks_that_they_follow() -> None:
         "│     └─1              stale",
         "└─1─1─1─1─1─1─1─1─1    node3",
     ]
-    assert tree(chain, branches, 80, most=1).plain.count("\n") == 1
+    assert draw_fork_tree(chain, branches, 80, most=1).plain.count("\n") == 1
 
 
 def test_long_branches_are_cut_on_the_left() -> None:
     """What lies further left is only named, and only if a node is on it."""
     branches = [row(3, "1" * 295, "b"), row(5, "2", "c")._replace(is_used=True), row(6, "2", "stale")]
-    lines = tree(row(1, "0" * 300, "a"), branches, 30, most=5).plain.split("\n")
+    lines = draw_fork_tree(row(1, "0" * 300, "a"), branches, 30, most=5).plain.split("\n")
     assert lines == ["0─0─0─0─0─0─0  a", "…              c", "1─1─1─1        b"]
 
 
@@ -43,7 +43,9 @@ def test_long_branches_are_cut_on_the_left() -> None:
     most=st.integers(0, 8),
 )
 def test_any_tree_is_aligned(branches: list[tuple[int, int]], columns: int, most: int) -> None:
-    lines = tree(row(1, "x" * 40, "|"), [row(height, "y" * n, "|") for height, n in branches], columns, most).plain
+    lines = draw_fork_tree(
+        row(1, "x" * 40, "|"), [row(height, "y" * n, "|") for height, n in branches], columns, most
+    ).plain
     assert len({line.index("|") for line in lines.split("\n")}) == 1
 
 
@@ -67,11 +69,11 @@ SECTIONS = [
     ],
 )
 def test_what_matters_least_is_left_out_first(rows: int, expected: str) -> None:
-    lines = fitted(Console(width=30), SECTIONS, rows)
+    lines = fit_sections(Console(width=30), SECTIONS, rows)
     assert ",".join(lines).replace("            Ctrl-C ends", "") == expected
 
 
 def test_lines_end_at_the_edge() -> None:
     text = Text("0123456789abc\nshort")
-    assert fitted(Console(width=10), [Section(0, text)], 5) == ["012345678…", "short"]
-    assert fitted(Console(width=10), [Section(0, text, wraps=True)], 5) == ["0123456789", "abc", "short"]
+    assert fit_sections(Console(width=10), [Section(0, text)], 5) == ["012345678…", "short"]
+    assert fit_sections(Console(width=10), [Section(0, text, wraps=True)], 5) == ["0123456789", "abc", "short"]

@@ -16,9 +16,9 @@ from pychain.testing.netview.devnet import DevnetRecorder
 from pychain.testing.netview.recording import (
     BlockKnown,
     Carried,
-    Happening,
     LinkChanged,
     NodeChanged,
+    RecordedEvent,
     Recording,
     TipChanged,
 )
@@ -80,7 +80,7 @@ def test_a_long_recording_forgets_journeys_but_no_tip(monkeypatch: pytest.Monkey
 
 @pytest.mark.timeout(120)
 def test_a_devnet_as_it_goes_on(tmp_path: Path) -> None:
-    seen: list[Happening] = []
+    seen: list[RecordedEvent] = []
 
     async def watch(devnet: Devnet) -> None:
         recording = Recording("devnet", live=True)
@@ -88,7 +88,7 @@ def test_a_devnet_as_it_goes_on(tmp_path: Path) -> None:
         recorder = DevnetRecorder(devnet.plan.directory, DEV, recording)
         following = asyncio.create_task(recorder.run())
 
-        async def comes(*wanted: tuple[type[Happening], object]) -> None:
+        async def comes(*wanted: tuple[type[RecordedEvent], object]) -> None:
             while not all(
                 any(isinstance(each, kind) and msgspec.structs.astuple(each)[1:] == fields for each in seen)
                 for kind, fields in wanted

@@ -20,7 +20,7 @@ from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.keystore import (
     COSTS,
-    AccountName,
+    AccountInfo,
     KdfCost,
     KeystoreError,
     SealedWallet,
@@ -186,7 +186,7 @@ def test_a_seal_without_a_password_or_without_accounts_is_refused() -> None:
 
 def test_a_wallet_of_a_thousand_accounts_with_the_longest_labels_fits_its_file() -> None:
     keys = {f"{number:04}" + "\U0001f600" * 60: PrivateKey(number.to_bytes(32)) for number in range(MAX_ACCOUNTS)}
-    accounts = tuple(AccountName(label, key.public_key) for label, key in keys.items())
+    accounts = tuple(AccountInfo(label, key.public_key) for label, key in keys.items())
     wallet = OpenWallet(accounts, imported=keys)
     data = encode(seal(wallet, PASSWORD, CHEAP))
     assert len(data) <= MAX_FILE_BYTES

@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 Member = TypeVar("Member")
 
 
-class Turns(Generic[Member]):
+class RoundRobin(Generic[Member]):
     """A round-robin queue with two levels. Hosts take turns, and so do the members of each host."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class Turns(Generic[Member]):
         return member
 
 
-class Standing(IntEnum):
+class EvictionRank(IntEnum):
     """How far a connection has progressed. The lowest rank is evicted first."""
 
     CONNECTED = 0
@@ -43,32 +43,32 @@ class Standing(IntEnum):
     """A share was accepted."""
 
 
-class Places(Generic[Member]):
+class ConnectionSlots(Generic[Member]):
     """The open connections by host and eviction rank."""
 
     def __init__(self) -> None:
         self._hosts: dict[str, tuple[dict[Member, None], ...]] = {}
         """For each host, its connections of each rank, oldest first."""
 
-    def enter(self, host: str, member: Member) -> None:
+    def add(self, host: str, member: Member) -> None:
         """Add a new connection with the lowest rank."""
-        self._hosts.setdefault(host, tuple({} for _ in Standing))[Standing.CONNECTED][member] = None
+        self._hosts.setdefault(host, tuple({} for _ in EvictionRank))[EvictionRank.CONNECTED][member] = None
 
-    def rise(self, host: str, member: Member, standing: Standing) -> None:
+    def set_rank(self, host: str, member: Member, standing: EvictionRank) -> None:
         """Move a connection to the given rank, unless it already has that rank."""
         groups = self._hosts[host]
         if member not in groups[standing]:
             _remove(groups, member)
             groups[standing][member] = None
 
-    def leave(self, host: str, member: Member) -> None:
+    def remove(self, host: str, member: Member) -> None:
         """Remove a closed connection."""
         groups = self._hosts[host]
         _remove(groups, member)
         if not any(groups):
             del self._hosts[host]
 
-    def evicted_for(self, host: str) -> Member | None:
+    def choose_victim(self, host: str) -> Member | None:
         """Returns the connection to evict for a new one from `host`, or None if the new one must be refused.
 
         The candidate is the oldest connection of the lowest rank at the host with the most connections. A miner with
@@ -79,7 +79,7 @@ class Places(Generic[Member]):
             return None
         standing, group = next((standing, group) for standing, group in enumerate(self._hosts[largest]) if group)
         fairer = self._count(largest) > self._count(host) + 1
-        return next(iter(group)) if fairer or standing < Standing.WORKING else None
+        return next(iter(group)) if fairer or standing < EvictionRank.WORKING else None
 
     def _count(self, host: str) -> int:
         return sum(len(group) for group in self._hosts.get(host, ()))

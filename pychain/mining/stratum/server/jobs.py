@@ -68,7 +68,7 @@ class Work:
         return self.template.block(coinbase, time, nonce, version)
 
 
-class Workbook:
+class JobCache:
     """Caches the `Work` of the latest template for each address and extranonce2 size, and issues job ids."""
 
     def __init__(self, entropy: Entropy) -> None:
@@ -81,12 +81,12 @@ class Workbook:
         self.target = 0
         self.network_difficulty = 0.0
 
-    def renew(self, template: BlockTemplate | None) -> None:
+    def set_template(self, template: BlockTemplate | None) -> None:
         """Replace the template from which work is made, and clear the cache. None means that there is no work."""
         if template is not None and (self.template is None or self.template.bits != template.bits):
             self.target = target_from_bits(template.bits)
             self.network_difficulty = difficulty_of(self.target)
-        if template is not None and not self.is_on(template.prev_hash):
+        if template is not None and not self.builds_on(template.prev_hash):
             self.release(template.prev_hash)  # a reorganisation may have made it the tip again
         self.template = template
         self._works.clear()
@@ -121,7 +121,7 @@ class Workbook:
         """Allow another block on `parent` to be submitted, because the previous one was rejected or disconnected."""
         self._submitted.pop(parent, None)
 
-    def is_on(self, prev_hash: bytes) -> bool:
+    def builds_on(self, prev_hash: bytes) -> bool:
         """Whether the current work builds on this block."""
         return self.template is not None and self.template.prev_hash == prev_hash
 

@@ -25,7 +25,7 @@ from pychain.mining.stratum.messages import (
     encode_refusal,
     encode_result,
 )
-from pychain.mining.stratum.server.jobs import Work, Workbook
+from pychain.mining.stratum.server.jobs import JobCache, Work
 from pychain.mining.stratum.server.limits import (
     BUSY_FACTOR,
     EXTRANONCE2_BYTES,
@@ -40,7 +40,7 @@ from pychain.mining.stratum.server.limits import (
     PROXY_EXTRANONCE2_BYTES,
 )
 from pychain.mining.stratum.server.registry import Registry, ShareMeter, Tally, Worker
-from pychain.mining.stratum.server.shares import RefusedError, Share, Submission, check, share_of
+from pychain.mining.stratum.server.shares import RefusedError, Share, Submission, build_share, check_share
 from pychain.mining.stratum.server.states import TRANSITIONS, WHY_NO_SHARE, SessionEvent, SessionState
 from pychain.mining.stratum.server.vardiff import VarDiff
 from pychain.wallet.errors import WalletError
@@ -52,7 +52,7 @@ _HARMLESS: Final = frozenset({ErrorCode.STALE, ErrorCode.NOT_SUBSCRIBED, ErrorCo
 
 
 @dataclass(frozen=True, slots=True)
-class Say:
+class SendLine:
     """Send a line."""
 
     line: bytes
@@ -78,7 +78,7 @@ class End:
     reason: str
 
 
-Effect = Say | Solved | End
+Effect = SendLine | Solved | End
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ class Session:
     """The state machine of one miner's connection. `peer` is its address as text, and `extranonce1` is unique to it."""
 
     def __init__(
-        self, spec: ChainSpec, workbook: Workbook, registry: Registry, peer: str, extranonce1: bytes, now: Now
+        self, spec: ChainSpec, workbook: JobCache, registry: Registry, peer: str, extranonce1: bytes, now: Now
     ) -> None:
         self._spec = spec
         self._workbook = workbook
@@ -214,7 +214,7 @@ class Session:
                     least = options.get("minimum-difficulty.value")
                     granted[name] = is_difficulty(least) or (least == 0 and least is not False)  # 0 is for none
                     if granted[name]:
-                        self.vardiff.demand(float(least or 0))
+                        self.vardiff.set_minimum(float(least or 0))
                 case "subscribe-extranonce":
                     granted[name] = True
                 case str():
@@ -300,11 +300,11 @@ class Session:
             if sent is None:
                 raise RefusedError(ErrorCode.STALE, "stale share: the job is unknown or expired")
             max_time = now.wall_s + self._spec.max_future_s
-            share = share_of(sent.work, self._extranonce1, submission, self._mask, max_time)
+            share = build_share(sent.work, self._extranonce1, submission, self._mask, max_time)
             # This comes before the share checks, because a block on a stale parent may still win a race.
             self._submit_if_block(share, worker)
             target = max(sent.target, sent.work.template.target)  # a block always counts
-            check(share, target, self._workbook.is_on(sent.work.template.prev_hash))
+            check_share(share, target, self._workbook.builds_on(sent.work.template.prev_hash))
         except RefusedError as refused:
             self._count_rejected(refused.code, worker)
             raise
@@ -328,7 +328,7 @@ class Session:
         self._bad_shares = 0
         for tally in (self.tally, worker.tally, self._registry.total):
             tally.accept(difficulty, now.mono_ns, now.wall_s)
-        self.vardiff.share(difficulty, difficulty_reached(share.value), now.mono_ns)
+        self.vardiff.add_share(difficulty, difficulty_reached(share.value), now.mono_ns)
 
     def _count_rejected(self, code: ErrorCode, worker: Worker | None) -> None:
         """Count a rejected share. Rejections that an honest miner does not get also count towards `MAX_BAD_SHARES`."""
@@ -360,7 +360,7 @@ class Session:
         self._send_line(work.notification(job_id, clean))
 
     def _send_line(self, line: bytes) -> None:
-        self._effects.append(Say(line))
+        self._effects.append(SendLine(line))
 
     def _count_fault(self, text: str) -> None:
         """Count a line that is not a Stratum message, and close the connection after `MAX_FAULTS` of them."""

@@ -92,7 +92,7 @@ def rolled_version(version: int, mask: int, bits: int | None) -> int:
     return version & ~mask | bits
 
 
-def share_of(work: Work, extranonce1: bytes, submission: Submission, mask: int, max_time: int) -> Share:
+def build_share(work: Work, extranonce1: bytes, submission: Submission, mask: int, max_time: int) -> Share:
     """Rebuild and hash the header of a submission, and return it as a `Share`.
 
     Raises `RefusedError` if its extranonce2, time or version bits are not allowed.
@@ -109,7 +109,7 @@ def share_of(work: Work, extranonce1: bytes, submission: Submission, mask: int, 
     return Share(work, extranonces, version, submission.time, submission.nonce, native.header_hash(header))
 
 
-def check(share: Share, accepted_target: int, current: bool) -> None:
+def check_share(share: Share, accepted_target: int, current: bool) -> None:
     """Check a share, and record its hash so that a duplicate is detected.
 
     current: whether the share builds on the current tip.

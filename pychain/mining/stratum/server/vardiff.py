@@ -52,12 +52,12 @@ class VarDiff:
         self.difficulty = max(difficulty, self.least)
         self.fixed = True
 
-    def demand(self, least: float) -> None:
+    def set_minimum(self, least: float) -> None:
         """Set the lowest difficulty that the miner accepts, and raise the current difficulty to it if necessary."""
         self.least = least
         self.difficulty = max(self.difficulty, least)
 
-    def share(self, difficulty: float, reached: float, now_ns: int) -> bool:
+    def add_share(self, difficulty: float, reached: float, now_ns: int) -> bool:
         """Count an accepted share, and retarget after `RETARGET_SHARES`. Returns True if the difficulty changed.
 
         difficulty: the difficulty of the share's job.

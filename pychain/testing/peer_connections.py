@@ -17,7 +17,7 @@ from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.system.entropy import SystemEntropy
 from pychain.system.sockets import disable_delay
-from pychain.testing.sim_server.turns import Turns
+from pychain.testing.sim_server.world_lock import WorldLock
 
 HANDSHAKE_S = 30.0
 POLL_S = 0.05
@@ -46,7 +46,7 @@ class Line(Protocol):
         ...
 
 
-class RealLine:
+class SocketConnection:
     """A TCP connection to a real node, encrypted with Noise like a connection between two nodes."""
 
     def __init__(self, address: str, hear: Hear) -> None:
@@ -103,15 +103,15 @@ class RealLine:
         self._socket.close()
 
 
-class VirtualLine:
+class SimulatedConnection:
     """A connection to a simulated node. The node's bytes arrive as virtual time advances."""
 
-    def __init__(self, simulation: World, turns: Turns, host: Host, hear: Hear) -> None:
+    def __init__(self, simulation: World, turns: WorldLock, host: Host, hear: Hear) -> None:
         self._simulation = simulation
         self._lock = turns
         self._on_data = hear
         self._peer = 0
-        self._guest = turns.take(lambda: simulation.join(host, self._feed))
+        self._guest = turns.run(lambda: simulation.join(host, self._feed))
 
     def _feed(self, incoming: Input) -> None:
         """Handle an input from the simulation: remember the connection's id, and pass data and the close to the
@@ -126,7 +126,7 @@ class VirtualLine:
                 self._on_data(None)
 
     def send(self, data: bytes) -> None:
-        self._lock.take(lambda: self._simulation.send(self._peer, data, counted=False))
+        self._lock.run(lambda: self._simulation.send(self._peer, data, counted=False))
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         """Run the simulation until `condition()` is true. Returns False after `timeout_s` virtual seconds."""
@@ -139,7 +139,7 @@ class VirtualLine:
                     return False
             return True
 
-        return self._lock.take(run)
+        return self._lock.run(run)
 
     def close(self) -> None:
-        self._lock.take(lambda: self._simulation.drop_connections(self._guest))
+        self._lock.run(lambda: self._simulation.drop_connections(self._guest))

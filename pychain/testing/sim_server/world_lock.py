@@ -19,14 +19,14 @@ Most responses take some hundredths of a second, and this is enough to mine thou
 """
 
 
-class Turns:
+class WorldLock:
     """Lets one thread at a time use a simulation, and afterwards completes the open requests that have finished."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._callbacks: dict[Pending[Response], Callable[[Pending[Response]], None]] = {}
 
-    def take(self, action: Callable[[], T]) -> T:
+    def run(self, action: Callable[[], T]) -> T:
         """Call `action` while holding the lock and return its result.
 
         Then run the callbacks of all requests that have finished.
@@ -55,7 +55,7 @@ class Turns:
                 host.api.run_for(lambda: pending.done, ANSWER_S)
             return pending
 
-        return self.take(begin)
+        return self.run(begin)
 
     def cancel(self, pending: Pending[Response]) -> None:
         """Cancel a pending request whose client has disconnected."""

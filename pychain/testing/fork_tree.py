@@ -28,7 +28,7 @@ class Tree(NamedTuple):
     nodes: dict[str, list[int]]
 
 
-def tree_of(nodes: Iterable[Node]) -> Tree:
+def collect_tree(nodes: Iterable[Node]) -> Tree:
     """Query the nodes for the last blocks of every branch they know, and merge the blocks into one tree."""
     blocks: dict[str, Block] = {}
     on: dict[str, list[int]] = {}
@@ -45,7 +45,7 @@ def tree_of(nodes: Iterable[Node]) -> Tree:
     return Tree(blocks, on)
 
 
-def svg(tree: Tree) -> str:
+def render_svg(tree: Tree) -> str:
     """Render the tree as SVG, growing to the right.
 
     The longest branch is on top, and each other branch gets a lane below.

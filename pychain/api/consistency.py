@@ -33,21 +33,21 @@ class ReadContext(Protocol):
     def clock(self) -> Clock: ...
 
 
-def is_settling(context: ReadContext) -> bool:
+def must_wait_for_commit(context: ReadContext) -> bool:
     """Returns True while a block is being committed, except during a sync, when commits never stop."""
     return context.queries.is_settling and not context.queries.sync().behind
 
 
-async def settled(context: ReadContext) -> None:
+async def wait_until_consistent(context: ReadContext) -> None:
     """Wait until the chain and the mempool are consistent, but no longer than `MAX_WAIT_S`."""
     clock, pause_s = context.clock, FIRST_POLL_S
     until_ns = clock.mono_ns() + seconds(MAX_WAIT_S)
-    while is_settling(context) and (left_ns := until_ns - clock.mono_ns()) > 0:
+    while must_wait_for_commit(context) and (left_ns := until_ns - clock.mono_ns()) > 0:
         await clock.sleep(min(pause_s, left_ns / NS))
         pause_s *= 2
 
 
-def when_settled(function: Function) -> Callable[..., Any]:
+def with_consistent_state(function: Function) -> Callable[..., Any]:
     """Wrap a method so that it runs only when the chain and the mempool are consistent.
 
     A synchronous method still returns its result directly if they are, and returns a coroutine otherwise.
@@ -55,16 +55,16 @@ def when_settled(function: Function) -> Callable[..., Any]:
 
     @wraps(function)
     async def later(context: ReadContext, *arguments: Any) -> Any:
-        await settled(context)
+        await wait_until_consistent(context)
         return function(context, *arguments)
 
     @wraps(function)
     async def begin(context: ReadContext, *arguments: Any) -> Any:
-        await settled(context)  # Check here, because a coroutine can start long after its call.
+        await wait_until_consistent(context)  # Check here, because a coroutine can start long after its call.
         return await function(context, *arguments)
 
     @wraps(function)
     def call(context: ReadContext, *arguments: Any) -> Any:
-        return later(context, *arguments) if is_settling(context) else function(context, *arguments)
+        return later(context, *arguments) if must_wait_for_commit(context) else function(context, *arguments)
 
     return begin if iscoroutinefunction(function) else call
