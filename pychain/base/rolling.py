@@ -1,11 +1,17 @@
-"""A set that remembers at least the last `capacity` items, in bounded memory."""
+"""Containers that stay bounded by forgetting their oldest items."""
 
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 T = TypeVar("T", bound=Hashable)
+
+
+def drop_oldest(table: dict[Any, Any], *, keep: int) -> None:
+    """Delete the entries that were inserted first, until `table` has at most `keep`."""
+    while len(table) > keep:
+        del table[next(iter(table))]
 
 
 class RollingSet(Generic[T]):

@@ -19,6 +19,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from pychain.base.rolling import drop_oldest
 from pychain.chain.block import Block
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool import Mempool, Policy
@@ -95,8 +96,7 @@ class OwnTransfers:
         self._remove(transfer.txid)
         dropped = self.dropped[transfer.txid] = DroppedTransfer(transfer, reason, wall_s)
         self.unlogged.append(dropped)
-        if len(self.dropped) > MAX_DROPPED:
-            del self.dropped[next(iter(self.dropped))]
+        drop_oldest(self.dropped, keep=MAX_DROPPED)
 
     def forget_unmined(self) -> None:
         """Forget all transfers that are not in the chain, dropped ones too, as if they had never been submitted."""

@@ -15,6 +15,7 @@ from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 from msgspec import Struct, field
 
 from pychain.base.errors import DecodeError
+from pychain.base.rolling import drop_oldest
 from pychain.libp2p.connection import Connection, Event, StreamReady
 from pychain.libp2p.keys import PeerId, peer_id_bytes
 from pychain.libp2p.limits import MAX_ADDRESSES, MAX_RELAY_MESSAGE
@@ -195,8 +196,7 @@ class ReachabilityVotes(Struct):
         self.in_a_row = self.in_a_row + 1 if is_same else 1
         self.votes.pop(server, None)
         self.votes[server] = reached
-        if len(self.votes) > MAX_VOTES:
-            del self.votes[next(iter(self.votes))]
+        drop_oldest(self.votes, keep=MAX_VOTES)
         agreeing = sum(voice is reached for voice in self.votes.values())
         if self.in_a_row < ANSWERS or agreeing < min(servers, WITNESSES):
             return False

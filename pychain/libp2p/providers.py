@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final, NamedTuple
 
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import seconds
 from pychain.libp2p.dht_messages import Contact
 from pychain.libp2p.keys import PeerId
@@ -34,8 +35,7 @@ class Providers:
         if len(providers) > MAX_PROVIDERS:
             ((largest, _),) = Counter([each.network for each in providers.values()]).most_common(1)
             del providers[next(peer for peer, each in providers.items() if each.network == largest)]
-        if len(self._keys) > MAX_PROVIDED_KEYS:
-            del self._keys[next(iter(self._keys))]
+        drop_oldest(self._keys, keep=MAX_PROVIDED_KEYS)
 
     def get(self, key: bytes, now_ns: int) -> tuple[Contact, ...]:
         """Drop the expired records of a key, and return its providers, newest first."""

@@ -16,6 +16,7 @@ from typing import Final, Protocol
 
 from nacl.signing import SigningKey
 
+from pychain.base.rolling import drop_oldest
 from pychain.libp2p.connection import Connection, Event, Identified
 from pychain.libp2p.identify import About
 from pychain.libp2p.identity import Identity
@@ -272,8 +273,7 @@ class Host:
         """Remember where a peer can be dialled, the latest first."""
         known = dict.fromkeys((*addresses, *self._known.pop(peer, ())))
         self._known[peer] = tuple(known)[:MAX_ADDRESSES_OF_CONTACT]
-        while len(self._known) > MAX_KNOWN:
-            del self._known[next(iter(self._known))]
+        drop_oldest(self._known, keep=MAX_KNOWN)
 
     # --- connections
 

@@ -30,6 +30,7 @@ from pychain.base.codec import compact_size
 from pychain.base.entropy import Entropy
 from pychain.base.errors import DecodeError
 from pychain.base.rate import TokenBucket
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
 from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import HASH_BYTES
@@ -412,8 +413,7 @@ class CompactBlocks(Manager):
             return  # over the rate limit, so the block will be announced by its header instead
         self._pushed_height = entry.height
         self._pushed[entry.hash] = block
-        if len(self._pushed) > PUSHED_BLOCKS:
-            del self._pushed[next(iter(self._pushed))]
+        drop_oldest(self._pushed, keep=PUSHED_BLOCKS)
         txids = block.txid_list()
         # Peers probably lack the transactions that our own mempool lacks. Prefilling them saves a round trip.
         unknown = [position for position in range(1, block.count) if txids[position] not in self._mempool]

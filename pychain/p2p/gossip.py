@@ -21,6 +21,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Final
 
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
@@ -283,8 +284,7 @@ class Gossip(Manager):
         # The block can still fail when it is connected, so remember whom to penalise then.
         if not verification.asked:
             self._unasked[entry.hash] = peer
-            if len(self._unasked) > MAX_UNASKED:
-                del self._unasked[next(iter(self._unasked))]
+            drop_oldest(self._unasked, keep=MAX_UNASKED)
         if isinstance(result, Block):
             sender = self._peers.get(peer)
             if sender is not None:

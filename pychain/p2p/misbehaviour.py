@@ -15,6 +15,7 @@ from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta, Struct, msgpack
 
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
 from pychain.p2p import limits, saved
 from pychain.p2p.manager import Manager
@@ -174,9 +175,8 @@ class Misbehaviour(Manager):
         """
         host = _host_key(address)
         self._discouraged.pop(host, None)
-        if len(self._discouraged) >= limits.MAX_DISCOURAGED:
-            del self._discouraged[next(iter(self._discouraged))]
         self._discouraged[host] = now.mono_ns + limits.DISCOURAGEMENT_NS
+        drop_oldest(self._discouraged, keep=limits.MAX_DISCOURAGED)
 
     # --- bans
 

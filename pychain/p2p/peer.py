@@ -22,6 +22,7 @@ from typing import Final
 from msgspec import Struct
 
 from pychain import native
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
 from pychain.chain.header import HEADER_BYTES
 from pychain.libp2p.keys import PeerId
@@ -416,8 +417,7 @@ class LargeResponses:
         elif isinstance(message, GetBlockTxs):
             self.due[message.block] = Kind.BLOCK
         # A peer that never responds must not make this table grow without bound.
-        while len(self.due) > limits.SYNC_BLOCKS_MAX:
-            del self.due[next(iter(self.due))]
+        drop_oldest(self.due, keep=limits.SYNC_BLOCKS_MAX)
         return True
 
     def record_response(self, message: Fields) -> None:

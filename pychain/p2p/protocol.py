@@ -23,6 +23,7 @@ from typing import Final
 
 from pychain.base.entropy import Entropy
 from pychain.base.errors import ConfigError, DecodeError
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
 from pychain.p2p.channel import ChannelError, ChannelFactory, outdated_channel
 from pychain.p2p.endpoint import Endpoint
@@ -245,6 +246,5 @@ class ChannelSelector:
         if address in self._failed:
             del self._failed[address]
             return
-        if len(self._failed) >= MAX_REMEMBERED:
-            del self._failed[next(iter(self._failed))]
         self._failed[address] = None
+        drop_oldest(self._failed, keep=MAX_REMEMBERED)

@@ -23,6 +23,7 @@ from msgspec import Meta, msgpack
 
 from pychain.base.deadlines import Deadlines
 from pychain.base.entropy import Random, jitter_duration
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import NS, Now, earliest
 from pychain.ledger.outbox import Outbox
 from pychain.p2p import limits, saved
@@ -412,9 +413,8 @@ class SlotManager(Manager):
     def _remember_own(self, address: NetAddress) -> None:
         """Record that an address leads to this node itself, and remove it from the address table."""
         self._addresses.forget(address)
-        if len(self._own) >= limits.MAX_OWN_ADDRESSES:
-            del self._own[next(iter(self._own))]
         self._own[address] = None
+        drop_oldest(self._own, keep=limits.MAX_OWN_ADDRESSES)
 
     # --- inbound
 

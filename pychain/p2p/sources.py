@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
 
 from pychain.base.rate import TokenBucket
+from pychain.base.rolling import drop_oldest
 from pychain.p2p import limits
 from pychain.p2p.header_states import HeaderState
 from pychain.p2p.peer import Peer
@@ -125,8 +126,7 @@ class Source:
     def mark_lacking(self, block_hash: bytes) -> None:
         """Record that the peer does not have a block, or sent a wrong body for it."""
         self.lacks[block_hash] = None
-        if len(self.lacks) > limits.SYNC_BLOCKS_MAX:
-            del self.lacks[next(iter(self.lacks))]
+        drop_oldest(self.lacks, keep=limits.SYNC_BLOCKS_MAX)
 
     def due_ns(self, timeout_ns: int) -> int | None:
         """Returns when the oldest block request times out, or None if no block is in flight."""
@@ -143,8 +143,7 @@ class Source:
                 break
             overdue.append(block_hash)
         self.late.update(dict.fromkeys(overdue))
-        while len(self.late) > limits.SYNC_BLOCKS_MAX:
-            del self.late[next(iter(self.late))]
+        drop_oldest(self.late, keep=limits.SYNC_BLOCKS_MAX)
         # Blocks that were requested close together time out close together. They count as one stall per timeout period.
         if overdue and (self._stalled_ns is None or mono_ns >= self._stalled_ns + timeout_ns):
             self.quota = max(1, self.quota // 2)

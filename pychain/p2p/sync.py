@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from pychain.base.rate import TokenBucket
-from pychain.base.rolling import RollingSet
+from pychain.base.rolling import RollingSet, drop_oldest
 from pychain.base.time import Now, earliest
 from pychain.ledger.ledger import Ledger
 from pychain.p2p import limits
@@ -178,8 +178,7 @@ class SyncManager(Manager):
         self.schedule_requests()
         for block_hash in hashes:
             self._competing[block_hash] = None
-            if len(self._competing) > limits.SYNC_BLOCKS_A_PEER:
-                del self._competing[next(iter(self._competing))]
+            drop_oldest(self._competing, keep=limits.SYNC_BLOCKS_A_PEER)
 
     def was_asked(self, block_hash: bytes, peer_id: int) -> bool:
         """Whether a request for this block to this peer is pending, or has timed out without an answer."""

@@ -14,6 +14,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import NS, Now
 from pychain.chain.upgrades import MAX_UPGRADES, UpgradeDigest, Upgrades, first_differing_height
 from pychain.ledger.events import Notice
@@ -200,9 +201,8 @@ class UpgradeSignalling(Manager):
         """Returns True, and records the time, if a host has had no advance goodbye in the last day."""
         if now.mono_ns < self._goodbye_ns.get(host, -FAREWELL_NS) + FAREWELL_NS:
             return False
-        if len(self._goodbye_ns) >= MAX_REMEMBERED:
-            del self._goodbye_ns[next(iter(self._goodbye_ns))]
         self._goodbye_ns[host] = now.mono_ns
+        drop_oldest(self._goodbye_ns, keep=MAX_REMEMBERED)
         return True
 
     def _publish(self) -> None:

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 from pychain import native
 from pychain.base.deadlines import NEVER
 from pychain.base.entropy import exponential
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import MAX_WALL_S, NS, Now, wall_time
 from pychain.chain.block import Block, decode_block
 from pychain.chain.target import work_from_target
@@ -640,8 +641,7 @@ class Host:
             then(effect.answer)
         else:
             self.answers[effect.request_id] = effect.answer
-            if len(self.answers) > MAX_EVENTS:
-                del self.answers[next(iter(self.answers))]
+            drop_oldest(self.answers, keep=MAX_EVENTS)
 
     def _publish(self, effect: Publish) -> None:
         """Store an event in `events`, and pass it to the world's watchers and the API's subscribers."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from pychain.base.rolling import RollingSet
+from pychain.base.rolling import RollingSet, drop_oldest
 from pychain.chain.block import Block
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import Transfer
@@ -40,8 +40,7 @@ class SharedResults:
         if result is None:
             (result,) = verify_blocks(spec, [raw], heights=[height])
             self._blocks[key] = result
-            if len(self._blocks) > MAX_SHARED_RESULTS:
-                del self._blocks[next(iter(self._blocks))]
+            drop_oldest(self._blocks, keep=MAX_SHARED_RESULTS)
         return result
 
     def is_signed(self, transfer: Transfer) -> bool:
@@ -64,8 +63,7 @@ def _shared_reader() -> TransferReader:
         except KeyError:
             results = read_transfers(raws)
         known.update(zip(raws, results, strict=True))
-        while len(known) > MAX_SHARED_RESULTS:
-            del known[next(iter(known))]
+        drop_oldest(known, keep=MAX_SHARED_RESULTS)
         return results
 
     return read

@@ -11,6 +11,7 @@ from msgspec import Struct
 from pychain.api.backend import Backend
 from pychain.api.services.records import Dropped, Records, Reorganisation
 from pychain.base.errors import PychainError
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import seconds
 from pychain.ledger.tree import Entry
 from pychain.node.requests import (
@@ -86,8 +87,7 @@ class Snapshots:
             tuple(self._records.reorganisations),
             tuple(self._records.dropped.values()),
         )
-        if len(self._snapshots) > MAX_SNAPSHOTS:
-            del self._snapshots[next(iter(self._snapshots))]
+        drop_oldest(self._snapshots, keep=MAX_SNAPSHOTS)
         return self._last
 
     async def revert(self, number: int) -> bool:

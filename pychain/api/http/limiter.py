@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 from pychain.base.hosts import subscriber_network
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import NS
 
 BURST_S = 2
@@ -35,6 +36,5 @@ class RateLimiter:
         until = max(self._full_at_ns.pop(key, 0), now_ns) + self._gap_ns
         allowed = until <= now_ns + BURST_S * NS
         self._full_at_ns[key] = until if allowed else until - self._gap_ns
-        if len(self._full_at_ns) > MAX_ADDRESSES:
-            del self._full_at_ns[next(iter(self._full_at_ns))]
+        drop_oldest(self._full_at_ns, keep=MAX_ADDRESSES)
         return allowed

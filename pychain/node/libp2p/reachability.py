@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from pychain.base.entropy import Entropy
 from pychain.base.rate import TokenBucket
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now, earliest, seconds
 from pychain.ledger.outbox import Outbox
 from pychain.libp2p.autonat import PROTOCOL, AutonatLink, DialAsked, Reachability, ReachabilityVotes, Status
@@ -202,9 +203,8 @@ class ReachabilityProbe(Manager):
         """Spend a token of the peer's network group and a global one. Returns False if either limit is reached."""
         group = peer.address.source_group
         if group not in self._networks:
-            if len(self._networks) >= MAX_NETWORKS:
-                del self._networks[next(iter(self._networks))]
             self._networks[group] = TokenBucket(DIAL_BACK_RATE, now.mono_ns)
+            drop_oldest(self._networks, keep=MAX_NETWORKS)
         return self._networks[group].take(1, now.mono_ns) and self._rate.take(1, now.mono_ns)
 
     def _on_reached(self, peer: Peer) -> None:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from pychain.base.rolling import drop_oldest
 from pychain.chain.spec import ChainSpec
 from pychain.client import Call, Client, ClientError
 from pychain.devnet.errors import DevnetError
@@ -125,8 +126,7 @@ class DevnetRecorder:
         seen = self._seen.get(what)
         if seen is None:
             seen = self._seen[what] = {}
-            if len(self._seen) > MAX_FOLLOWED:
-                del self._seen[next(iter(self._seen))]
+            drop_oldest(self._seen, keep=MAX_FOLLOWED)
         if index in seen:
             return
         seen[index] = self._now_s

@@ -8,6 +8,7 @@ from functools import cached_property
 import msgspec
 
 from pychain.base.entropy import Entropy
+from pychain.base.rolling import drop_oldest
 from pychain.chain.block import Block
 from pychain.chain.target import target_from_bits
 from pychain.chain.transaction import MIN_EXTRA_BYTES
@@ -113,8 +114,7 @@ class JobCache:
         if parent in self._submitted:
             return False
         self._submitted[parent] = None
-        if len(self._submitted) > MAX_SUBMITTED:
-            del self._submitted[next(iter(self._submitted))]
+        drop_oldest(self._submitted, keep=MAX_SUBMITTED)
         return True
 
     def release(self, parent: bytes) -> None:
