@@ -87,6 +87,8 @@ NEEDS, DEFAULT = "needs ", "default "
 """How facts begin that break callers when they are new: one must give more, or gets something else."""
 GIVEN = "devnet.DevnetNode node.Queries sim.Host sim.HostApi sim.Stage testing.Network testing.Node testing.Wallet"
 """Classes whose objects a program is given, and never makes: their constructors are not public."""
+DESCRIPTION = re.compile(r""", description=(["']).*?\1(?=\))""")
+"""The help text in the annotation of a parameter, which is not public."""
 GONE = "is gone"
 CHANGES_CALLS = rf"^{GONE}|\n  now: ({NEEDS}|{DEFAULT})"
 HELP_BROKEN = """Programs and files were written against these (docs/promises.md), so keep the old form working.
@@ -108,7 +110,7 @@ def surface() -> Surface:
     for items in (commands(), settings(), methods(), resources(), events(), metrics(), simulation(), python()):
         for name, facts in items:
             assert name not in found, name
-            found[name] = [text for fact in facts if (text := " ".join(fact.split()))]
+            found[name] = [text for fact in facts if (text := " ".join(DESCRIPTION.sub("", fact).split()))]
     return dict(sorted(found.items()))
 
 

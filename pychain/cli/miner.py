@@ -11,7 +11,7 @@ import click
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.client import UnreachableError, stratum_of
-from pychain.daemon.log import set_up_log, take_down_log
+from pychain.daemon.log import close_log, set_up_log
 from pychain.mining.pool import PoolMiner, Server, UnreachableServerError
 from pychain.mining.report import LineReporter, LiveReporter, Reporter, summary, summary_line, write_json, write_log
 from pychain.system.cpus import usable_cpus
@@ -79,7 +79,7 @@ def command(
     except UnreachableServerError as error:
         raise UnreachableError(str(error)) from None
     finally:
-        take_down_log(log)
+        close_log(log)
 
 
 async def _mine(server: Server, threads: int, patient: bool, reporter: Reporter, proxy: ProxyClient | None) -> None:

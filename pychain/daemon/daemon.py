@@ -33,7 +33,7 @@ from pychain.daemon.identity import load_identity
 from pychain.daemon.interpreter import DAEMON_TUNING
 from pychain.daemon.libp2p import dialable_addresses, libp2p_channel, libp2p_config, wildcard_to_loopback
 from pychain.daemon.listeners import bind_listeners
-from pychain.daemon.log import LOG_FILE, reopen_log, set_up_log, take_down_log
+from pychain.daemon.log import LOG_FILE, close_log, reopen_log, set_up_log
 from pychain.daemon.loop import loop_factory
 from pychain.daemon.miner import Miner
 from pychain.daemon.resolver import resolve
@@ -101,7 +101,7 @@ def run(settings: Settings) -> str | None:
             directory = DataDirectory(settings.datadir)
             stack.callback(directory.close)
             log = set_up_log(options.log_level, options.log_format, directory.path / LOG_FILE)
-            stack.callback(take_down_log, log)
+            stack.callback(close_log, log)
         except PychainError as error:
             return str(error)
         except OSError as error:
@@ -146,7 +146,7 @@ def _run_event_loop(settings: Settings, directory: DataDirectory, supervisor: Su
         return None
     finally:
         if log is not None:
-            take_down_log(log)
+            close_log(log)
 
 
 async def _serve(

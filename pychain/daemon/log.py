@@ -114,7 +114,7 @@ def set_up_log(
     """Add a log handler that writes to `file` with rotation, or to standard error if `file` is None.
 
     pychain logs at `level`, and libraries log only warnings and errors. Returns the handler, to be passed to
-    `take_down_log`. Raises OSError if the file cannot be opened.
+    `close_log`. Raises OSError if the file cannot be opened.
     """
     handler: logging.StreamHandler[TextIO] | logging.StreamHandler[TextIOWrapper]
     if file is None:
@@ -131,7 +131,7 @@ def set_up_log(
     return handler
 
 
-def take_down_log(handler: logging.Handler) -> None:
+def close_log(handler: logging.Handler) -> None:
     """Remove and close a handler that `set_up_log` added."""
     logging.getLogger().removeHandler(handler)
     handler.close()

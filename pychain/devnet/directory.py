@@ -36,7 +36,7 @@ def is_up(directory: Path) -> bool:
     return record is not None and (find_relay(directory, record.relay) is not None or bool(running_nodes(directory)))
 
 
-async def take_down(directory: Path) -> int:
+async def stop_devnet(directory: Path) -> int:
     """Stop the devnet in `directory` and return how many nodes were running.
 
     Raises DevnetError if there is no devnet.

@@ -430,7 +430,7 @@ class Gossipsub:
 
     def _queue_mesh_changes(self, now_ns: int) -> None:
         """Queue GRAFT and PRUNE messages for the pending mesh changes."""
-        for name, topic, backoff_ns, offers in self.meshes.take_changes():
+        for name, topic, backoff_ns, offers in self.meshes.pop_changes():
             if name not in self._peers:
                 continue
             if backoff_ns is None:

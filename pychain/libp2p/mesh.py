@@ -137,7 +137,7 @@ class Meshes:
         good = [each for each in self.subscribers(topic) if each != peer and self._scores.score(each) >= 0]
         return self._random.shuffled(good)[:MAX_EXCHANGED_PEERS]
 
-    def take_changes(self) -> list[Change]:
+    def pop_changes(self) -> list[Change]:
         """Return and clear the pending grafts and prunes."""
         changes, self._changes = self._changes, []
         return changes

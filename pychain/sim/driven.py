@@ -173,13 +173,13 @@ class DrivenHost(Host):
         if block_hash is None or block_hash in self._announced:
             return
 
-        def tell() -> None:
+        def notify_participant() -> None:
             entry = self.node.queries.entry(block_hash)
             if entry is not None and block_hash not in self._announced:
                 self._announced[block_hash] = None
                 self.participant.hears_of(entry)
 
-        self.after(0, tell)
+        self.after(0, notify_participant)
 
     def _intercept(self, peer: int, data: bytes) -> None:
         """Send the node's outgoing bytes, after letting the participant replace, delay or drop each message."""

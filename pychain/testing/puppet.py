@@ -170,9 +170,9 @@ class Puppet:
             payload, self._stream = self._stream[FRAME_HEAD_BYTES:end], self._stream[end:]
             said = Said(NAMES[payload[0]], msgspec.msgpack.decode(payload[1:]))
             self.said.append(said)
-            self._hear(said)
+            self._handle_message(said)
 
-    def _hear(self, said: Said) -> None:
+    def _handle_message(self, said: Said) -> None:
         """Record a `goodbye`, answer a `ping` if `polite` is set, and pass any other message to `on_message`."""
         if said.name == "goodbye":
             self.farewell = (said.fields[0], said.fields[1])

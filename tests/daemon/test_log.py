@@ -21,11 +21,11 @@ from pychain.daemon.log import (
     JsonFormatter,
     LogFormat,
     TextFormatter,
+    close_log,
     describe,
     log_event,
     reopen_log,
     set_up_log,
-    take_down_log,
 )
 from pychain.node.events import (
     BlockRefused,
@@ -70,7 +70,7 @@ def log_file(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
     log_format: LogFormat = request.param
     handler = set_up_log("debug", log_format, path)
     yield path
-    take_down_log(handler)
+    close_log(handler)
 
 
 @pytest.mark.parametrize(("event", "level", "line"), EVENTS)
@@ -164,7 +164,7 @@ def test_libraries_are_heard_from_warnings_on(log_file: Path) -> None:
 def test_without_a_file_lines_go_to_standard_error(capsys: pytest.CaptureFixture[str]) -> None:
     handler = set_up_log("info", "text")
     log_event(Notice("info", "hello"))
-    take_down_log(handler)
+    close_log(handler)
     out, err = capsys.readouterr()
     assert out == ""
     assert err.endswith("hello\n")
@@ -193,7 +193,7 @@ def test_a_file_is_rotated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     handler = set_up_log("info", "text", tmp_path / "node.log")
     for number in range(200):
         log_event(Notice("info", f"line {number}"))
-    take_down_log(handler)
+    close_log(handler)
     names = sorted(path.name for path in tmp_path.iterdir())
     assert names == ["node.log", "node.log.1", "node.log.2", "node.log.3"]
     assert all(path.stat().st_size <= 2000 for path in tmp_path.iterdir())

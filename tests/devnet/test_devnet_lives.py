@@ -19,7 +19,7 @@ import msgspec
 import pytest
 
 from pychain.chain.spec import packaged_spec
-from pychain.devnet.directory import is_up, running_nodes, take_down
+from pychain.devnet.directory import is_up, running_nodes, stop_devnet
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.identity import Identity, identify
 from pychain.devnet.network import Devnet, Plan
@@ -57,7 +57,7 @@ def test_commands_that_come_during_a_restart_wait_for_it(tmp_path: Path) -> None
             await meanwhile(devnet, lambda: devnet.restart(0))
             assert len(running_nodes(tmp_path)) == 1
             assert await devnet.nodes[0].client.call("getblockcount") == 0
-            await meanwhile(devnet, lambda: take_down(tmp_path))
+            await meanwhile(devnet, lambda: stop_devnet(tmp_path))
             assert not is_up(tmp_path)
         finally:
             await devnet.stop()

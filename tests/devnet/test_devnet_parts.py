@@ -26,7 +26,7 @@ from pychain.client import Endpoint
 from pychain.consensus.subsidy import supply_at
 from pychain.devnet import stores
 from pychain.devnet.audit import audit, wait_for_agreement
-from pychain.devnet.directory import clear, running_nodes, take_down
+from pychain.devnet.directory import clear, running_nodes, stop_devnet
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.identity import Identity, identify
 from pychain.devnet.keys import node_address, node_key
@@ -171,7 +171,7 @@ def test_processes_of_a_record_that_are_not_ours_any_more_are_left_alone(tmp_pat
     """The process id of an ended node was given to this test itself."""
     write_record(tmp_path, Record("race", "line", [NodeRecord("node0", Identity(os.getpid(), "at another time"))]))
     assert running_nodes(tmp_path) == []
-    assert asyncio.run(take_down(tmp_path)) == 0
+    assert asyncio.run(stop_devnet(tmp_path)) == 0
 
 
 def test_clearing_removes_what_a_devnet_left_and_nothing_else(tmp_path: Path) -> None:
@@ -191,7 +191,7 @@ def test_clearing_removes_what_a_devnet_left_and_nothing_else(tmp_path: Path) ->
 
 def test_without_a_devnet_there_is_nothing_to_take_down(tmp_path: Path) -> None:
     with pytest.raises(DevnetError, match="there is no devnet in"):
-        asyncio.run(take_down(tmp_path))
+        asyncio.run(stop_devnet(tmp_path))
 
 
 # --- plans and processes

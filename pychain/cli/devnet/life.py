@@ -18,7 +18,7 @@ from pychain.cli.devnet.common import dir_option_text, directory_of, directory_o
 from pychain.cli.netview import serve_devnet_view, view_option
 from pychain.cli.output import print_facts, print_json, print_result, print_table
 from pychain.devnet import links as wiring
-from pychain.devnet.directory import take_down
+from pychain.devnet.directory import stop_devnet
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.record import read_record
@@ -267,7 +267,7 @@ def down(context: Context, chosen: str | None) -> None:
     \b
         pychain devnet down
     """
-    stopped = run_interruptible(take_down(directory_of(chosen)))
+    stopped = run_interruptible(stop_devnet(directory_of(chosen)))
     print_result(context, {"stopped": stopped}, f"{stopped} nodes stopped")
 
 
