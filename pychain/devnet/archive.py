@@ -46,9 +46,11 @@ def export_devnet(directory: Path, file: Path) -> int:
     record = require_record(directory)
     if is_up(directory):
         raise DevnetError(f"a devnet runs in {directory}; stop it first, so that its files do not change")
+    # Processes, ports and links have no meaning on another machine, so they are left out.
     kept = msgspec.structs.replace(
         record, nodes=[NodeRecord(node.directory) for node in record.nodes], links=[], relay=None, owner=None
     )
+    # A network with a slash is the path of a chain spec. Any other is the name of a packaged network.
     spec = Path(record.network) if "/" in record.network else None
     if spec is not None:
         kept = msgspec.structs.replace(kept, network=SPEC_FILE)
@@ -74,6 +76,7 @@ def import_devnet(file: Path, directory: Path) -> Record:
         with tarfile.open(file, mode="r:gz") as archive:
             record = _unpack(archive, directory)
     except (tarfile.TarError, EOFError, DecodeError, OSError) as error:
+        # Remove what was already unpacked, so that a failed import leaves no partial stores.
         for store in directory.glob("node*"):
             shutil.rmtree(store)
         raise DevnetError(f"{file} cannot be imported: {error}") from None
@@ -91,31 +94,31 @@ def _store_files(directory: Path, record: Record) -> Iterator[Path]:
 
 
 def _add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
-    entry = tarfile.TarInfo(name)
-    entry.size = len(content)
-    archive.addfile(entry, io.BytesIO(content))
+    member = tarfile.TarInfo(name)
+    member.size = len(content)
+    archive.addfile(member, io.BytesIO(content))
 
 
 def _unpack(archive: tarfile.TarFile, directory: Path) -> Record:
     """Extract the archive into `directory` and return its record.
 
-    Raises TarError for an entry that is not part of a devnet.
+    Raises TarError for a member that is not part of a devnet.
     """
     first = archive.next()
     content = None if first is None or first.name != RECORD_FILE else archive.extractfile(first)
     if content is None:
         raise tarfile.TarError("it does not begin with the record of a devnet")
     record = decode_record(content.read())
-    for entry in archive:
-        if entry.name == RECORD_FILE:
+    for member in archive:
+        if member.name == RECORD_FILE:
             continue
         # The archive is untrusted. Accept only regular files with expected names, so that no link or `..` can write
         # outside the directory.
-        source = archive.extractfile(entry) if entry.isfile() else None
-        allowed = entry.name == SPEC_FILE or _STORED.fullmatch(entry.name)
-        if source is None or not allowed or entry.size > MAX_FILE_BYTES:
-            raise tarfile.TarError(f"'{entry.name}' is not part of a devnet")
-        path = directory / entry.name
+        source = archive.extractfile(member) if member.isfile() else None
+        allowed = member.name == SPEC_FILE or _STORED.fullmatch(member.name)
+        if source is None or not allowed or member.size > MAX_FILE_BYTES:
+            raise tarfile.TarError(f"'{member.name}' is not part of a devnet")
+        path = directory / member.name
         for parent in (path.parent.parent, path.parent):
             make_directory(parent)
         with path.open("xb") as target:

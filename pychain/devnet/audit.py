@@ -26,7 +26,8 @@ TIE_S = 5.0
 async def wait_for_agreement(devnet: Devnet, observer: Observer, timeout_s: float) -> NetworkSnapshot:
     """Stop all miners, wait until all running nodes agree on a tip, and return the network's state.
 
-    Raises DevnetError if a node stops or if the nodes still disagree after `timeout_s`.
+    If the nodes still disagree after `TIE_S`, one node mines again until the tie is broken. Raises DevnetError if a
+    node stops or if the nodes still disagree after `timeout_s`.
     """
     expected = [node.index for node in devnet.nodes if node.is_awake]
     await devnet.rest()

@@ -50,6 +50,7 @@ class Branches:
         fresh: dict[str, _Block] = {}
         block_hash: str | None = tip
         while block_hash is not None and block_hash not in self._blocks and len(fresh) < RECENT_BLOCKS:
+            # Verbosity 2 includes the decoded transactions. The first is the coinbase, which names the miner.
             block = await client.call("getblock", block_hash, 2, result=_Block, timeout_s=CALL_TIMEOUT_S)
             if block.height == 0:
                 break
@@ -80,10 +81,12 @@ class Branches:
         branches = []
         placed: dict[int, None] = {}
         for leaf in sorted(others, key=lambda block: -block.height):
+            # A block with a child is not the tip of a branch.
             if leaf.hash in extended:
                 continue
             blocks = self._up_to(leaf.hash, active)
             hashes = {block.hash: None for block in blocks}
+            # Branches can share blocks, but each node is listed only on the first branch that contains its tip.
             nodes = [index for tip, indexes in tips if tip in hashes for index in indexes if index not in placed]
             placed.update(dict.fromkeys(nodes))
             branches.append(Branch(tuple(blocks), tuple(nodes)))

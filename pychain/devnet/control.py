@@ -31,9 +31,10 @@ class RelayProcess(Process):
 
     @classmethod
     def start(cls, directory: Path, pipe: int | None = None, kept: Collection[int] = ()) -> RelayProcess:
-        """Start the relay for the devnet in `directory`.
+        """Start the relay for the devnet in `directory`. Await `ready` before using it.
 
-        Await `ready` before using it. `start_process` describes `pipe` and `kept`.
+        pipe: the pipe whose closing stops the relay, or DETACHED. The default closes when this process exits.
+        kept: file descriptors that the relay inherits and keeps open.
         """
         (directory / CONTROL_SOCKET).unlink(missing_ok=True)  # left by a killed relay
         log = Log.next(directory / RELAY_LOG)

@@ -73,6 +73,7 @@ def _read_state_linux(pid: int) -> _ProcessState | None:
     except OSError:
         return None
     fields = stat[stat.rindex(")") + 2 :].split()  # the name before it may contain anything; see proc(5)
+    # Fields 3, 20 and 22 of proc(5). The list begins at field 3.
     state, threads, start_ticks = fields[0], int(fields[17]), fields[19]
     # The start time counts ticks since boot, so the boot id is needed to make it unique.
     return _ProcessState(_ENDING if state in _ENDED and threads > 1 else state, f"{boot}/{start_ticks}")

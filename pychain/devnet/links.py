@@ -138,6 +138,7 @@ def shape(links: Sequence[Link], quality: Quality, pairs: Iterable[tuple[int, in
     for source, target in pairs:
         # `find` on no links only serves to raise its error.
         link = changed.get((min(source, target), max(source, target))) or find((), source, target)
+        # Only the direction towards `target` changes. The opposite direction keeps its quality.
         kept = link.towards(source)
         changed[link.nodes] = link.with_quality(*((quality, kept) if target == link.one else (kept, quality)))
     return list(changed.values())
@@ -166,6 +167,7 @@ def reachable(links: Iterable[Link], count: int) -> Groups:
     """Return the connected components: the groups of nodes that reach each other over uncut links, directly or
     indirectly.
     """
+    # Each node starts with its own label. An uncut link merges two groups under the lower label.
     group = list(range(count))
     for link in links:
         if not link.cut:
@@ -190,6 +192,7 @@ def describe(links: Sequence[Link], count: int) -> list[str]:
     for quality, slowed in both_ways.items():
         where = "every link" if len(slowed) == len(links) else _names(slowed)
         lines.append(f"lag: {_format_quality(quality)} each way on {where}")
+    # Links whose two directions differ get one line for each direction.
     for link in links:
         for source, target in (link.nodes, link.nodes[::-1]) if link.reverse is not None else ():
             lines.append(f"lag: {_format_quality(link.towards(target))} from node{source} to node{target}")

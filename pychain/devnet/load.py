@@ -156,6 +156,7 @@ class Load:
         following = [asyncio.create_task(sender.follow()) for sender in self._senders]
         reporting = asyncio.create_task(self._report_progress(progress, count))
         try:
+            # The senders take turns: sender `start` makes the transfers `start`, `start + each`, and so on.
             each = len(self._senders)
             await asyncio.gather(
                 *(
@@ -280,6 +281,7 @@ class _LoadSender:
         block_hash: str | None = tip
         fresh: dict[str, None] = {}
         while block_hash is not None and block_hash not in self._seen and len(fresh) < MAX_WALK:
+            # Verbosity 1 lists only the txids.
             block = await self._client.call("getblock", block_hash, 1, result=_Block)
             now = time.monotonic()
             fresh[block_hash] = None

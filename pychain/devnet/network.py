@@ -228,6 +228,7 @@ class Devnet:
         """
         self._find_relay()
         record = self.record
+        # `follow` also updates each node. It returns True for a node that has a new process.
         return Refreshed(record, [node for node, now in zip(self.nodes, record.nodes, strict=True) if node.follow(now)])
 
     @asynccontextmanager
@@ -403,8 +404,9 @@ class Devnet:
         return process
 
     def _record_node(self, index: int, **changes: object) -> NodeRecord:
-        """Update fields of a node's entry in the record, on disk and in memory. Returns the new entry."""
+        """Update fields of a node's `NodeRecord`, on disk and in memory, and return the new `NodeRecord`."""
         record = change_record(self.plan.directory, lambda record: record.with_node(index, **changes)).nodes[index]
+        # While a node starts for the first time, it is not in `nodes` yet.
         if index < len(self.nodes):
             self.nodes[index].record = record
         return record
@@ -459,11 +461,13 @@ class Devnet:
         wanted = [there.get(pair) or Link(*pair, target=self.nodes[pair[0]].p2p) for pair in pairs]
         after = await self._wire(msgspec.structs.replace(link, cut=False) for link in wanted)
         await self._dial(link for link in after if link.nodes in pairs)
+        # A restored link is already a manual peer of its dialling node, which may be backing off.
         await self._redial(there[pair] for pair in pairs if pair in there)
 
     async def _apply_links(self, before: Sequence[Link], after: Sequence[Link]) -> None:
-        """Apply the links `after`, and make nodes redial immediately the links that were cut `before` and no longer
-        are.
+        """Change the link settings from `before` to `after`, and make nodes redial the restored links immediately.
+
+        Both lists must have the same links in the same order.
         """
         await self._wire(after)
         await self._redial(link for link, was in zip(after, before, strict=True) if was.cut and not link.cut)

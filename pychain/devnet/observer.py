@@ -133,8 +133,9 @@ class Observer:
         )
 
     async def _compare(self, tips: Sequence[tuple[str, tuple[int, ...]]]) -> Standing:
-        """Fetch the blocks of the best tip and of any competing tips, and return whether the nodes agree, lag behind or
-        have forked.
+        """Return whether the nodes agree, lag behind or have forked, and fetch the blocks of all competing branches.
+
+        tips: each tip's hash with the indexes of the nodes on it, most work first.
         """
         if not tips:
             return "agree"
@@ -145,6 +146,7 @@ class Observer:
         with suppress(ClientError):  # the next poll tries again
             await self._branches.fetch_branch(leader, best)
             self._chain = self._branches.chain(best)
+        # A node whose tip is on the leader's chain is only behind. Any other tip is a fork.
         others = [tip for tip, _ in tips[1:]]
         lacking = await _not_on_chain(leader, others) if others else []
         for tip, indexes in tips[1:]:
@@ -188,6 +190,7 @@ class Observer:
         with suppress(RefusedError):  # a development node may have forgotten the block
             while block_hash is not None:
                 header = await client.call("getblockheader", block_hash, result=_Header, timeout_s=POLL_TIMEOUT_S)
+                # A block outside the active chain has -1 confirmations.
                 if header.confirmations >= 0:
                     break
                 left.append(header)

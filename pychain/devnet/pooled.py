@@ -131,6 +131,7 @@ class PooledDevnet(Devnet):
                     Call("setmining", [None]),
                     Call("clearbanned"),
                     Call("dev_misbehave"),
+                    # A node without a snapshot is asked to revert to id 0 instead.
                     Call("dev_revert", [self._snapshots.pop(node.index, 0)]),
                     Call("dev_snapshot"),
                 ],
@@ -138,6 +139,7 @@ class PooledDevnet(Devnet):
             )
         except ClientError:
             return False
+        # The last two answers are those of `dev_revert` and `dev_snapshot`.
         if answers[-2] is not True or any(isinstance(answer, RefusedError) for answer in answers):
             return False
         self._snapshots[node.index] = msgspec.convert(answers[-1], int)

@@ -103,6 +103,7 @@ class Process:
         """
         last_line = self.log.last_line()
         code = None if self._child is None else self._child.poll()
+        # A negative return code is the number of the signal that killed the process.
         if code is not None and code < 0:
             name = signal.Signals(-code).name if -code in set(signal.Signals) else f"signal {-code}"
             return f"killed by {name}" + (f" after: {last_line}" if last_line else " before it printed anything")

@@ -87,6 +87,7 @@ def write_plain_spec(network: str, file: Path) -> None:
         text = (files("pychain.chain") / "networks" / f"{network}.toml").read_text("utf-8")
     else:
         text = read_text(network, MAX_SPEC_BYTES)
+    # An explicit `plain` setting is kept. Otherwise it is added to the [node] table, which is created if necessary.
     if re.search(r"(?m)^\s*plain\s*=", text) is None:
         text, found = re.subn(r"(?m)^\s*\[node\].*$", r"\g<0>\nplain = true", text, count=1)
         text += "" if found else "\n[node]\nplain = true\n"

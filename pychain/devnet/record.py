@@ -140,18 +140,18 @@ def change_record(directory: Path, change: Callable[[Record], Record]) -> Record
 async def exclusive(directory: Path) -> AsyncIterator[None]:
     """Hold the lock for starting and stopping a devnet's processes, waiting for any other holder.
 
-    Raises DevnetError after TURN_TIMEOUT_S. The operating system releases the lock if its holder dies.
+    Raises DevnetError after EXCLUSIVE_TIMEOUT_S. The operating system releases the lock if its holder dies.
     """
-    turn = open_internal(directory / TURN_FILE, os.O_RDWR)
+    lock = open_internal(directory / TURN_FILE, os.O_RDWR)
     try:
         give_up = time.monotonic() + TURN_TIMEOUT_S
-        while not _try_lock(turn):
+        while not _try_lock(lock):
             if time.monotonic() > give_up:
                 raise DevnetError(f"another command is still changing the devnet in {directory}")
             await asyncio.sleep(_POLL_S)
         yield
     finally:
-        os.close(turn)
+        os.close(lock)
 
 
 def _try_lock(lock: int) -> bool:

@@ -78,6 +78,11 @@ class _Pipe:
         quality: Callable[[], Quality],
         ended: Callable[[], None],
     ) -> None:
+        """Set up one direction.
+
+        quality: returns the link's current conditions, which can change while the connection is open.
+        ended: called once the end of the stream has been forwarded.
+        """
         self._source = source
         self._sink = sink
         self._quality = quality
@@ -101,6 +106,7 @@ class _Pipe:
         if self.is_over:
             return
         quality = self._quality()
+        # Even on a healed link, new bytes must wait behind those that are still queued.
         if quality == IDEAL and not self._held:
             self._forward(data)
             return
@@ -264,6 +270,7 @@ class _Connection:
 
         The bytes already read from it are still delivered, followed by the end of the stream.
         """
+        # The socket has closed before forwarding began.
         if end.outgoing is None or end.incoming is None:
             self.reset()
             return
@@ -334,6 +341,7 @@ class Relay:
         """
         wire = self._wires.get(link.nodes)
         if wire is not None:
+            # An existing link keeps its port, because the dialling node has that address as a manual peer.
             wire.update(msgspec.structs.replace(link, port=wire.link.port))
             return
 

@@ -160,11 +160,11 @@ class Session:
 
     async def _run_final_checks(self, observer: Observer) -> None:
         """Stop mining, wait until the nodes agree, audit the supply if requested, and print the results."""
-        picture = await wait_for_agreement(self._devnet, observer, SETTLE_TIMEOUT_S)
-        leader = picture.leader
+        snapshot = await wait_for_agreement(self._devnet, observer, SETTLE_TIMEOUT_S)
+        leader = snapshot.leader
         assert leader is not None
-        forks = sum(node.reorganisations for node in picture.alive)
-        self._print(f"all {len(picture.alive)} nodes agree at height {leader.height:,} on {leader.tip}")
+        forks = sum(node.reorganisations for node in snapshot.alive)
+        self._print(f"all {len(snapshot.alive)} nodes agree at height {leader.height:,} on {leader.tip}")
         self._print(f"reorganisations on the way: {forks}")
         if self._audited:
             supply = await audit(self._devnet)

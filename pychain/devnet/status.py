@@ -66,6 +66,7 @@ async def _node_status(node: DevnetNode, links: Sequence[Link]) -> NodeStatus:
         tip=None if chain is None else chain.bestblockhash,
         peers=None if network is None else network.connections,
         links=[
+            # The sum of both indexes minus this node's index is the node at the other end.
             LinkStatus(f"node{sum(link.nodes) - node.index}", link.cut, link.lag_ms, link.jitter_ms)
             for link in links
             if node.index in link.nodes

@@ -17,7 +17,7 @@ from pychain.system.terminal.forks import Block, Row, draw_fork_tree
 from pychain.system.terminal.layout import Section, facts, title
 
 COLOURS = ("cyan", "magenta", "yellow", "green", "blue", "red", "bright_cyan", "bright_magenta")
-"""The nodes' colours. Beyond eight nodes they repeat, but the characters in SIGNS still differ."""
+"""The nodes' colours. Beyond eight nodes they repeat, but the MINER_CHARACTERS still differ."""
 SIGNS = string.digits + string.ascii_letters + "+*"
 """One character for each of up to MAX_NODES nodes. A block is drawn with the character of its miner."""
 UNKNOWN_MINER = Block("?", "dim")
@@ -37,7 +37,7 @@ Hints = Sequence[tuple[str, str]]
 class Moment:
     """Everything that one frame of the view shows.
 
-    picture: the state of the nodes.
+    snapshot: the state of the nodes.
     remaining_s: the seconds until the end, or None if the devnet runs until Ctrl-C.
     transfers: the number of transfers that the nodes have accepted.
     faults: a line for each fault of a link or node.
@@ -88,19 +88,19 @@ class DevnetView:
         """Render the summary line: whether the nodes agree, the total hash rate, the difficulty and the transfer
         count.
         """
-        picture = moment.picture
-        colour = {"agree": "bold green", "behind": "green", "fork": "bold yellow"}[picture.standing]
-        text = Text(describe_agreement(picture), style=colour)
-        leader = picture.leader
+        snapshot = moment.picture
+        colour = {"agree": "bold green", "behind": "green", "fork": "bold yellow"}[snapshot.standing]
+        text = Text(describe_agreement(snapshot), style=colour)
+        leader = snapshot.leader
         if leader is not None:
-            total = sum(node.hash_rate for node in picture.alive)
+            total = sum(node.hash_rate for node in snapshot.alive)
             more = (
                 f"   {format_hash_rate(total)}, difficulty {leader.difficulty:.4g}, {moment.transfers:,} transfers sent"
             )
             text.append(more, style="not bold dim")
         return text
 
-    def _table(self, picture: NetworkSnapshot, columns: int) -> Table:
+    def _table(self, snapshot: NetworkSnapshot, columns: int) -> Table:
         """Render the table of nodes, with as many columns as fit in a terminal that is `columns` wide."""
         table = Table(box=None, header_style="dim", pad_edge=False, padding=(0, 2, 0, 0))
         shown = ["node", "height", "peers"]
@@ -114,24 +114,25 @@ class DevnetView:
             table.add_column(
                 column, justify="left" if column in ("node", "tip", "explorer, API") else "right", no_wrap=True
             )
-        for index, (node, api) in enumerate(zip(picture.nodes, self._apis, strict=True)):
+        for index, (node, api) in enumerate(zip(snapshot.nodes, self._apis, strict=True)):
             cells = {"node": Text(f"node{index}", style=_colour(index)), "explorer, API": Text(api)}
             cells |= {"height": Text("silent", style="red")} if node is None else _cells(node)
             table.add_row(*(cells.get(column, Text()) for column in shown))
         return table
 
-    def _tree(self, picture: NetworkSnapshot, columns: int, most: int) -> Text:
+    def _tree(self, snapshot: NetworkSnapshot, columns: int, most: int) -> Text:
         """Render the recent blocks of the best chain and up to `most` competing branches, each block marked by its
         miner.
         """
-        if not picture.recent:
+        if not snapshot.recent:
             return Text("no blocks yet", style="dim")
-        rivals = {index: None for branch in picture.competing for index in branch.nodes}
-        on_it = [node.index for node in picture.alive if node.index not in rivals]
-        chain = Row(picture.recent[0].height, self._blocks(picture.recent), _label(picture.recent, on_it))
+        # Nodes that are not on a competing branch are shown on the best chain, even if they lag behind.
+        rivals = {index: None for branch in snapshot.competing for index in branch.nodes}
+        on_it = [node.index for node in snapshot.alive if node.index not in rivals]
+        chain = Row(snapshot.recent[0].height, self._blocks(snapshot.recent), _label(snapshot.recent, on_it))
         branches = [
             Row(each.blocks[0].height, self._blocks(each.blocks), _label(each.blocks, each.nodes), bool(each.nodes))
-            for each in picture.competing
+            for each in snapshot.competing
         ]
         return draw_fork_tree(chain, branches, columns, most)
 
@@ -142,43 +143,43 @@ class DevnetView:
             for index in (self._miners.get(block.miner) for block in blocks)
         ]
 
-    def _shares(self, picture: NetworkSnapshot) -> Text:
+    def _shares(self, snapshot: NetworkSnapshot) -> Text:
         """Render how many of the recent blocks each node has mined."""
         text = Text("mined  ", style="dim")
         for address, index in self._miners.items():
             text.append(f"{SIGNS[index]} ", style=_colour(index))
-            text.append(f"node{index}: {picture.mined.get(address, 0):,}   ", style="dim")
+            text.append(f"node{index}: {snapshot.mined.get(address, 0):,}   ", style="dim")
         return text
 
     # --- for a pipe
 
     def line(self, moment: Moment) -> str:
         """Return the network's state as one line, preceded by a line for each new message."""
-        picture, clock = moment.picture, _clock(moment.elapsed_s)
-        leader = picture.leader
-        parts = [clock, describe_agreement(picture), *moment.faults]
+        snapshot, clock = moment.picture, _clock(moment.elapsed_s)
+        leader = snapshot.leader
+        parts = [clock, describe_agreement(snapshot), *moment.faults]
         if leader is not None:
             parts.append(f"difficulty {leader.difficulty:.4g}")
-            parts.append(format_hash_rate(sum(node.hash_rate for node in picture.alive)))
-        for index, node in enumerate(picture.nodes):
+            parts.append(format_hash_rate(sum(node.hash_rate for node in snapshot.alive)))
+        for index, node in enumerate(snapshot.nodes):
             parts.append(f"node{index} " + ("silent" if node is None else _brief(node)))
-        return "\n".join([*(f"{clock} | {line}" for line in picture.news), " | ".join(parts)])
+        return "\n".join([*(f"{clock} | {line}" for line in snapshot.news), " | ".join(parts)])
 
 
-def describe_agreement(picture: NetworkSnapshot) -> str:
+def describe_agreement(snapshot: NetworkSnapshot) -> str:
     """Describe in a few words whether the nodes agree, are catching up, or have forked."""
-    leader = picture.leader
+    leader = snapshot.leader
     if leader is None:
         return "no node answers"
-    silent = len(picture.nodes) - len(picture.alive)
+    silent = len(snapshot.nodes) - len(snapshot.alive)
     suffix = f", {silent} silent" if silent else ""
-    if picture.standing == "agree":
+    if snapshot.standing == "agree":
         return f"all agree at height {leader.height:,}{suffix}"
-    if picture.standing == "behind":
-        behind = sum(len(nodes) for _, nodes in picture.tips[1:])
+    if snapshot.standing == "behind":
+        behind = sum(len(nodes) for _, nodes in snapshot.tips[1:])
         return f"one chain at height {leader.height:,}, {behind} catching up{suffix}"
-    sides = " against ".join("+".join(f"node{index}" for index in nodes) for _, nodes in picture.tips)
-    return f"{len(picture.tips)} branches: {sides}{suffix}"
+    sides = " against ".join("+".join(f"node{index}" for index in nodes) for _, nodes in snapshot.tips)
+    return f"{len(snapshot.tips)} branches: {sides}{suffix}"
 
 
 def _colour(index: int) -> str:

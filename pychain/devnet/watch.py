@@ -78,10 +78,10 @@ class Watch:
         `seconds` is the total duration of the run.
         """
         faults = await self._refresh()
-        picture = await self._observer.poll()
+        snapshot = await self._observer.poll()
         elapsed = time.monotonic() - self._begin
         remaining = None if seconds is None else seconds - elapsed
-        return Moment(picture, elapsed, remaining, self._traffic.sent, faults)
+        return Moment(snapshot, elapsed, remaining, self._traffic.sent, faults)
 
     def _sections(self, columns: int, rows: int) -> list[Section]:
         return [] if self._moment is None else self._view.sections(self._moment, columns, rows)
@@ -101,13 +101,13 @@ class Watch:
 
 def _json_fields(moment: Moment) -> dict[str, object]:
     """Return the JSON fields of one frame. The blocks are left out, because programs can get them from the API."""
-    picture = moment.picture
+    snapshot = moment.picture
     return {
         "elapsed_s": round(moment.elapsed_s, 1),
-        "standing": picture.standing,
-        "tips": [{"hash": tip, "nodes": nodes} for tip, nodes in picture.tips],
-        "nodes": picture.nodes,
-        "mined": picture.mined,
-        "news": picture.news,
+        "standing": snapshot.standing,
+        "tips": [{"hash": tip, "nodes": nodes} for tip, nodes in snapshot.tips],
+        "nodes": snapshot.nodes,
+        "mined": snapshot.mined,
+        "news": snapshot.news,
         "faults": moment.faults,
     }

@@ -112,7 +112,7 @@ class SharedStream(Stream):
     def __init__(self, links: AccessLinks, source: str, target: str) -> None:
         super().__init__(links.network, source, target)
         self._loss = links.loss
-        self._uplink, self._downlink = links.links_of(source)[0], links.links_of(target)[1]
+        (self._uplink, _), (_, self._downlink) = links.links_of(source), links.links_of(target)
         self._unsent: deque[Piece] = deque()
         self._last_ns = 0
         """The time at which the last byte sent so far reaches the downlink."""
@@ -155,6 +155,7 @@ class SharedStream(Stream):
     def _pass(self, arrived: Callable[[Any], None], piece: object, size: int) -> None:
         """Queue a piece on the uplink. `arrived(piece)` is called when it reaches the other host."""
         self._unsent.append((arrived, piece, size))
+        # If earlier pieces are queued, the stream is already waiting on the uplink or is held by a partition.
         if len(self._unsent) == 1:
             self._uplink.enqueue(self)
 
@@ -165,8 +166,10 @@ def stall_ns(random: Random, loss: float, size: int, round_trip_ns: int) -> int:
     if random.unit() < (1 - loss) ** packets:
         return 0
     timeout_ns = max(MIN_RESEND_NS, 2 * round_trip_ns)
+    # The position of the lost packet is random. Each packet after it causes one duplicate acknowledgement.
     followers = random.below(packets)
     waited_ns = round_trip_ns if followers >= DUPLICATE_ACKS else timeout_ns
+    # A retransmission can be lost too. Each further attempt waits for a timeout that doubles.
     for _ in range(MAX_RETRIES):
         if random.unit() >= loss:
             break

@@ -201,6 +201,7 @@ class HostApi:
         if not self._host.is_running:
             raise HostDownError(f"{self._host.name} is not running")
         if self._server is None:
+            # Each start of the node gets its own random stream, so a new server does not repeat the old one's values.
             self._lives += 1
             entropy = SeededEntropy(self._world.seed, f"{self._host.name}/api/{self._lives}")
             backend = HostBackend(self._host, self._timers, entropy)
@@ -279,6 +280,7 @@ class EventSource:
 
     def write(self, data: bytes) -> None:
         """Parse bytes of the server-sent event stream, and queue each complete event."""
+        # A blank line ends an event. The bytes after the last blank line wait for the next write.
         *whole, self._unread = (self._unread + data).split(b"\n\n")
         for text in whole:
             fields = dict(line.split(": ", 1) for line in text.decode().split("\n") if ": " in line)

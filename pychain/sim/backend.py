@@ -44,6 +44,7 @@ class HostClock:
         return self._timers.now_ns
 
     def unix_ms(self) -> int:
+        """Return the machine's Unix time in milliseconds. It ignores a mocked time."""
         return self._host.machine_s * 1000 + self._timers.now_ns % NS // MS
 
 

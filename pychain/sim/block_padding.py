@@ -56,7 +56,11 @@ class BlockPadding:
         }
 
     def pad_frames(self, data: bytes, source: Host, target: Host) -> tuple[bytes, int]:
-        """Return the bytes to send in place of these frames, and the number of padding bytes to send before them."""
+        """Return the bytes to send in place of these frames, and the number of padding bytes to send before them.
+
+        The bytes are unchanged except in two cases. A compact block loses its coinbase if `target` is to lack
+        transactions, and a first request for a new full block becomes a request for the compact block.
+        """
         kinds, start = list[int](), 0
         while start + _KIND < len(data):
             kinds.append(data[start + _KIND])

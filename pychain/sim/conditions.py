@@ -78,6 +78,7 @@ def set_conditions(stage: Stage, conditions: Conditions) -> None:
     if bandwidth is not None:
         AccessLinks(world.network, bandwidth, conditions.loss).install()
     if conditions.resets:
+        # The probability that one connection is reset in one round, in parts per billion.
         threshold = int(conditions.resets * RESETS_EVERY_S * NS / HOUR_S)
         _repeat(world, RESETS_EVERY_S * NS, lambda: world.reset_connections(lambda: stage.random.below(NS) < threshold))
     if conditions.nat:
@@ -101,9 +102,10 @@ def links(stage: Stage, topology: str, count: int) -> list[list[int]]:
 
 
 def _route_around_nats(stage: Stage, rows: list[list[int]]) -> list[list[int]]:
-    """Rewrite a topology so that no host behind a NAT is dialled.
+    """Rewrite a topology so that no host behind a NAT is dialled. `rows[i]` lists the hosts that host i dials.
 
-    A link to such a host is reversed. If both ends are behind a NAT, both dial a random public host instead.
+    A link to such a host is reversed. If both ends are behind a NAT, both dial a random public host instead. Raises
+    ConfigError if all hosts are behind a NAT.
     """
     count = len(rows)
     hidden = [f"n{node}" in stage.world.network.hidden for node in range(count)]
@@ -160,11 +162,11 @@ def _bandwidth(world: World, conditions: Conditions, regions: Regions) -> Bandwi
         of_region = geography.bandwidth
     elif not (conditions.upload or conditions.download or conditions.loss):
         return None
-    given = (int(conditions.upload * MBIT_BYTES), int(conditions.download * MBIT_BYTES))
+    upload, download = int(conditions.upload * MBIT_BYTES), int(conditions.download * MBIT_BYTES)
 
     def bandwidth(host: str) -> tuple[int, int]:
         up, down = (UNLIMITED_BYTES_PER_S, UNLIMITED_BYTES_PER_S) if of_region is None else of_region(host)
-        return given[0] or up, given[1] or down
+        return upload or up, download or down  # a parameter of 0 means that it is not set
 
     return bandwidth
 

@@ -153,9 +153,10 @@ class Disk:
         self.store.crash(torn)
 
     def _tear_commit(self) -> tuple[bytes, ...]:
-        """Tear the commit in progress at random, and return the hashes of the blocks that are written without it.
+        """Tear the commit in progress at random, in one of two ways.
 
-        Returns nothing if the whole commit is written, in which case one of its blocks may be corrupted.
+        Either only its first few blocks reach the disk, and their hashes are returned. Or the whole commit is written,
+        possibly with one corrupt block, and the result is empty.
         """
         bodies = tuple(self.store.under_way[0].bodies)
         reached = bodies[: self._random.below(len(bodies) + 1)]

@@ -124,6 +124,7 @@ class DrivenHost(Host):
         """Call `Participant.work` again to choose what to mine on. Does nothing if the node is not mining."""
         offered = self._offered
         if offered is not None:
+            # If the node offers a newer template meanwhile, the participant is asked about that one instead.
             self.after(0, lambda: self._start_mining(offered) if offered is self._offered else None)
 
     def work_on(self, parent: Entry, recipient: bytes, transfers: tuple[Transfer, ...] = ()) -> Work:
@@ -150,7 +151,10 @@ class DrivenHost(Host):
         self.participant.started()
 
     def feed(self, incoming: Input) -> None:
-        """Show incoming messages to the participant, and then pass the input to the node."""
+        """Show incoming messages to the participant, and then pass the input to the node.
+
+        After a commit, also run the `once_here` callbacks of the blocks that the node now has.
+        """
         match incoming:
             case PeerOpened():
                 limit = frame_limit(self._config.rulebook.spec.largest_block_bytes)
@@ -188,6 +192,7 @@ class DrivenHost(Host):
         decisions = [
             (payload, *self._decide(connection.name, payload)) for payload in payloads if connection is not None
         ]
+        # If the participant has changed nothing, the bytes are sent and acknowledged as on an ordinary host.
         if all(decision is message for _, message, decision in decisions):
             self._world.send(peer, data)
             return
@@ -212,6 +217,7 @@ class DrivenHost(Host):
             return None, None
         self.is_answering = self._peer_requests.match_response(peer, message)
         decision = self.participant.outgoing(peer, message)
+        # `announces` is asked only about unsolicited announcements that `outgoing` has left unchanged.
         block_hash = None if self.is_answering or decision is not message else announced_block(message)
         entry = None if block_hash is None else self.node.queries.entry(block_hash)
         if entry is None:
@@ -231,6 +237,7 @@ class DrivenHost(Host):
             super()._stop_mining(StopMining())
         else:
             template, time = self._work.template, self._work.time
+            # A normal template would move its timestamp forward with the clock.
             if time is not None:
                 template = _FixedTimeTemplate(
                     **{field.name: getattr(template, field.name) for field in fields(template)}
@@ -267,7 +274,7 @@ class DrivenHost(Host):
 
 
 def _payloads(reader: FrameReader, data: bytes) -> list[bytes]:
-    """Feed bytes to a frame decoder and return the completed payloads. Returns none if the framing is invalid."""
+    """Feed bytes to a frame decoder and return the completed payloads, or an empty list if the framing is invalid."""
     try:
         return list(reader.feed(data))
     except DecodeError:

@@ -80,6 +80,7 @@ class EventHeap:
 
     def call_at(self, when_ns: int, function: Callable[[Any], None], argument: object) -> None:
         """Schedule `function(argument)` for a virtual time. This is like `at`, but avoids creating a closure."""
+        # The current span is already sorted. `insort` puts the event after others of the same time.
         if when_ns < self._horizon_ns:
             insort(self._present, (max(when_ns, self.now_ns), function, argument), key=_TIME)
         elif (waiting := self._later.get(when_ns >> _SPAN_BITS)) is not None:
@@ -99,6 +100,7 @@ class EventHeap:
             function(argument)
             return True
         self.now_ns = max(self.now_ns, until_ns)
+        # Keep the horizon ahead of the clock, so that an action scheduled for now joins the current span.
         self._horizon_ns = max(self._horizon_ns, self.now_ns + 1)
         return False
 
@@ -197,6 +199,7 @@ class Trace:
     def _hash(self, values: list[Any]) -> None:
         """Add a batch of log entries to the digest, and keep the events that are in `wanted`."""
         if self.wanted:
+            # Zipping one iterator four times regroups the flat list into (time, host, name, data).
             each = iter(values)
             for number, happening in enumerate(zip(each, each, each, each, strict=True), self._hashed + 1):
                 if number in self.wanted:

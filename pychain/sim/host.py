@@ -471,6 +471,7 @@ class Host:
         if self._tick_ns != heap.now_ns or self._node is None:
             return  # an earlier tick has superseded this one, or the host is down
         self._tick_ns = NEVER
+        # A paused host queues the tick, so that the node checks its deadlines when it resumes.
         if self._deferred is not None or (deadline is not None and deadline <= heap.now_ns):
             self.feed(_TICK)
         elif deadline is not None:
@@ -513,6 +514,7 @@ class Host:
 
     def _verify_blocks(self, effect: VerifyBlocks) -> None:
         """Verify blocks, and feed the node the results after the simulated CPU time."""
+        # The results are computed now, and only their delivery is delayed.
         blocks = zip(effect.raws, effect.heights, strict=True)
         results = tuple([self._world.shared.verified_block(raw, height, self.rulebook.spec) for raw, height in blocks])
         count = sum([result.count if isinstance(result, Block) else 1 for result in results])
@@ -632,6 +634,8 @@ class Host:
 
     def _set_template(self, template: BlockTemplate | None) -> None:
         """Set the template that is being mined (None for none), and keep `mining_ns` up to date."""
+        # While mining, `_mined_ns` holds the total minus the current time, so adding the time later gives the new
+        # total.
         self._mined_ns = self.mining_ns - (0 if template is None else self._world.heap.now_ns)
         self.template = template
 
@@ -646,6 +650,7 @@ class Host:
     def _publish(self, effect: Publish) -> None:
         """Store an event in `events`, and pass it to the world's watchers and the API's subscribers."""
         self.events.append(effect.event)
+        # Old events are removed in batches, because each removal shifts the whole list.
         if len(self.events) > 2 * MAX_EVENTS:
             del self.events[:MAX_EVENTS]
             self._events_before = max(0, self._events_before - MAX_EVENTS)

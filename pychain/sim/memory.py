@@ -55,5 +55,6 @@ def join_pages() -> None:
     for line in _MAPS.read_text("utf-8", "replace").splitlines():
         span, access, _, _, _, *name = line.split(maxsplit=5)
         start, end = (int(number, 16) for number in span.split("-"))
+        # Only private, writable, anonymous mappings that can hold a huge page. A failed call is ignored.
         if access == "rw-p" and name in ([], ["[heap]"]) and end - start >= _LARGE_PAGE:
             madvise(start, end - start, MADV_COLLAPSE)

@@ -120,7 +120,7 @@ class Stream:
         network.events.call_at(arrival_ns, arrived, piece)
 
     def release(self) -> None:
-        """Send the pieces that were held during a partition."""
+        """Send the pieces that were held during a partition. They are held again if the link is still cut."""
         held, self._held = self._held, []
         for piece in held:
             self._pass(*piece)

@@ -142,6 +142,7 @@ def describe_error(error: Exception) -> str:
     if isinstance(error, ImpureError):
         return str(error)
     frames = [*traceback.walk_tb(error.__traceback__)]
+    # The host is found on the stack: the innermost frame whose `self` is a `Host`.
     hosts = [owner.name for frame, _ in frames if isinstance(owner := frame.f_locals.get("self"), Host)]
     who = f"{hosts[-1]}: " if hosts else ""
     frame, line = frames[-1]

@@ -97,10 +97,14 @@ def describe_divergence(record: Record, again: Record) -> str | None:
 
 
 def find_divergent_events(marks: Sequence[Mark], others: Sequence[Mark]) -> range | None:
-    """Return a range of event numbers (from 1) that contains the first difference of two runs, or None."""
+    """Return a range of event numbers (from 1) that contains the first difference between two runs.
+
+    `marks` and `others` are the checkpoints of the runs. Returns None if the runs are identical.
+    """
     agreed, apart = _find_divergence(marks, others)
     if apart is None and marks[-1] == others[-1]:
         return None
+    # The range includes one more event, because one run may continue where the other has ended.
     return range(agreed.events + 1, (min(marks[-1].events, others[-1].events) if apart is None else apart.events) + 2)
 
 
@@ -110,6 +114,7 @@ def _find_divergence(marks: Sequence[Mark], others: Sequence[Mark]) -> tuple[Mar
     agreed = Mark(events=0, virtual_ns=0, digest="")
     for mark in marks:
         other = known.get(mark.events)
+        # Runs of different lengths keep different checkpoints, and only common ones can be compared.
         if other is None:
             continue
         if _comparable_digest(other, mark) != _comparable_digest(mark, other):

@@ -124,8 +124,9 @@ class Geography:
 
     def link(self, source: str, target: str) -> LinkModel:
         """Return the link between two hosts. It is the same in both directions."""
-        one, other = self._locate(source), self._locate(target)
-        kind = self.regions.round_trip_ms[one[0]][other[0]], (one[1] ^ other[1]) % VARIANTS
+        (source_region, source_byte), (target_region, target_byte) = self._locate(source), self._locate(target)
+        # XOR is symmetric, so both directions get the same variant.
+        kind = self.regions.round_trip_ms[source_region][target_region], (source_byte ^ target_byte) % VARIANTS
         link = self._links.get(kind)
         if link is None:
             link = self._links[kind] = _link_variant(*kind)

@@ -43,7 +43,11 @@ class Outcome(NamedTuple):
 
 
 def outcomes(state: State, action: Action, alpha: float, gamma: float) -> list[Outcome]:
-    """Return the possible results of taking an action in a state and then waiting for the next block."""
+    """Return the possible results of taking an action in a state and then waiting for the next block.
+
+    alpha: the attacker's share of the hash rate.
+    gamma: the share of the honest hash rate that mines on the attacker's branch in a tie.
+    """
     own, public, fork = state
     if action is Action.ADOPT:
         return [Outcome(1, 0, public, None)]
@@ -60,6 +64,8 @@ def outcomes(state: State, action: Action, alpha: float, gamma: float) -> list[O
             Outcome(alpha, 0, 0, (own + 1, public, Fork.IRRELEVANT)),
             Outcome(1 - alpha, 0, 0, (own, public + 1, Fork.RELEVANT)),
         ]
+    # A tie. The next block is the attacker's, an honest one on the attacker's branch (which makes the published blocks
+    # final), or an honest one on the public branch.
     return [
         Outcome(alpha, 0, 0, (own + 1, public, Fork.ACTIVE)),
         Outcome((1 - alpha) * gamma, public, 0, (own - public, 1, Fork.RELEVANT)),
@@ -123,6 +129,7 @@ class _Race:
 
     def __init__(self, actions: Callable[[State], list[Action]], alpha: float, gamma: float) -> None:
         found: dict[State, dict[Action, list[Outcome]]] = {}
+        # Find all states that can be reached from the start.
         ahead = [START]
         while ahead:
             state = ahead.pop()
@@ -136,6 +143,7 @@ class _Race:
         """The value of each state, by index. The last entry is the end of the race, and stays 0."""
 
     def _move(self, action: Action, several: list[Outcome]) -> _Move:
+        """Summarise the possible outcomes of an action. The index -1 stands for the end of the race."""
         return _Move(
             action,
             sum([each.probability * each.own for each in several]),

@@ -96,10 +96,13 @@ class Scenario(Generic[P]):
                 raise TypeError(f"parameter '{field.name}' of scenario '{self.name}' has no default")
 
     def read(self, given: Mapping[str, Any], plugins: Iterable[Plugin] = ()) -> P:
-        """Build the parameters from numbers or strings, using defaults for the rest.
+        """Build the parameters from `given`, which maps their names to numbers or strings. The rest get their defaults.
+
+        plugins: plug-ins that a value may name in addition to the registered ones.
 
         Raises ConfigError if a name is unknown or a value is invalid.
         """
+        # `todays` translates the parameters of earlier versions. It works on lists of values, so each value is wrapped.
         given = {name: value for name, [value] in self.todays({name: [value] for name, value in given.items()}).items()}
         for name in given:
             if name not in self.parameters.__struct_fields__:
@@ -109,8 +112,9 @@ class Scenario(Generic[P]):
         try:
             parameters = msgspec.convert(dict(given), self.parameters, strict=False)
         except msgspec.ValidationError as error:
-            line, _, place = str(error).partition(" - at `$.")
-            name = place.rstrip("`")
+            # msgspec ends its message with the path of the field, as in " - at `$.nodes`".
+            line, _, field_path = str(error).partition(" - at `$.")
+            name = field_path.rstrip("`")
             what = (
                 f"{name}={given[name]} is invalid for scenario" if name in given else "invalid parameters for scenario"
             )
@@ -118,6 +122,7 @@ class Scenario(Generic[P]):
             raise ConfigError(
                 f"{what} '{self.name}': {explain_value_error(ValueError(line), types.get(name))}"
             ) from None
+        # The lookup is only a check, so that an unknown name fails before the run starts.
         for name, registry in self.registries().items():
             registry.named(getattr(parameters, name), plugins)
         return parameters

@@ -38,29 +38,31 @@ class SendAcks:
         self._report = report
         self._waiting: dict[SendCounter, None] = {}
 
-    def schedule_ack(self, drain: SendCounter) -> None:
+    def schedule_ack(self, counter: SendCounter) -> None:
         """Acknowledge a connection's bytes now if there are at least `REPORTED_BYTES`, and otherwise later."""
+        # One timer serves all waiting connections, so only the first one starts it.
         if not self._waiting:
             self._later(REPORTED_NS, self._report_all)
-        if drain.count < REPORTED_BYTES:
-            self._waiting[drain] = None
-            drain.limit = REPORTED_BYTES
+        if counter.count < REPORTED_BYTES:
+            self._waiting[counter] = None
+            # With this limit, the sender does not call again until enough bytes have accumulated.
+            counter.limit = REPORTED_BYTES
         else:
-            self._waiting.pop(drain, None)
-            self._acknowledge(drain)
+            self._waiting.pop(counter, None)
+            self._acknowledge(counter)
 
     def clear(self) -> None:
         """Discard all pending acknowledgements, because the node has restarted."""
-        for drain in self._waiting:
-            drain.count = drain.limit = 0
+        for counter in self._waiting:
+            counter.count = counter.limit = 0
         self._waiting.clear()
 
     def _report_all(self) -> None:
         waiting, self._waiting = self._waiting, {}
-        for drain in waiting:
-            self._acknowledge(drain)
+        for counter in waiting:
+            self._acknowledge(counter)
 
-    def _acknowledge(self, drain: SendCounter) -> None:
+    def _acknowledge(self, counter: SendCounter) -> None:
         """Acknowledge a connection's bytes to the node, and reset its counter."""
-        count, drain.count, drain.limit = drain.count, 0, 0
-        self._report(drain.peer, count)
+        count, counter.count, counter.limit = counter.count, 0, 0
+        self._report(counter.peer, count)

@@ -45,6 +45,8 @@ class Server:
         """Serve a request. Returns a future of `shape(response)`, and a function that cancels the request.
 
         The future is already done if the handler did not have to wait.
+
+        shape: converts the HTTP response into the result that the caller wants.
         """
         outcome = self._begin(request)
         if isinstance(outcome, Awaitable):

@@ -60,6 +60,7 @@ def _shared_reader() -> TransferReader:
     def read(raws: Sequence[bytes]) -> Sequence[ReadTransfer]:
         try:
             return list(map(known.__getitem__, raws))
+        # If any transfer is not cached, the whole batch is decoded again.
         except KeyError:
             results = read_transfers(raws)
         known.update(zip(raws, results, strict=True))

@@ -182,7 +182,8 @@ class Stage:
     def settle(self, miners: Sequence[Host], interval_s: float, followers: Sequence[Host] = ()) -> None:
         """Stop mining, and run until all `miners` and `followers` have the same tip.
 
-        `interval_s` is the expected block interval. Raises NotReachedError if the hosts do not converge.
+        To break ties, the last of `miners` first extends the best chain by at least one block. `interval_s` is the
+        expected block interval. Raises NotReachedError if the hosts do not converge.
         """
         hosts, last = [*miners, *followers], miners[-1]
         share = last.hash_rate

@@ -104,6 +104,7 @@ def _connected_count(links: Mapping[int, Iterable[int]]) -> int:
             neighbours.setdefault(other, []).append(node)
     nodes = range(max([0, *links, *neighbours]) + 1)
     for node in nodes:
+        # A network of a single node needs no link.
         if node not in neighbours and nodes[-1]:
             raise ConfigError(f"node {node} has no link: the numbers of nodes begin at 0 and have no gaps")
     reached, waiting = {0: None}, [0]

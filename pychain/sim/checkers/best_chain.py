@@ -62,10 +62,14 @@ class BestChainChecker:
                     self._offers[link] = offer
 
     def _best_offer(self, oracle: Oracle, link: Link, tip: JudgedBlock) -> _Offer | None:
-        """Return the peer's best block by the node's rules, with a deadline, if it is heavier than `tip`."""
+        """Return the peer's best block by the node's rules, with a deadline, if it is heavier than the node's `tip`.
+
+        Otherwise, or if the peer is down, paused or driven by a participant, return None.
+        """
         if not _is_ordinary(link.other):
             return None
         theirs = self._judge(oracle, link.other, link.other.node.queries.tip.hash)
+        # The peer may follow other rules. Only the part of its chain that is valid for this node counts.
         best = None if theirs is None else next(block for block in theirs.walk_to_genesis() if block.fault is None)
         if best is None or best.weight <= tip.weight:
             return None
@@ -88,10 +92,11 @@ class BestChainChecker:
         return self._oracles[-1][1]
 
     def _judge(self, oracle: Oracle, holder: Host, block_hash: bytes) -> JudgedBlock | None:
-        """Validate a stored block of `holder` and its new ancestors.
+        """Validate a block that `holder` has stored, and its ancestors that `oracle` does not know yet.
 
-        Returns None if the host cannot read one of them.
+        Returns the oracle's verdict on the block, or None if the host cannot read one of these blocks.
         """
+        # Blocks for the main oracle go through the chain checker, which tracks the heaviest valid block.
         judge = self._chains.judge_block if oracle is self._case.oracle else oracle.judge
         raws, at = [], block_hash
         while at not in oracle.blocks:
@@ -100,6 +105,7 @@ class BestChainChecker:
                 return None
             raws.append(raw)
             at = raw[4:36]  # the parent's hash
+        # Oldest first, because the oracle needs a block's parent.
         for raw in reversed(raws):
             judge(raw)
         return oracle.blocks[block_hash]

@@ -50,6 +50,7 @@ class History:
     def index_new_blocks(self) -> None:
         """Add the transfers of the valid blocks that the oracle has judged since the last call."""
         blocks = self._oracle.blocks
+        # The oracle only appends to `blocks`, so the new blocks are the last ones.
         for judged in islice(reversed(blocks.values()), len(blocks) - self._indexed_blocks):
             if judged.fault is None and judged.block is not None:
                 for transfer in judged.block.transfers:
@@ -77,6 +78,7 @@ class History:
         """
         allocated = self._oracle.state(self._oracle.genesis).account(transfer.sender).balance
         slots = [self._by_slot.get((transfer.sender, sequence), []) for sequence in range(transfer.sequence + 1)]
+        # Only one transfer per sequence can be mined, so the most expensive one gives an upper bound.
         spent = sum([max([each.amount + each.fee for each in in_slot], default=0) for in_slot in slots])
         return self._by_recipient.get(transfer.sender, []) if spent > allocated else []
 
@@ -91,6 +93,7 @@ class History:
 
     def is_contested(self, transfer: Payment) -> bool:
         """Return True if a transfer, or an earlier one of its sender, has a conflicting transfer."""
+        # The default for a sender without conflicts is a sequence after this transfer's, which gives False.
         return self._contested.get(transfer.sender, transfer.sequence + 1) <= transfer.sequence
 
 
@@ -107,6 +110,7 @@ class ChainView:
         Returns each transfer of a disconnected block, with its former confirmation count.
         """
         old, new, connected, disconnected = self.tip, tip, [], []
+        # Walk both branches back to their common ancestor, always stepping down on the higher one.
         while old is not new:
             if old.height >= new.height:
                 disconnected += [(each, self.tip.height - old.height + 1) for each in _transfers(old)]
@@ -114,6 +118,7 @@ class ChainView:
             else:
                 connected += _transfers(new)
                 new = new.ancestor_by(1)
+        # Removals come first, because the new branch may use the same sender and sequence again.
         for transfer, _ in disconnected:
             del self.mined[slot_of(transfer)]
         self.mined.update({slot_of(transfer): transfer.txid for transfer in connected})

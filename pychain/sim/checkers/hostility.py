@@ -43,7 +43,7 @@ class HostilityChecker:
     def check(self) -> None:
         """Report each offender that is still connected after `PATIENCE_NS`, unless a fault has disturbed its link."""
         while self._offences and self._offences[0].since_ns + PATIENCE_NS <= self._case.now_ns:
-            proof = self._offences.popleft()
-            if self._links.is_undisturbed(proof.link, proof.since_ns):
-                text = f"it stays connected to {proof.link.other.name}, which has sent it {proof.what}"
-                self._case.report_violation("hostile-peer-believed", proof.link.host, text)
+            offence = self._offences.popleft()
+            if self._links.is_undisturbed(offence.link, offence.since_ns):
+                text = f"it stays connected to {offence.link.other.name}, which has sent it {offence.what}"
+                self._case.report_violation("hostile-peer-believed", offence.link.host, text)

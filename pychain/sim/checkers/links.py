@@ -81,6 +81,7 @@ class Links:
         """Record which hosts are down, paused, syncing or on a faulty disk now, and which links are cut."""
         now_ns = self._case.now_ns
         for host in hosts:
+            # An operation of 1 ns takes longer than that only while the disk is slow.
             if not host.is_running or host.is_paused or host.disk.store.full or host.disk.takes_ns(1) > 1:
                 self._disturbed_ns[host.name] = now_ns
             elif (queries := host.node.queries).best_header is not queries.tip and queries.sync().behind:

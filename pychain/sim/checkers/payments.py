@@ -163,9 +163,10 @@ class PaymentChecker:
                 self._check_dropped(tracked, accepted)
 
     def _follow_tip(self, tracked: _NodePayments) -> bool:
-        """Update the view of a node's chain, and mark disconnected transfers as unmined.
+        """Update the view of a node's chain, and mark the transfers of disconnected blocks as unmined.
 
-        Returns False if the node cannot be checked now.
+        Returns False if the node cannot be checked now: it is down, paused, dishonest or still settling, or its tip is
+        invalid or unknown to the oracle.
         """
         host = tracked.host
         if not host.is_running or host.is_paused or not is_honest(host) or host.node.queries.is_settling:
@@ -177,6 +178,7 @@ class PaymentChecker:
         for transfer, depth in tracked.chain.move_to(tip):
             if (accepted := tracked.accepted.get(transfer.txid)) is None:
                 continue
+            # A node forgets its own transfers at `KEPT_DEPTH`, so after a deeper reorganisation it owes nothing.
             if depth < KEPT_DEPTH:
                 tracked.unmined[transfer.txid] = accepted
             else:
@@ -184,10 +186,15 @@ class PaymentChecker:
         return True
 
     def _check_pending(self, tracked: _NodePayments, accepted: _Accepted) -> None:
-        """Report a pending transfer that was revived after a drop, conflicts, or has its sequence offered again."""
+        """Check a transfer that a node still lists as pending.
+
+        It is a violation if the node has revived the transfer by itself after dropping it, if the transfer conflicts
+        with the chain, or if the node offers its sequence for the sender's next payment.
+        """
         transfer, host = accepted.transfer, tracked.host
         pending = host.node.queries.pending
         if accepted.reason is not None:
+            # A dropped transfer may return only from a block or from a peer that also had it.
             others = [name for name in self._holders[transfer.txid] if name != host.name]
             if not (self._history.blocks_with(transfer) or (others and accepted.came_back)):
                 self._report(
@@ -207,6 +214,7 @@ class PaymentChecker:
         if record is None:
             text = "is neither mined nor pending, and the node gives no reason"
             self._report("payment-lost", host, transfer, text)
+        # Each reason is checked once, when the node first gives it.
         elif not accepted.is_checked or record.reason != accepted.reason:
             accepted.reason, accepted.is_checked = record.reason, True
             if not self._is_true_reason(tracked, accepted, record.reason):
@@ -232,6 +240,7 @@ class PaymentChecker:
                 rivals = [rival for each in earlier for rival in history.rivals(each)]
                 return any(accepted.had_old_rules or history.blocks_with(rival) for rival in rivals)
             case "bad-tx-balance":
+                # Funds can be lost only if the transfer depends on payments, and a conflict is among its ancestry.
                 return bool(history.funding(transfer)) and any(map(history.is_contested, history.ancestry(transfer)))
             case "dropped":
                 return any(slot_of(each) in tracked.cancelled for each in earlier)
@@ -247,7 +256,10 @@ class PaymentChecker:
     # --- at the end
 
     def waiting_transfers(self, hosts: Iterable[Host]) -> list[tuple[Host, Payment]]:
-        """Return the accepted transfers that these nodes have neither mined nor dropped, without an excuse."""
+        """Return (host, transfer) for each accepted transfer that its node has neither mined nor dropped.
+
+        Transfers that wait for a predecessor or for funds through no fault of the node are left out.
+        """
         found = []
         for tracked in [self._nodes[host.name] for host in hosts if host.name in self._nodes]:
             self._check(tracked)
@@ -263,7 +275,11 @@ class PaymentChecker:
         return obstacle == UNFUNDED and self._has_lost_funding(tracked, accepted)
 
     def _has_lost_predecessor(self, tracked: _NodePayments, transfer: Payment) -> bool:
-        """Return True if the node dropped the sender's next transfer for a rival that is not in the chain either."""
+        """Return True if a transfer waits behind a sequence gap that a conflict has caused.
+
+        That is so if the node dropped the sender's first unmined transfer in favour of a rival, and the rival is not in
+        the chain either.
+        """
         sequence = self._case.oracle.state(tracked.chain.tip).account(transfer.sender).sequence
         missing = [
             tracked.unmined.get(each.txid) for each in self._history.up_to(transfer) if each.sequence == sequence
@@ -279,8 +295,10 @@ class PaymentChecker:
         """
         transfer, history, host = accepted.transfer, self._history, tracked.host
         funding = history.funding(transfer)
+        # All the funding is in the chain, so none was lost.
         if all(map(tracked.chain.has, funding)):
             return False
+        # The node has been running all along and its own chain conflicts with all the funding, so it must have noticed.
         if accepted.life_ns == host.started_ns and all(map(tracked.chain.conflicts_with, funding)):
             return False
         sources = [each for source in funding for each in history.ancestry(source)]
@@ -292,9 +310,9 @@ class PaymentChecker:
         return any(each is not None and each.reason is not None for each in accepted)
 
     def check_final(self, hosts: Iterable[Host], blocks: int) -> None:
-        """Report each transfer that is still waiting.
+        """Report each accepted transfer that is still waiting to be mined on one of these hosts.
 
-        `blocks` is the number of blocks with free space that did not include it.
+        blocks: the number of blocks with free space that did not include the transfers, for the message.
         """
         for host, transfer in self.waiting_transfers(hosts):
             self._report(

@@ -60,6 +60,8 @@ class RelayChecker:
         if isinstance(event, NewTip):
             self._blocks.append(_PendingRelay(host, self._case.now_ns, self._chains.tip(host)))
         elif isinstance(event, TransferAccepted):
+            # To bound the cost in a large network, about one in `strides` transfers is checked. The txid selects them,
+            # so all hosts check the same transfers.
             strides = 1 + 8 * len(self._case.scene.hosts) // LINKS_A_TRANSFER
             if event.transfer.txid[0] % strides == 0:
                 self._pending_transfers.append(_PendingRelay(host, self._case.now_ns, txid=event.transfer.txid))
@@ -85,7 +87,10 @@ class RelayChecker:
             self._check_transfer(self._pending_transfers.popleft())
 
     def _check_block(self, pending: _PendingRelay) -> None:
-        """Report each peer that is still on a lighter tip than a valid block, unless it has an excuse."""
+        """Report each peer of `pending.host` whose tip is still lighter than the block that it should have received.
+
+        A peer is excused if its link was slow or disturbed, or if the block's timestamp was in its future.
+        """
         block = pending.block
         if block is None or block.fault is not None or not pending.host.is_running:
             return
@@ -101,7 +106,10 @@ class RelayChecker:
                 self._case.report_violation("block-relay", link.other, text, block)
 
     def _check_transfer(self, pending: _PendingRelay) -> None:
-        """Report each peer that still lacks a pending transfer, unless it has an excuse."""
+        """Report each peer of `pending.host` that still lacks the transfer that it should have received.
+
+        A peer is excused if it was syncing, or if its link was slow, disturbed or for blocks only.
+        """
         # Transfers that return from disconnected blocks are not announced again.
         is_back = self._links.was_behind(pending.host, pending.since_ns - NS)
         if is_back or not pending.host.is_running or not self._transfers.is_minable(pending.host, pending.txid):
@@ -119,8 +127,8 @@ class RelayChecker:
         """Return True if the peer is honest, and the link is fast, lossless and undisturbed since `since_ns`."""
         network, ends = self._case.scene.network, (link.host.name, link.other.name)
         usual_ns = network.link.latency_ns + network.link.lag_ns
-        ways = (network.link_between(*ends), network.link_between(*reversed(ends)))  # announcements and requests
-        is_slow = any(way.latency_ns + way.lag_ns > usual_ns or way.loss > 0 for way in ways)
+        directions = (network.link_between(*ends), network.link_between(*reversed(ends)))  # announcements and requests
+        is_slow = any(each.latency_ns + each.lag_ns > usual_ns or each.loss > 0 for each in directions)
         return is_honest(link.other) and not is_slow and self._links.is_undisturbed(link, since_ns)
 
 

@@ -75,5 +75,8 @@ class CheckContext(Struct):
 
 
 def is_honest(host: Host) -> bool:
-    """Return True if a host has no participant and uses the world's consensus rules, not those before an upgrade."""
+    """Return True if a host has no participant and uses the world's consensus rules.
+
+    A host that has not adopted an upgrade counts as dishonest, because the oracle has other rules.
+    """
     return getattr(host, "participant", None) is None and host.has_todays_rules

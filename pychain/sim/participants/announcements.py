@@ -43,5 +43,6 @@ class PeerRequests:
             self._headers[peer] = max(0, due - 1)
             return due > 0
         if isinstance(message, (Block, CompactBlock)):
+            # Recorded requests have the value None, so `message` as the default means that there was no request.
             return self._blocks.pop((peer, announced_block(message) or b""), message) is None
         return False

@@ -58,6 +58,7 @@ class DoubleSpender(Withholding):
         return self.host.work_on(parent, work.recipient, (self._sign_payment(self._purchase.key.public_key),))
 
     def found(self, block: Block) -> bool:
+        """Withhold the mined block from all peers, and let the node store it as part of the private branch."""
         self.hide(block.hash)
         self.host.after(0, lambda: self._extend_branch(block.hash))
         return True
@@ -88,12 +89,14 @@ class DoubleSpender(Withholding):
         """After the delivery, publish the private branch if it is longer, or abandon it if it is too far behind."""
         if self._branch is None or not self._has_goods:
             return
-        lead = self._branch.height - self.public[0]
+        public_height, _ = self.public
+        lead = self._branch.height - public_height
         if lead > 0:
             self.public = (self._branch.height, self._branch.hash)
             self.release(self._branch)
         elif lead > -self._give_up:
             return
+        # The attempt has been won or abandoned. The next one uses the account's next sequence.
         self._attempts += 1
         self._branch, self._has_goods = None, False
         self.host.mine()

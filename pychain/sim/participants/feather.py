@@ -49,6 +49,7 @@ class FeatherForker(Participant):
         queries = self.host.node.queries
         before, self._sequence = self._sequence, queries.account(self._banned).sequence
         if self._fork is None:
+            # The sequence rises only if the new tip includes a transfer of the banned account.
             if self._sequence <= before:
                 return
             self._fork = queries.entry(event.header.prev_hash)

@@ -76,6 +76,7 @@ class Spammer(Participant):
         """Submit one self-payment from the next account, and schedule the next payment."""
         queries, key = self.host.node.queries, self._keys[self._turn % len(self._keys)]
         self._turn += 1
+        # The mempool's minimum fee rate is per 1,000 bytes. The fee is rounded up.
         fee = -(-queries.mempool.entry_rate() * TRANSFER_BYTES // 1000)
         sequence = queries.mempool.next_sequence(key.public_key)
         transfer = sign_transfer(key, queries.spec.genesis_hash, sequence, Payment(key.public_key, 1, fee))

@@ -38,11 +38,13 @@ class Strategist(Withholding):
         return work if self._tip is None else self.host.work_on(self._tip, work.recipient)
 
     def found(self, block: Block) -> bool:
+        """Withhold the mined block from all peers, and apply the strategy once the node has received the block."""
         self.hide(block.hash)
         self.host.after(0, lambda: self._extend_branch(block.hash))
         return True
 
     def announcement(self, peer: str, message: Headers | Inv | CompactBlock) -> Fields | None:
+        """Suppress every announcement of the node. Blocks are published only through `release`."""
         return None
 
     def public_grew(self, entry: Entry) -> None:
@@ -52,12 +54,18 @@ class Strategist(Withholding):
     def _extend_branch(self, block_hash: bytes) -> None:
         """Make a newly mined block the tip of the private branch, and apply the strategy."""
         self._tip = self.host.node.queries.entry(block_hash)
-        public = self.host.node.queries.entry(self.public[1]) or self.host.node.queries.at(0)
+        _, public_hash = self.public
+        # The hash is empty until the first public block, so genesis stands in for it.
+        public = self.host.node.queries.entry(public_hash) or self.host.node.queries.at(0)
         assert public is not None, "genesis is known"
         self._decide(public, Fork.ACTIVE if self._is_active else Fork.IRRELEVANT)
 
     def _decide(self, public: Entry, fork: Fork) -> None:
-        """Ask the strategy what to do at the current lengths of both branches, do it, and resume mining."""
+        """Ask the strategy what to do at the current lengths of both branches, do it, and resume mining.
+
+        public: the tip of the public chain.
+        fork: whether the honest miners are, or can still be, split between the two branches.
+        """
         tip = self._tip or public
         fork_point = common_ancestor(tip, public)
         own, others = tip.height - fork_point.height, public.height - fork_point.height

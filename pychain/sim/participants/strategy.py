@@ -56,10 +56,13 @@ def stubborn(lead: bool = False, equal_fork: bool = False, trail: int = 0) -> St
     """
 
     def choose(own: int, public: int, fork: Fork) -> Action:
+        # Trailing applies only if there are private blocks to lose.
         if public > own + (trail if own else 0):
             return Action.ADOPT
+        # There is no public block to compete with, or the attacker trails and hopes to catch up.
         if public == 0 or own < public:
             return Action.WAIT
+        # The last block was an honest miner's, so a tie can still split the honest miners.
         if fork is Fork.RELEVANT:
             return Action.OVERRIDE if own == public + 1 and not lead else Action.MATCH
         return Action.OVERRIDE if own == public + 1 and not equal_fork else Action.WAIT

@@ -26,6 +26,7 @@ class Sybil(Participant):
         self.host.after(1, self._advertise_allies)
 
     def outgoing(self, peer: str, message: Fields) -> Fields | None:
+        """Replace the node's address messages by addresses of sybils, and drop all headers, blocks and inventories."""
         if isinstance(message, Addrs):
             return self._addresses()
         return None if isinstance(message, (Headers, Inv, Block, BlockTxs, CompactBlock)) else message

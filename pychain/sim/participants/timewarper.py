@@ -35,10 +35,12 @@ class TimeWarper(Participant):
             work = self.host.work_on(self._tip, work.recipient)
         template = work.template
         windows, position = divmod(template.height, self._window)
+        # The last timestamp of a window decides how long the window appears to have taken.
         if position == self._window - 1:
             steady = self._began + self._window * self.host.node.queries.spec.spacing_s
             latest = template.max_time
             return work._replace(time=min(latest, steady) if windows < self._patience else latest)
+        # Height 1 is the first block of the first window that the attacker can mine.
         if position == 0 or template.height == 1:
             self._began = template.min_time
         return work._replace(time=template.min_time)

@@ -26,7 +26,10 @@ class Withholding(Participant):
         """The height and hash of the tip of the longest public chain. In a tie it is the first one seen."""
 
     def hide(self, block_hash: bytes, for_s: float | None = None) -> None:
-        """Withhold a block from all peers until `release`, or for `for_s` seconds. Hide its descendants too."""
+        """Withhold a block from all peers until `release`, or for `for_s` seconds.
+
+        Descendants are not hidden automatically, so call this for each of them too.
+        """
         self._hidden[block_hash] = set()
         if for_s is not None:
             self.host.after(for_s, lambda: self.host.once_here(block_hash, self.release))
@@ -58,6 +61,7 @@ class Withholding(Participant):
                 at = at.parent
             if headers:
                 self.host.send(peer, Headers(tuple(reversed(headers))))
+        # Only a release to everybody ends the hiding. Otherwise the blocks stay hidden from all other peers.
         if peers is None:
             at = entry
             while at is not None and self._hidden.pop(at.hash, None) is not None:
@@ -70,7 +74,8 @@ class Withholding(Participant):
 
     def hears_of(self, block: Entry) -> None:
         """Update `public` and call `public_grew` if a peer's block makes the public chain longer."""
-        if block.height > self.public[0]:
+        public_height, _ = self.public
+        if block.height > public_height:
             self.public = (block.height, block.hash)
             self.public_grew(block)
 
@@ -96,6 +101,7 @@ class Withholding(Participant):
 
     def announcement(self, peer: str, message: Headers | Inv | CompactBlock) -> Fields | None:
         """Return the block announcement to send to a peer, without hidden blocks. Returns None if nothing is left."""
+        # `outgoing` has already dropped compact blocks that are hidden.
         if isinstance(message, CompactBlock):
             return message
         if isinstance(message, Headers):

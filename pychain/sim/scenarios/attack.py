@@ -94,6 +94,8 @@ def finish(stage: Stage, blocks: int, interval_s: float, honest: list[Host]) -> 
     """Run a world made by `build` until the public chain has `blocks` blocks, and return the metrics.
 
     The attacker is stopped before the honest miners converge, so blocks that it still withholds are lost.
+
+    interval_s: the expected block interval, from which the timeouts are derived.
     """
     attacker = stage.world.hosts[ATTACKER]
     stage.world.start()

@@ -57,9 +57,11 @@ def expected_success(alpha: float, confirmations: int, give_up: int) -> float:
     """
     honest, odds = 1 - alpha, alpha / (1 - alpha)
 
+    # The gambler's ruin: the probability of getting one block ahead before falling `give_up` blocks behind.
     def catches_up(behind: int) -> float:
         return max(0.0, (odds**behind - odds**give_up) / (odds**-1 - odds**give_up))
 
+    # `m` is the number of blocks that the attacker finds while the merchant waits. With more, it is already ahead.
     fails = [
         comb(m + confirmations - 1, m) * honest**confirmations * alpha**m * (1 - catches_up(confirmations - 1 - m))
         for m in range(confirmations)
@@ -91,6 +93,7 @@ class Merchant:
             return
         if balance > before:
             self._paid_at = event.height
+        # The merchant never spends, so its balance falls only when a payment is reorganised away.
         elif balance < before:
             self.losses += 1
         if self._paid_at is not None and event.height >= self._paid_at + self._confirmations - 1:

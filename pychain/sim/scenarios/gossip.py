@@ -83,6 +83,7 @@ class _Network:
         """The number of messages received, including duplicates."""
         self.bytes = 0
         """The bytes sent by all hosts."""
+        # Each host dials only hosts with lower numbers, which keeps the graph connected.
         for number, host in enumerate(self.hosts[1:], 1):
             for _ in range(gossip.dials):
                 self._connect(host, self.hosts[self._random.below(number)])

@@ -76,6 +76,7 @@ def heal(stage: Stage, smaller: list[Host], larger: list[Host]) -> None:
     """End the partition and run until all hosts agree. The run fails if they do not choose the chain with more work."""
     ends = [part[0].node.queries.tip for part in (smaller, larger)]
     stage.world.heal()
+    # With equal work neither part switches, so another block has to break the tie.
     if ends[0].work == ends[1].work:
         stage.settle([*smaller, *larger], stage.world.rulebook.spec.spacing_s)
         return

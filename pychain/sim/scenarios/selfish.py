@@ -52,6 +52,6 @@ SELFISH = Scenario(
     Duel,
     play_selfish,
     ("revenue", "expected_revenue", "found_share", "seen_gamma"),
-    with_gamma,
-    attackers_luck,
+    todays=with_gamma,
+    luck=attackers_luck,
 )

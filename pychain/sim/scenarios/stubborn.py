@@ -29,7 +29,7 @@ class Stubborn(Duel, frozen=True, kw_only=True):
 
 def play_stubborn(stage: Stage, given: Stubborn) -> DuelFigures:
     """Run the stubborn-mining strategy that the parameters describe against honest miners."""
-    return play(stage, given, stubborn(bool(given.lead), bool(given.equal_fork), given.trail))
+    return play(stage, given, stubborn(lead=bool(given.lead), equal_fork=bool(given.equal_fork), trail=given.trail))
 
 
 STUBBORN = Scenario(

@@ -73,11 +73,14 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     faults = Faults(world, layout.hosts, stage.random, plan.faults)
     coverage = Coverage()
     world.watchers.append(coverage)
+    # Phase 1: no faults.
     world.start()
     traffic = stage.pay(layout.hosts, 1 / plan.payments_s if plan.payments_s else 0)
     world.run_for(CALM_BLOCKS * plan.interval_s)
+    # Phase 2: faults, forged blocks and payment episodes.
     payers.crashes = True
     run_fault_phase(stage, plan, layout.hosts, forger, payers, faults, coverage)
+    # Phase 3: recovery. All faults end, and the nodes must converge and mine the accepted payments.
     payers.crashes = False
     faults.end()
     world.run_for(1)
@@ -110,9 +113,13 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
 
 
 def mine_waiting_payments(stage: Stage, hosts: list[Host], miner: Host, step_s: int) -> None:
-    """Mine blocks one by one until no accepted payment is waiting. Reports the waiting ones if progress stops."""
+    """Have `miner` mine a block every `step_s` seconds until no accepted payment is waiting on `hosts`.
+
+    If several blocks in a row bring no progress, the payments that still wait are reported as violations.
+    """
     world, payments = stage.world, stage.inspector.payments
     patience = IDLE_BLOCKS + -(-RECOVERY_S // step_s)
+    # With a hash rate of 0 the miner has a template, but finds blocks only through `find_block`.
     miner.set_hash_rate(0)
     miner.ask(SetMining(reward_key(0)))
     idle = 0
@@ -155,6 +162,7 @@ def run_fault_phase(
         if number < len(episodes):
             name, size = episodes[number]
             EPISODES[name](payers, size)
+        # The reorganisations take the last rounds, so the index counts from the end of `depths`.
         if rounds - number <= len(depths):
             forger.reorganise(hosts[random.below(len(hosts))], depths[number - rounds])
         if number == flood_round:

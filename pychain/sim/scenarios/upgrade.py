@@ -90,11 +90,11 @@ def play(stage: Stage, upgrade: UpgradeParameters) -> UpgradeFigures:
     for host in never:
         host.ask(SetMining(None))
     stage.settle([*followers, *late], upgrade.interval)
-    ours = {host.name for host in late}
+    late_names = {host.name for host in late}
     return UpgradeFigures(
         **asdict(stage.close([*followers, *late])),
         old_blocks=len(old),
-        lost=sum(finder in ours for finder in old.values()),
+        lost=sum(finder in late_names for finder in old.values()),
         undone=sum(
             any(each in old for each in event.connected)
             for host in followers

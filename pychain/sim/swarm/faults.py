@@ -50,6 +50,7 @@ class Faults:
         self._world.cut(order[:border], order[border:])
 
     def heal(self, host: Host) -> None:
+        """End all partitions. `host` is unused, and is there because all faults have the same signature."""
         self._world.heal()
 
     def crash(self, host: Host) -> None:

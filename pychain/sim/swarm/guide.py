@@ -46,7 +46,7 @@ class Guide:
 
     def _pick_parent(self) -> Configuration:
         """Pick a configuration from the corpus, favouring recent ones and those that reached more new features."""
-        weights = [min(news, 8) * (1 + position) for position, (_, news) in enumerate(self._corpus)]
+        weights = [min(new_features, 8) * (1 + position) for position, (_, new_features) in enumerate(self._corpus)]
         lot = self._random.below(sum(weights))
         for (configuration, _), share in zip(self._corpus, weights, strict=True):
             lot -= share
@@ -56,10 +56,10 @@ class Guide:
 
     def record_run(self, configuration: Configuration, features: Iterable[str]) -> int:
         """Record the features of a run, add it to the corpus if any is new, and return the number of new ones."""
-        news = 0
+        new_features = 0
         for feature in features:
-            news += feature not in self.seen
+            new_features += feature not in self.seen
             self.seen[feature] = self.seen.get(feature, 0) + 1
-        if news:
-            self._corpus.append((configuration, news))
-        return news
+        if new_features:
+            self._corpus.append((configuration, new_features))
+        return new_features

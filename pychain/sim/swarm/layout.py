@@ -116,6 +116,7 @@ class Layout:
             self._until(lambda: _weight(old) > max(map(_weight, self.hosts)), limit_s)
         old.set_hash_rate(0)
         old.ask(SetMining(None))
+        # The new node is connected to one node on each side, and must end up on the chain with the current rules.
         joiner = self._add("joiner", [host.name for host in stage.random.shuffled((new, old))], stage.world.rulebook)
         joiner.start()
         self._until(lambda: _weight(joiner) >= _weight(new), TRAVEL_S)

@@ -133,7 +133,7 @@ class Payers:
     # --- the episodes
 
     def burst(self, size: int) -> None:
-        """Pay from one account as fast as its node allows. More than `QUEUE` payments take several blocks."""
+        """Pay from one account as fast as its node allows. A long burst takes several blocks."""
         self._wallet(self._any_host(), self._rich.pop(), size)
 
     def crash_after_answer(self, size: int) -> None:
@@ -154,6 +154,7 @@ class Payers:
         for hop in range(hops):
             self._fresh += 1
             fresh = account_key("fresh", self._fresh)
+            # Each hop passes on half of what it has received, which leaves enough for the fee.
             Wallet(self, self._any_host(), iter([(source, self._payment(fresh.public_key, FUNDING >> hop))]))
             source = fresh
         return self._wallet(self._any_host(), source, 1 + self._random.below(min(size, 6)))
@@ -196,7 +197,10 @@ class Payers:
         self._wallet(host, self._rich.pop(), 1).then = lambda transfer: self._soon(3, partial(drop, transfer))
 
     def flood(self, accounts: int, has_memos: bool) -> Host:
-        """Submit `QUEUE` payments from each of many accounts to one random node, and return that node."""
+        """Fill one random node with the most pending payments that `accounts` accounts may have. Returns that node.
+
+        has_memos: give each payment a memo of the maximum size, so that the flood fills mempools sooner.
+        """
         keys, host = [self._rich.pop() for _ in range(accounts)], self._any_host()
         memo = bytes(MAX_MEMO_BYTES if has_memos else 0)
         Wallet(self, host, ((key, self._payment(memo=memo)) for key in keys for _ in range(QUEUE)))

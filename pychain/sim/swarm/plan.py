@@ -160,6 +160,8 @@ def _payments(random: Random, spec: ChainSpec) -> Payments:
 
 def _fork(random: Random, spec: ChainSpec) -> HardFork | None:
     """Draw a hard fork for half of the runs. Most activate during the run, and a few start from a long chain."""
+    # Of the 32 kinds, 0 and 1 start from a long chain, 2 to 4 activate too late to be reached, 5 to 15 activate within
+    # a few blocks, and the rest have no fork.
     kind = random.below(32)
     if kind >= 16:
         return None
@@ -213,6 +215,7 @@ def _links(random: Random) -> tuple[list[list[int]], float]:
     more = random.below(3)
     links = []
     for node in range(nodes):
+        # Each node except the first dials nodes with lower indexes, which keeps the graph connected.
         dialled = {random.below(node): None for _ in range(1 + random.below(1 + more))} if node else {}
         links.append(list(dialled))
     return links, (5.0, 30.0, 100.0, 250.0)[random.below(4)]

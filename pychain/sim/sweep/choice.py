@@ -30,9 +30,12 @@ class Choice(NamedTuple):
 
 
 def choose(scenario: str, grid: Mapping[str, Sequence[str]], references: Sequence[str]) -> Choice:
-    """Look up a scenario, and load the plug-ins that it, the parameters or `references` name.
+    """Look up a scenario by name or file reference, and load all plug-ins that the run needs.
 
-    Raises ConfigError if one is missing.
+    grid: the values of each parameter that was set. A value may be a file reference.
+    references: further plug-in files, as given with `--plugin`.
+
+    Raises ConfigError if the scenario or a plug-in is missing.
     """
     plugins = [*load_plugins(references, *REGISTRIES)]
     name = _name(scenario, SCENARIOS, plugins)

@@ -76,6 +76,7 @@ def _run_all(client: Client, cells: Sequence[Cell], done: Callable[[Report], Non
     from distributed import as_completed
     from distributed.scheduler import KilledWorker
 
+    # All cells of a sweep have the same plug-ins, so the first cell names all files.
     sources = {origin.file: source_of(origin) for cell in cells[:1] for origin in cell.plugins}
     futures = client.map(run_on_worker, cells, sources=sources, code=own_code(), pure=False)
     waited = {future.key: (index, future) for index, future in enumerate(futures)}
@@ -134,7 +135,13 @@ def _check_workers(client: Client, scheduler: str) -> None:
 
 
 def run_on_worker(cell: Cell, sources: Mapping[str, Source], code: Code) -> Outcome:
-    """Run one cell on a Dask worker, and abort if its task is cancelled. Raises OtherCodeError if the code differs."""
+    """Run one cell on a Dask worker, and abort if its task is cancelled.
+
+    sources: the contents of the user's plug-in files, by file name.
+    code: the pychain version and source digest of the process that sent the cell.
+
+    Raises OtherCodeError if this worker has other code.
+    """
     from distributed import get_worker
     from distributed.worker import thread_state
 
@@ -146,6 +153,7 @@ def run_on_worker(cell: Cell, sources: Mapping[str, Source], code: Code) -> Outc
     tasks, key = get_worker().state.tasks, thread_state.key
     checked_at = time.monotonic()
 
+    # Dask cannot interrupt a running task, so the progress callback checks whether the task is still wanted.
     def progress(now_ns: int, events: int, height: int, goal: int) -> None:
         nonlocal checked_at
         if time.monotonic() >= checked_at + CHECK_S:

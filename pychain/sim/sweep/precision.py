@@ -53,4 +53,5 @@ def seeds_needed(seeds: int, margin: float, wanted: float) -> int:
     """Estimate how many seeds reach the margin `wanted`, given that `seeds` seeds gave `margin`."""
     if margin <= wanted:
         return seeds
+    # A margin shrinks with the square root of the number of seeds. `SAFETY_FACTOR` makes a further round less likely.
     return max(seeds + 1, ceil(min(RESERVE * (margin / wanted) ** 2, MAX_GROWTH) * seeds))

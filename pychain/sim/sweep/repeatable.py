@@ -28,9 +28,9 @@ class Traced(NamedTuple):
 
 
 def check_repeatable(cell: Cell) -> None:
-    """Run a cell with plug-in code under several hash seeds.
+    """Check that a cell with plug-in code gives the same run under several values of PYTHONHASHSEED.
 
-    Raises RunFailedError, naming the first event that differs.
+    Raises RunFailedError, naming the first event that differs, if it does not.
     """
     if not any(origin.attribute for origin in cell.plugins):  # data files contain no code
         return
@@ -38,6 +38,7 @@ def check_repeatable(cell: Cell) -> None:
     for hash_seed, other in zip(HASH_SEEDS[1:], others, strict=True):
         apart = find_divergent_events(first.marks, other.marks)
         if apart is not None:
+            # Checkpoints give only a range. Repeat both runs and keep the events of that range, to find the exact one.
             one, another = [run.events for run in _trace_with_hash_seeds(cell, (HASH_SEEDS[0], hash_seed), apart)]
             number = next((each for each in apart if one.get(each) != another.get(each)), apart.start)
             raise RunFailedError(

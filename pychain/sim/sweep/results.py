@@ -40,7 +40,9 @@ def format_value(value: Value) -> str:
 
 
 def parse_assignments(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> dict[str, str]:
-    """Merge `KEY=VALUE` settings and shorthand options into one dictionary.
+    """Merge `KEY=VALUE` settings and shorthand options into one dictionary. A setting overrides a shorthand.
+
+    shorthands: the values of options that stand for a parameter, by parameter name. None means not given.
 
     Raises ConfigError for a malformed setting.
     """

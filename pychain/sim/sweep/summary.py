@@ -94,6 +94,7 @@ def summarise_sweep(choice: Choice, seeds: range, reports: Sequence[Report], aga
     for group in groups(reports, seeds):
         parameters = {name: group[0].parameters[name] for name in swept}
         others = tuple([value for name, value in parameters.items() if name != against])
+        # Among the groups that differ only in `against`, the first one is the baseline.
         reference = references.setdefault(others, group)
         rows.append(
             Row(
@@ -143,6 +144,7 @@ def _adjust_headline(
         return {}
     name, (control, expected) = scenario.headline[0], scenario.luck(scenario.read(reports[0].parameters, plugins))
     values, lucks = ([figures[each] for figures in ended] for each in (name, control))
+    # No regression is possible if the control variate has the same value in all runs.
     return {} if min(lucks) == max(lucks) else {name: apply_control_variate(values, lucks, expected)}
 
 
@@ -153,6 +155,8 @@ def apply_control_variate(values: Sequence[float], lucks: Sequence[float], expec
     """
     slope, _ = statistics.linear_regression(lucks, values)
     adjusted = [value - slope * (luck - expected) for value, luck in zip(values, lucks, strict=True)]
+    # The standard error of a regression line at `expected`. Fitting the line costs two degrees of freedom, and the
+    # error grows with the distance of `expected` from the sample's mean.
     freedom, off = len(values) - 2, (statistics.fmean(lucks) - expected) ** 2 / statistics.pvariance(lucks)
     error = sqrt((len(values) - 1) / freedom * (1 + off) / len(values)) * statistics.stdev(adjusted)
     return measure(adjusted, _student(freedom) * error)
