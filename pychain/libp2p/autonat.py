@@ -101,7 +101,7 @@ class QuestionStreams(ABC, Generic[Question, Answer]):
     def take(self, event: Event) -> list[Answer] | None:
         """Handle a connection event and return the AutoNAT events, or None if it belongs to another protocol."""
         match event:
-            case StreamReady(stream, protocol, True) if protocol == self.accepted:
+            case StreamReady(stream, protocol, inbound=True) if protocol == self.accepted:
                 self._inbound[stream] = bytearray()
                 return []
             case StreamReady(stream) if stream in self._asked:
@@ -133,20 +133,28 @@ class AutonatLink(QuestionStreams[bytearray, AutonatEvent]):
     accepted = PROTOCOL
 
     def ask(self, ours: PeerId, addresses: Iterable[Multiaddr]) -> None:
-        """Ask the peer to dial us back at these addresses. `DialTried` follows, unless no stream can be opened."""
+        """Ask the peer to dial us back at these addresses. `ours` is our peer id.
+
+        `take` later returns the result as a `DialTried` event. If no stream can be opened, nothing is sent and there is
+        no event.
+        """
         stream = self._connection.open(PROTOCOL)
         if stream is not None:
             self._asked[stream] = bytearray()
             self._connection.send(stream, add_length_prefix(encode_dial(ours, addresses)))
 
     def answer(self, stream: int, status: Status, address: Multiaddr | None = None) -> None:
-        """Answer a `DialAsked`."""
+        """Respond to the request of a `DialAsked` event, and close its stream.
+
+        `address` is the one that was reached.
+        """
         self._connection.send(stream, add_length_prefix(encode_answer(status, address)))
         self._connection.close(stream)
 
     def _end_stream(self, stream: int) -> list[AutonatEvent]:
+        """Forget a finished stream. If it carried an unanswered request of ours, report that the result is unknown."""
         self._inbound.pop(stream, None)
-        return [] if self._asked.pop(stream, None) is None else [DialTried(None)]
+        return [] if self._asked.pop(stream, None) is None else [DialTried(reached=None)]
 
     def _on_data(self, stream: int, data: bytes) -> list[AutonatEvent]:
         """Buffer bytes until a whole request or response has arrived, and return its event. Raises DecodeError."""
@@ -166,6 +174,7 @@ class AutonatLink(QuestionStreams[bytearray, AutonatEvent]):
             raise NatError("a message is no answer")
         del self._asked[stream]
         self._connection.close(stream)
+        # Any other status means that the server did not try, which says nothing about our reachability.
         found = {int(Status.OK): True, int(Status.DIAL_ERROR): False}
         return [DialTried(found.get(Fields(response).number(_STATUS) or 0))]
 
@@ -189,6 +198,8 @@ class ReachabilityVotes(Struct):
 
     def add(self, server: str, reached: bool, servers: int = 1) -> bool:
         """Record one server's dial-back result. Returns True if the verdict changed.
+
+        A verdict needs `ANSWERS` equal results in a row, and `WITNESSES` servers whose latest results agree.
 
         servers: how many servers are available. If fewer than `WITNESSES` are, all of them must agree.
         """

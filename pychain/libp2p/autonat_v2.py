@@ -69,7 +69,11 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
         self._backs = backs
 
     def ask(self, addresses: Iterable[Multiaddr], nonce: bytes) -> None:
-        """Ask the peer to dial the first usable address and deliver `nonce` there. `DialTried` follows."""
+        """Ask the peer to dial the first usable address and deliver `nonce` there.
+
+        `take` later returns the result as a `DialTried` event. If no stream can be opened, nothing is sent and there is
+        no event.
+        """
         stream = self._connection.open(REQUEST)
         if stream is None:
             return
@@ -85,6 +89,10 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
             self._end_stream(stream)
 
     def _end_stream(self, stream: int, reached: bool | None = None) -> list[DialTried]:
+        """Forget a finished stream, and return the result if it carried our request.
+
+        reached: what the server claims, or None if it did not try or did not respond.
+        """
         self._inbound.pop(stream, None)
         question = self._asked.pop(stream, None)
         if question is None:
@@ -102,16 +110,19 @@ class AutonatV2Link(QuestionStreams[_Question, DialTried]):
             return []
         message = Fields(encoded)
         if stream in self._inbound:
+            # This is a dial-back. Its field 1 is the nonce, and our reply is the status OK (0).
             self._backs.on_dial_back(message.blob(1) or b"")
             self._connection.send(stream, add_length_prefix(number(1, 0)))
             self._connection.close(stream)
             return self._end_stream(stream)
         wanted = message.blob(_DATA_REQUEST)
         if wanted is not None:
+            # Field 2 is the number of bytes that the server wants.
             self._send_dial_data(stream, Fields(wanted).number(2) or 0)
             return self._on_data(stream, b"") if incoming else []
         response = Fields(message.blob(_RESPONSE) or b"")
         self._connection.close(stream)
+        # Field 1 says whether the server tried to dial, and field 3 is the result of the dial.
         found = response.number(3) if response.number(1) == _OK else None
         return self._end_stream(stream, {_OK: True, _DIAL_ERROR: False}.get(found or 0))
 

@@ -163,7 +163,8 @@ class Connection:
     def open(self, *protocols: str) -> int | None:
         """Open a stream, proposing these protocols in order. Returns its id, or None if too many streams are open.
 
-        `StreamReady` or `Reset` follows. With a single protocol, data may be sent without waiting for it.
+        `receive` later returns `StreamReady` if the peer accepts a protocol, and otherwise `Reset`. With a single
+        protocol, data may be sent without waiting for that event.
         """
         return self._open(protocols, is_application=True)
 
@@ -200,7 +201,7 @@ class Connection:
             self._upgrade.muxer.leave(code)
 
     def ping(self) -> None:
-        """Send a ping on the libp2p ping protocol. `PingAnswered` follows."""
+        """Send a ping on the libp2p ping protocol. `receive` returns a `PingAnswered` event when the reply arrives."""
         if self._pinging is None:
             self._pinging = self._open((PING,))
         if self._pinging is not None:
@@ -218,6 +219,7 @@ class Connection:
         self._push()
 
     def _push(self) -> None:
+        """Send our identify information to the peer, if it supports identify/push and a stream can be opened."""
         if self.is_ready and PUSH in self.about.protocols and (stream := self._open((PUSH,))) is not None:
             self._send_identify(stream)
 
@@ -234,6 +236,7 @@ class Connection:
         """
         if self._next_check_ns is not None and now_ns < self._next_check_ns:
             return True
+        # The peer was silent for a whole period, and has either ignored our ping or not finished the handshake.
         if not self._has_received and (self._awaits_pong or not self.is_ready):
             return False
         self._awaits_pong = not self._has_received
@@ -267,6 +270,7 @@ class Connection:
         return events
 
     def _on_event(self, event: FrameEvent, events: list[Event]) -> None:
+        """Handle one yamux event, and append any events for the application to `events`."""
         if isinstance(event, Opened):
             self._streams[event.stream] = _Stream(
                 Responder(self._ours.protocols), is_inbound=True, is_application=False
@@ -355,6 +359,7 @@ class Connection:
         return number
 
     def _forget(self, number: int) -> None:
+        """Stop tracking a stream. If it is our ping stream, the pending pings are dropped too."""
         self._streams.pop(number, None)
         if number == self._pinging:
             self._pinging = None
@@ -373,6 +378,7 @@ class Connection:
         if number == self._pinging:
             self._on_pong(data, events)
         elif stream.protocol == PING:
+            # Echo only complete pings, and keep the rest in the buffer.
             stream.buffer += data
             whole = len(stream.buffer) - len(stream.buffer) % limits.PING_BYTES
             self.charge(whole // limits.PING_BYTES)

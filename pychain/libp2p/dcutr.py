@@ -88,7 +88,7 @@ class HolePuncher:
         Returns a `Punch` once the time to dial is agreed, otherwise None.
         """
         match event:
-            case StreamReady(stream, protocol, True) if protocol == PROTOCOL:
+            case StreamReady(stream, protocol, inbound=True) if protocol == PROTOCOL:
                 self._reset()
                 self._stream = stream
             case Received(stream, data):
@@ -107,6 +107,7 @@ class HolePuncher:
         return None
 
     def _reset(self) -> None:
+        """Abort the current exchange, if there is one, and clear its state."""
         if self._stream is not None:
             self._connection.reset(self._stream)
         self._stream = self._begun_ns = self._theirs = None
@@ -121,6 +122,7 @@ class HolePuncher:
         punch = None
         while (encoded := pop_prefixed(self._incoming, MAX_RELAY_MESSAGE)) is not None:
             message = PunchMessage.decode(encoded)
+            # The initiator sends CONNECT, receives CONNECT and sends SYNC. Only the initiator has `_begun_ns`.
             if self._begun_ns is not None and message.kind is Kind.CONNECT and self._theirs is None:
                 self._theirs = message.addresses
                 self._send(PunchMessage(Kind.SYNC))
@@ -130,6 +132,7 @@ class HolePuncher:
                 self._theirs = message.addresses
                 self._send(self._ours)
             elif self._begun_ns is None and self._theirs is not None:
+                # This is the initiator's SYNC, so dial at once.
                 punch, self._theirs = Punch(self._theirs, now_ns), None
             else:
                 raise PunchError(f"{message.kind.name} is not expected")

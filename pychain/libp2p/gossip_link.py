@@ -50,6 +50,7 @@ class GossipLink:
         """Handle a connection event and return the resulting gossip events, or None if the caller should handle it."""
         match event:
             case Identified(about):
+                # Open our stream only once identify shows that the peer supports gossipsub.
                 if self._writing is None and any(name in about.protocols for name in PROTOCOLS):
                     self._writing = self._connection.open(*PROTOCOLS)
                 if self.is_joined and self._connection.remote is not None:
@@ -120,6 +121,7 @@ class GossipLink:
         return True
 
     def _register_peer(self) -> None:
+        """Add the peer to the router with this connection's host and protocol version, or refresh it."""
         assert self._connection.remote is not None
         self._router.connected(
             self._connection.remote, self._host, self._protocol, outbound=self._outbound, record=self._newest_record()

@@ -177,7 +177,7 @@ class Gossipsub:
         for identifier in [each for topic in self._peers[peer].topics for each in self._cache.recent(topic)]:
             kept = self._cache.get(identifier)  # the older connection may have lost it
             if kept is not None and (left := left - len(kept.raw)) >= 0:
-                self._send(identifier, kept.raw, (peer,), {})
+                self._send(identifier, kept.raw, (peer,), without={})
 
     def recorded(self, peer: PeerId, record: bytes) -> None:
         """Replace a peer's signed peer record."""
@@ -227,6 +227,7 @@ class Gossipsub:
 
     def publish(self, topic: str, data: bytes, now_ns: int) -> int:
         """Publish a message, and return the number of peers it is sent to. A duplicate is not sent and returns 0."""
+        # Following the clock makes it unlikely that a restarted program repeats a message id.
         self._sequence = max(self._sequence + 1, now_ns)
         message = new_message(topic, data, self._identity, self._sequence)
         identifier = self._message_id(message)
@@ -241,13 +242,17 @@ class Gossipsub:
             ]
         else:
             receivers = self.meshes.publish_targets(topic, now_ns)
-        return self._send(identifier, message.raw, receivers, {})
+        return self._send(identifier, message.raw, receivers, without={})
 
     def has_seen(self, identifier: bytes) -> bool:
         return identifier in self._seen
 
     def judge(self, identifier: bytes, verdict: Verdict) -> None:
-        """Apply the application's verdict to an `Arrived` message: forward it, penalise its senders, or drop it."""
+        """Apply the application's verdict to a message that an `Arrived` event reported.
+
+        ACCEPT forwards the message to the mesh and credits its senders. REJECT penalises its senders, and IGNORE only
+        drops it. An unknown `identifier` is ignored.
+        """
         pending = self._pending.pop(identifier, None)
         if pending is None:
             return
@@ -303,6 +308,7 @@ class Gossipsub:
             self.meshes.on_graft(sender, topic, now_ns)
         for prune in rpc.prune:
             self.meshes.on_prune(sender, prune.topic, prune.backoff_s, now_ns)
+            # Only a well-scored peer may suggest other peers, or an attacker could surround us with its own.
             if prune.peers and self.scores.score(sender) >= self.scores.weights.exchange:
                 events.append(PeersOffered(_checked_records(prune)))
         if (rpc.have or rpc.want) and self.scores.score(sender) >= self.scores.weights.gossip:
@@ -393,7 +399,7 @@ class Gossipsub:
                 continue
             kept.asked[sender] = kept.asked.get(sender, 0) + 1
             if kept.asked[sender] <= limits.MAX_IWANT_REPEATS:
-                self._send(identifier, kept.raw, (sender,), {})
+                self._send(identifier, kept.raw, (sender,), without={})
 
     # --- time
 
@@ -402,8 +408,10 @@ class Gossipsub:
         return self._next_ns or 0
 
     def poll(self, now_ns: int) -> None:
-        """Run the heartbeat if it is due: penalise broken promises, maintain the meshes, send IHAVE and expire old
-        state.
+        """Run the heartbeat if it is due.
+
+        It penalises peers that announced a message and did not deliver it, maintains the meshes, announces recent
+        messages with IHAVE, and expires old state.
         """
         if self._next_ns is not None and now_ns < self._next_ns:
             return
@@ -418,6 +426,7 @@ class Gossipsub:
         for topic in self.meshes.published_topics():
             identifiers = self._cache.recent(topic)
             if identifiers:
+                # Peers that have just subscribed always get IHAVE, because they may have missed these messages.
                 new_topics = [name for name, peer in self._peers.items() if topic in peer.new_topics]
                 for name in dict.fromkeys([*self.meshes.gossip_targets(topic), *new_topics]):
                     some = self._random.shuffled(identifiers)[: limits.MAX_IHAVE_IDS]
@@ -436,6 +445,7 @@ class Gossipsub:
             if backoff_ns is None:
                 self._pending_control(name).graft.append(topic)
             else:
+                # A peer with a negative score is not given other peers to connect to.
                 others = self.meshes.exchange_peers(topic, name) if offers and self.scores.score(name) >= 0 else []
                 peers = tuple([(peer_id_bytes(other), self._peers[other].record) for other in others])
                 self._pending_control(name).prune.append(Prune(topic, backoff_ns // NS, peers))

@@ -108,6 +108,7 @@ class Kademlia:
         """Replace our addresses. If they changed, our provider records are republished."""
         if addresses != self.addresses:
             self.addresses = addresses
+            # A due time of 0 makes the next poll republish each key.
             self._provided = dict.fromkeys(self._provided, 0)
 
     # --- peers
@@ -120,6 +121,7 @@ class Kademlia:
         by: identifies the connection, if the peer may have several.
         """
         self._connected.setdefault(contact.peer, {})[by] = contact
+        # The first peer in the table triggers a refresh at the next poll, which bootstraps the table.
         if serves and self.table.add(contact, network) and self._refresh_ns is None:
             self._refresh_ns = 0
 
@@ -146,9 +148,9 @@ class Kademlia:
                 raise DhtError("values are not stored here")
         if not message.key:
             raise DhtError("a question has no key")
-        closer = [each for each in self.table.closest(key_position(message.key), BUCKET + 1) if each.peer != sender][
-            :BUCKET
-        ]
+        # One extra contact is fetched, because the sender may be among them and is left out.
+        nearest = self.table.closest(key_position(message.key), BUCKET + 1)
+        closer = [each for each in nearest if each.peer != sender][:BUCKET]
         if message.kind is Kind.FIND_NODE:
             wanted = self._local_contact(message.key)
             closer = wanted + [each for each in closer if each not in wanted]
@@ -180,7 +182,8 @@ class Kademlia:
     def find_peer(self, peer: PeerId) -> int | None:
         """Start a search for a peer's addresses.
 
-        Returns its id for `Found`, or None if too many searches are running.
+        Returns the search's id, or None if too many searches are running. `results` later returns a `Found` with that
+        id.
         """
         key = peer_id_bytes(peer)
         return self._start_search(DhtMessage(Kind.FIND_NODE, key), self._local_contact(key), sought=peer)
@@ -188,7 +191,8 @@ class Kademlia:
     def find_providers(self, key: bytes, now_ns: int) -> int | None:
         """Start a search for a key's providers.
 
-        Returns its id for `Found`, or None if too many searches are running.
+        Returns the search's id, or None if too many searches are running. `results` later returns a `Found` with that
+        id.
         """
         return self._start_search(DhtMessage(Kind.GET_PROVIDERS, key), self.providers(key, now_ns))
 
@@ -208,9 +212,12 @@ class Kademlia:
         sought: PeerId | None = None,
         announces: bool = False,
     ) -> int | None:
-        """Start an iterative lookup, with `known` as initial results.
+        """Start an iterative lookup. Returns its id, or None if too many are running.
 
-        Returns its id, or None if too many are running.
+        question: the request to send to each peer on the way.
+        known: results that are known locally.
+        sought: the peer to find, if the search is for one specific peer.
+        announces: whether to send ADD_PROVIDER to the closest peers at the end.
         """
         if len(self._searches) >= MAX_SEARCHES:
             return None
@@ -262,6 +269,7 @@ class Kademlia:
         if search.announces:
             ours = DhtMessage(Kind.ADD_PROVIDER, search.question.key, providers=(Contact(self.ours, self.addresses),))
             for contact in search.lookup.closest():
+                # ADD_PROVIDER has no response, so it is not recorded as pending.
                 self._count += 1
                 self._output.append(Question(self._count, contact, ours))
         elif search.sought is None and search.question.kind is Kind.FIND_NODE:
@@ -302,6 +310,7 @@ class Kademlia:
             return
         if self._refresh_ns is not None and self._refresh_ns <= now_ns:
             self._refresh_ns = now_ns + REFRESH_NS
+            # Our own id finds our neighbours, and a random key finds peers for the distant buckets.
             somewhere = b"".join([self._random.u64().to_bytes(8, "big") for _ in range(4)])
             for key in (peer_id_bytes(self.ours), _SHA256 + somewhere):
                 self._start_search(DhtMessage(Kind.FIND_NODE, key))

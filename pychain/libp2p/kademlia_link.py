@@ -63,7 +63,7 @@ class KademliaLink:
                 contact = Contact(self._connection.remote, self._filter_addresses(about.addresses))
                 self._dht.connected(contact, self._network, serves=self._protocol in about.protocols, by=self)
                 return False
-            case StreamReady(stream, protocol, True) if protocol == self._protocol:
+            case StreamReady(stream, protocol, inbound=True) if protocol == self._protocol:
                 self._streams[stream] = NO_NUMBER, bytearray()
             case StreamReady(stream) if stream in self._streams:
                 pass
@@ -101,6 +101,7 @@ class KademliaLink:
             self._dht.disconnected(self._connection.remote, by=self)
 
     def _end_stream(self, stream: int) -> None:
+        """Forget a stream. If it carried a request of ours that is still unanswered, report the failure to the DHT."""
         number, _ = self._streams.pop(stream)
         if number != NO_NUMBER:
             self._dht.failed(number)  # does nothing if the request was answered
@@ -123,6 +124,7 @@ class KademliaLink:
 
     def _on_answer(self, stream: int, number: int, incoming: bytearray) -> None:
         """Pass a response to the DHT once it is complete or `max_answer` bytes have arrived. Raises DecodeError."""
+        # While the length prefix is incomplete, `start` lies beyond the buffer, so we wait for more bytes.
         size, start = read_varint(incoming) or (0, len(incoming) + 1)
         end = start + min(size, self._max_answer)
         if len(incoming) < end:

@@ -122,6 +122,7 @@ def author_key(multihash: bytes, encoded: bytes) -> PublicKey:
     """
     if not encoded and len(multihash) == len(_ED25519_ID) + ED25519_BYTES and multihash.startswith(_ED25519_ID):
         return PublicKey(KeyType.ED25519, multihash[len(_ED25519_ID) :])  # the fast path for nearly all messages
+    # The first two bytes of a multihash are its hash code and length.
     key = PublicKey.decode(encoded or multihash[2:])
     if key.multihash != multihash:
         raise KeyFormatError("the public key belongs to another peer")
@@ -140,9 +141,10 @@ def peer_id_bytes(peer: PeerId) -> bytes:
 
 def peer_id_from_bytes(multihash: bytes) -> PeerId:
     """Convert a multihash to a peer id. Raises DecodeError if it is not a valid one."""
+    # A peer id is either a short key embedded in an identity multihash, or a SHA-256 multihash.
     is_inline = multihash[:1] == bytes((_IDENTITY_HASH,)) and 2 < len(multihash) <= 2 + MAX_INLINE
     if is_inline and multihash[1] == len(multihash) - 2:
-        PublicKey.decode(multihash[2:])
+        PublicKey.decode(multihash[2:])  # raises if the embedded key is malformed
     elif multihash[:2] != _SHA256_HASH or len(multihash) != 2 + sha256().digest_size:
         raise KeyFormatError("the bytes are not a peer id")
     return PeerId(to_base58(multihash))
@@ -164,6 +166,7 @@ def read_peer_id(text: str) -> PeerId:
 
 
 def to_base58(data: bytes) -> str:
+    """Encode bytes in base58. Each leading zero byte becomes a "1"."""
     value = int.from_bytes(data, "big")
     digits = ""
     while value:

@@ -34,7 +34,10 @@ class _Candidate(Struct):
 
 
 class Lookup:
-    """A lookup of the peers closest to `target`. Call `answered` or `failed` for each peer that `next` returns."""
+    """A lookup of the peers closest to `target`.
+
+    Call `on_response` or `on_failure` for each peer that `next` returns.
+    """
 
     def __init__(self, ours: PeerId, target: int, start: Iterable[Contact]) -> None:
         self._target = target

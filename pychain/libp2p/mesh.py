@@ -165,8 +165,10 @@ class Meshes:
     # --- what peers do
 
     def on_graft(self, peer: PeerId, topic: str, now_ns: int) -> None:
-        """Handle a peer's GRAFT: add it to our mesh, or prune it if it is in backoff, has a negative score or finds no
-        room.
+        """Handle a peer's GRAFT by adding it to our mesh.
+
+        The peer is pruned instead if it has a negative score, or if it is inbound and the mesh is full. A GRAFT during
+        the backoff is also pruned, and penalised.
         """
         mesh = self._meshes.get(topic)
         if mesh is None or peer in mesh:  # a GRAFT for an unknown topic gets no reply, so it cannot amplify spam
@@ -204,6 +206,7 @@ class Meshes:
                 self._fill(topic, self._degrees.target, now_ns)
             elif len(mesh) > self._degrees.high:
                 self._prune_excess(topic, mesh, now_ns)
+            # Keep some outbound peers in the mesh, so that an attacker cannot fill it by connecting to us.
             if len(mesh) >= self._degrees.low:
                 lacking = self._degrees.outbound - sum([self._outbound[peer] for peer in mesh])
                 self._fill(topic, len(mesh) + lacking, now_ns, only_outbound=True)
@@ -231,9 +234,11 @@ class Meshes:
 
     def _prune_excess(self, topic: str, mesh: dict[PeerId, None], now_ns: int) -> None:
         """Prune a mesh to its target size, keeping the best-scored peers, the outbound quota, and random others."""
+        # The sort is stable, so shuffling first breaks ties between equal scores at random.
         ranked = sorted(self._random.shuffled(list(mesh)), key=self._scores.score, reverse=True)
         best, rest = ranked[: self._degrees.best], self._random.shuffled(ranked[self._degrees.best :])
         lacking = self._degrees.outbound - sum([self._outbound[peer] for peer in best])
+        # Outbound peers go to the front, so that `ours` fills the outbound quota.
         rest.sort(key=lambda peer: not self._outbound[peer])
         ours, others = rest[: max(lacking, 0)], rest[max(lacking, 0) :]
         kept = [*best, *ours, *self._random.shuffled(others)][: self._degrees.target]
@@ -246,6 +251,7 @@ class Meshes:
         scores = sorted([self._scores.score(peer) for peer in mesh])
         median = scores[len(scores) // 2]
         if median < self._scores.weights.opportunistic:
+            # `above` is inclusive, so the tiny offset excludes peers with exactly the median score.
             self._fill(topic, len(mesh) + 2, now_ns, above=median + 1e-9)
 
     def _fill_fanout(self, topic: str, known: dict[PeerId, None]) -> None:
@@ -258,11 +264,13 @@ class Meshes:
                 known[peer] = None
 
     def _graft(self, topic: str, peer: PeerId, now_ns: int) -> None:
+        """Add a peer to a topic's mesh, and queue a GRAFT for it."""
         self._meshes[topic][peer] = None
         self._scores.grafted(peer, topic, now_ns)
         self._changes.append(Change(peer, topic))
 
     def _drop(self, topic: str, peer: PeerId) -> None:
+        """Remove a peer from a topic's mesh, if it is in it, without sending a PRUNE or starting a backoff."""
         mesh = self._meshes.get(topic, {})
         if peer in mesh:
             del mesh[peer]

@@ -129,6 +129,7 @@ class Multiaddr(Struct, frozen=True):
     def parse(cls, text: str) -> Multiaddr:
         """Parse the text form, such as `/ip4/192.0.2.1/tcp/30700`. Raises MultiaddrError."""
         words = text.removesuffix("/").split("/")
+        # The text must begin with a slash, so the first word is empty.
         if len(text) > 2 * MAX_BYTES or words[0] or len(words) < 2:
             raise MultiaddrError(f"{text[:80]!r} is not a multiaddr")
         left = iter(words[1:])

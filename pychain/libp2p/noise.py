@@ -107,6 +107,7 @@ class Handshake:
         assert self.writes_next
         message = b""
         for token in self._next_tokens():
+            # A token of one letter sends a public key. A token of two letters mixes in a Diffie-Hellman result.
             if token in self._own:
                 key = crypto_scalarmult_base(self._own[token])
                 message += key if token == "e" else self._seal(key)
@@ -121,6 +122,7 @@ class Handshake:
         assert not self.writes_next
         assert not self.is_done
         for token in self._next_tokens():
+            # A token of one letter carries a public key. The static key is encrypted, so it has a tag.
             if token in self._own:
                 size = KEY_BYTES + (TAG_BYTES if token == "s" else 0)
                 part, message = message[:size], message[size:]
@@ -143,6 +145,7 @@ class Handshake:
     # --- section 5 of the specification
 
     def _next_tokens(self) -> tuple[str, ...]:
+        """Returns the tokens of the next handshake message, and advances to the message after it."""
         tokens = PATTERN[self._step]
         self._step += 1
         return tokens

@@ -107,6 +107,7 @@ def fields(message: bytes, most: int = MAX_FIELDS) -> Iterator[tuple[int, int | 
         position += 1
         if tag >= _SMALL:
             tag, position = _varint_at(message, position - 1)
+        # A tag's lowest three bits are the wire type, and the rest is the field number.
         kind = tag & 7
         if kind == _VARINT:
             value, position = _varint_at(message, position)

@@ -32,6 +32,7 @@ class Providers:
         providers = self._keys.setdefault(key, {})
         providers.pop(contact.peer, None)
         providers[contact.peer] = _Provider(contact, network, now_ns + VALID_NS)
+        # Evict from the network group with the most records, so that one operator cannot displace the others.
         if len(providers) > MAX_PROVIDERS:
             ((largest, _),) = Counter([each.network for each in providers.values()]).most_common(1)
             del providers[next(peer for peer, each in providers.items() if each.network == largest)]

@@ -196,21 +196,22 @@ def decode_message(raw: bytes) -> Message:
     found: dict[int, bytes] = {}
     is_common = True
     for name, value in fields(raw, MAX_SMALL_FIELDS):
+        # Implementations treat unknown and empty fields differently. Only the data may be empty.
         if name in _MESSAGE and isinstance(value, bytes) and (value or name == _DATA):
             found[name] = value
         else:
             is_common = False
     get = found.get
     return Message(
-        _decode_topic(get(_TOPIC)),
-        get(_DATA, b""),
-        raw,
-        get(_FROM, b""),
-        get(_SEQUENCE, b""),
-        get(_SIGNATURE, b""),
-        get(_KEY, b""),
-        b"".join([blob(name, found[name]) for name in _SIGNED if name in found]),
-        is_common,
+        topic=_decode_topic(get(_TOPIC)),
+        data=get(_DATA, b""),
+        raw=raw,
+        author=get(_FROM, b""),
+        sequence=get(_SEQUENCE, b""),
+        signature=get(_SIGNATURE, b""),
+        key=get(_KEY, b""),
+        unsigned=b"".join([blob(name, found[name]) for name in _SIGNED if name in found]),
+        is_common=is_common,
     )
 
 
@@ -221,7 +222,7 @@ def new_message(topic: str, data: bytes, identity: Identity | None = None, seque
     author, number_ = identity.public_key.multihash, sequence.to_bytes(_SEQUENCE_BYTES, "big")
     unsigned = blob(_FROM, author) + blob(_DATA, data) + blob(_SEQUENCE, number_) + blob(_TOPIC, topic.encode())
     signature = identity.sign(_SIGNED_PREFIX + unsigned)
-    return Message(topic, data, unsigned + blob(_SIGNATURE, signature), author, number_, signature, b"", unsigned)
+    return Message(topic, data, unsigned + blob(_SIGNATURE, signature), author, number_, signature, unsigned=unsigned)
 
 
 def check_signature(message: Message, *, signed: bool) -> None:
@@ -250,6 +251,7 @@ def check_signature(message: Message, *, signed: bool) -> None:
 
 
 def _encode_prune(prune: Prune) -> bytes:
+    """Encode a PRUNE: the topic (field 1), the offered peers with their records (2) and the backoff (3)."""
     peers = [blob(2, blob(1, peer) + (blob(2, record) if record else b"")) for peer, record in prune.peers]
     return blob(1, prune.topic.encode()) + b"".join(peers) + number(3, prune.backoff_s)
 

@@ -99,11 +99,19 @@ class RelayClient:
         self.has_reserved = False
 
     def reserve(self) -> None:
-        """Ask for a reservation, or to renew it; `Reserved` or `Refused` follows."""
+        """Ask the relay for a reservation, or to renew it.
+
+        `take` later returns a `Reserved` or `Refused` event. If too many streams are open, the request is dropped
+        without an event.
+        """
         self._send_request(None, HopMessage(HopKind.RESERVE))
 
     def connect(self, target: PeerId) -> None:
-        """Connect to a peer that has a reservation; `Relayed` or `Refused` follows."""
+        """Connect through the relay to a peer that has a reservation there.
+
+        `take` later returns a `Relayed` or `Refused` event. If too many streams are open, the request is dropped
+        without an event.
+        """
         self._send_request(target, HopMessage(HopKind.CONNECT, peer=target))
 
     def part(self, circuit: Circuit) -> None:
@@ -116,6 +124,7 @@ class RelayClient:
     def flush(self) -> None:
         """Move the pending output of all relayed connections onto their streams to the relay."""
         for circuit in self.circuits.values():
+            # The relayed peer's control traffic counts against the rate limit of the connection to the relay.
             self._connection.charge(circuit.connection.take_overhead())
             self._connection.send(circuit.stream, circuit.connection.output())
 
@@ -124,7 +133,7 @@ class RelayClient:
         protocol.
         """
         match event:
-            case StreamReady(stream, protocol, True) if protocol == STOP:
+            case StreamReady(stream, protocol, inbound=True) if protocol == STOP:
                 self._stop_streams[stream] = bytearray()
                 return []
             case StreamReady(stream) if stream in self._requests:
@@ -145,6 +154,7 @@ class RelayClient:
         return stream in self.circuits or stream in self._requests or stream in self._stop_streams
 
     def _send_request(self, target: PeerId | None, message: HopMessage) -> None:
+        """Send a `hop` request on a new stream. `target` is the peer to reach, or None for a reservation."""
         stream = self._connection.open(HOP)
         if stream is not None:  # with too many open streams, the request is dropped
             self._requests[stream] = target, bytearray()
@@ -184,6 +194,7 @@ class RelayClient:
             raise RelayError(f"the relay refused: {status.name.lower().replace('_', ' ')}")
         target, _ = self._requests.pop(stream)
         if target is not None:
+            # The argument of `_make` is whether we dial.
             return self._open_circuit(Circuit(stream, target, self._make(True), inbound=False), rest)
         self._connection.close(stream)
         if answer.reservation is None:

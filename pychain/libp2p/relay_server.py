@@ -128,10 +128,10 @@ class RelayServer:
         if client is not None and connection not in client.connections:
             client.connections.append(connection)
         match event:
-            case StreamReady(stream, protocol, True) if protocol == HOP:
+            case StreamReady(stream, protocol, inbound=True) if protocol == HOP:
                 if client is None:
                     rate = TokenBucket(limits.RELAY_RATE, now.mono_ns)
-                    client = self._clients[peer] = _Client([connection], network, rate, {}, {})
+                    client = self._clients[peer] = _Client([connection], network, rate, requests={}, ends={})
                 client.requests[connection, stream] = _End(peer, connection, stream, bytearray())
                 return True
             case StreamReady(stream) if client is not None and (connection, stream) in client.ends:
@@ -151,9 +151,8 @@ class RelayServer:
                 if (connection, stream) in client.ends:
                     self._end_circuit(client.ends[connection, stream][0])
                     return True
-                if (
-                    client.requests.pop((connection, stream), None) is not None
-                ):  # closed before the request was complete
+                # The stream was closed before its request was complete.
+                if client.requests.pop((connection, stream), None) is not None:
                     connection.close(stream)
                     return True
         return False
@@ -174,6 +173,7 @@ class RelayServer:
     # --- time
 
     def deadline(self) -> int | None:
+        # All circuits have the same lifetime, so the first one expires first.
         return earliest(*[circuit.until_ns for circuit in self._circuits.values()][:1])
 
     def poll(self, now_ns: int) -> None:
@@ -251,9 +251,9 @@ class RelayServer:
     # --- circuits
 
     def _on_data(self, circuit: _Circuit, end: _End, data: bytes) -> None:
-        """Forward bytes to a circuit's other end, or buffer them until the target accepts.
+        """Forward bytes from `end` to the circuit's other end, or buffer them until the target accepts.
 
-        Exceeding a limit ends it.
+        The circuit is ended if the buffer or the relayed bytes exceed their limit.
         """
         other = circuit.other(end)
         if circuit.phase is _Phase.ASKED:
@@ -287,6 +287,7 @@ class RelayServer:
         accepted = HopMessage(HopKind.STATUS, Status.OK, limit=LIMIT)
         caller.connection.send(caller.stream, add_length_prefix(accepted.encode()))
         self._touched[caller.peer] = None
+        # Forward the bytes that either side sent before the circuit was open.
         for end in (caller, target):
             rest, end.incoming = bytes(end.incoming), bytearray()
             if rest:
@@ -303,7 +304,11 @@ class RelayServer:
         self._touched[other.peer] = None
 
     def _end_circuit(self, circuit: _Circuit) -> None:
-        """End a circuit on both sides."""
+        """End a circuit on both sides.
+
+        A caller that still waits for its response gets CONNECTION_FAILED. The streams are closed if both ends have
+        finished sending, and reset otherwise.
+        """
         for number, each in self._circuits.items():
             if each is circuit:
                 del self._circuits[number]

@@ -106,6 +106,7 @@ class Scores:
 
     def connected(self, peer: PeerId, host: str) -> None:
         """Start or resume scoring a peer at this IP address. If the table is full, disconnected peers are evicted."""
+        # `left_ns=0` marks a new record as not connected, so no host is released for it below.
         known = self._peers.pop(peer, None) or _Peer(host, left_ns=0)
         if known.left_ns is None:  # it reconnected before its old connection closed
             self._release_host(known.host)
@@ -119,9 +120,9 @@ class Scores:
             del self._peers[left]
 
     def disconnected(self, peer: PeerId, now_ns: int) -> None:
-        """Record a disconnect.
+        """Record that a peer has disconnected.
 
-        A positive score is forgotten, and any other is kept so that reconnecting cannot clear it.
+        A positive score is forgotten. Any other score is kept, so that reconnecting cannot clear it.
         """
         known = self._peers.get(peer)
         if known is None:
@@ -215,6 +216,7 @@ class Scores:
         )
 
     def _topic_score(self, stats: _Topic) -> float:
+        """Returns a peer's weighted score in one topic, from the specification's terms P1 to P4."""
         weights = self.weights.topics
         return weights.topic * (
             weights.mesh_time * min(stats.mesh_s if stats.grafted_ns is not None else 0.0, weights.mesh_time_cap)
@@ -229,6 +231,7 @@ class Scores:
         return max(self.weights.topics.expected - stats.delivered, 0.0) if stats.is_active else 0.0
 
     def _stats(self, peer: PeerId, topic: str) -> _Topic | None:
+        """Returns a peer's counters for a topic, creating them if necessary, or None if the peer is unknown."""
         known = self._peers.get(peer)
         return None if known is None else known.topics.setdefault(topic, _Topic())
 

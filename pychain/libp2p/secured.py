@@ -22,7 +22,12 @@ class SecuredStream:
     def __init__(
         self, identity: Identity, dialled: bool, ephemeral: bytes, prologue: bytes = b"", muxers: Sequence[str] = ()
     ) -> None:
-        """`ephemeral`: 32 fresh random bytes."""
+        """Start the Noise handshake. The side that dialled queues the first message for `output`.
+
+        ephemeral: 32 fresh random bytes.
+        prologue: data that must be identical on both sides.
+        muxers: the stream multiplexers to offer in the handshake.
+        """
         self._proof = append_muxers(identity.proof, muxers)
         self._handshake: Handshake | None = Handshake(
             dialled=dialled,
@@ -83,6 +88,7 @@ class SecuredStream:
         incoming = self._incoming
         if not incoming:
             return 0
+        # Complete the length prefix first, because it says how many more bytes belong to this message.
         position = max(0, LENGTH_BYTES - len(incoming))
         incoming += data[:position]
         if len(incoming) < LENGTH_BYTES:

@@ -40,7 +40,11 @@ class Upgrade:
         window: int = INITIAL_WINDOW,
         max_streams: int = MAX_STREAMS,
     ) -> None:
-        """`window`, `max_streams`: as in `Yamux`."""
+        """Start the upgrade. `dialled` is True if this side opened the connection.
+
+        window: how many bytes of each stream may be in flight or unread.
+        max_streams: how many streams each side may have open.
+        """
         self._dialled = dialled
         self._new_muxer = partial(Yamux, dialled, window, max_streams)
         self._securing: Proposer | Responder | None = start_negotiation(dialled, NOISE)

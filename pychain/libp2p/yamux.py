@@ -111,8 +111,11 @@ class Yamux:
     def __init__(
         self, dialled: bool, window: int = limits.INITIAL_WINDOW, max_streams: int = limits.MAX_STREAMS
     ) -> None:
-        """`window`: bytes of each stream that may be on the way or unread, at least yamux's 256 KiB. `max_streams`:
-        how many each side may have open."""
+        """Start a session. `dialled` is True if this side opened the connection.
+
+        window: how many bytes of each stream may be in flight or unread, at least yamux's 256 KiB.
+        max_streams: how many streams each side may have open.
+        """
         assert window >= limits.INITIAL_WINDOW
         self._window = window
         self._max_streams = max_streams
@@ -156,6 +159,7 @@ class Yamux:
         number = self._next
         self._next += 2
         self._add(number, is_ours=True)
+        # Every stream starts with the initial window, so SYN grants only the bytes beyond it.
         self._queue_frame(Kind.WINDOW_UPDATE, Flag.SYN, number, self._window - limits.INITIAL_WINDOW)
         return number
 
@@ -232,9 +236,11 @@ class Yamux:
         return events
 
     def _on_header(self, events: list[Event], version: int, kind: int, flags: int, number: int, length: int) -> None:
-        """Handle a frame header and its flags.
+        """Handle a frame header and its flags, appending to `events`. Raises YamuxError for a protocol violation.
 
-        `number` is the stream id. Raises YamuxError for a protocol violation.
+        number: the stream id.
+        length: the payload size of a data frame, the increment of a window update, the nonce of a ping, or the code of
+            a go-away.
         """
         if version != 0 or kind > Kind.GO_AWAY:
             raise YamuxError("a frame of an unknown version or type")
@@ -294,9 +300,9 @@ class Yamux:
         self._receiving, self._left = number, length
 
     def _deliver(self, data: bytes, events: list[Event]) -> None:
-        """Report payload bytes of the current frame.
+        """Append a `Received` event for payload bytes of the current frame.
 
-        Drops them if the stream is gone, or resets it if too much is unread.
+        The bytes are dropped if the stream is gone. The stream is reset if the connection has too many unread bytes.
         """
         number = self._receiving
         stream = self._streams.get(number)

@@ -45,9 +45,13 @@ class Service(Protocol):
         """The protocols whose streams it handles."""
         ...
 
-    def take(self, link: Link, event: Event) -> None: ...
+    def take(self, link: Link, event: Event) -> None:
+        """Handle an event of one of the host's connections."""
+        ...
 
-    def closed(self, link: Link) -> None: ...
+    def closed(self, link: Link) -> None:
+        """Forget a connection that has closed."""
+        ...
 
     def stop(self) -> None:
         """Release timers and tasks, because the host is closing."""
@@ -133,6 +137,7 @@ class Host:
         self._services.append(service)
         self._push_identify()
         for link in self._all_links():
+            # The service has missed this connection's identify event, so replay it.
             service.take(link, Identified(link.connection.about))
             link.flush()
 
@@ -144,9 +149,9 @@ class Host:
         host, port = _host_and_port(Multiaddr.parse(address))
         server = await asyncio.get_running_loop().create_server(self._accept_link, host, port)
         self._servers.append(server)
-        name = server.sockets[0].getsockname()
-        bound = Multiaddr.parse(f"/{'ip6' if ':' in name[0] else 'ip4'}/{name[0]}/tcp/{name[1]}")
-        if name[0] not in ("0.0.0.0", "::"):  # peers cannot dial a wildcard address
+        ip, bound_port, *_ = server.sockets[0].getsockname()
+        bound = Multiaddr.parse(f"/{'ip6' if ':' in ip else 'ip4'}/{ip}/tcp/{bound_port}")
+        if ip not in ("0.0.0.0", "::"):  # peers cannot dial a wildcard address
             self.addresses += (bound,)
             self._push_identify()
         return str(bound.with_peer(self.peer_id))
@@ -185,8 +190,9 @@ class Host:
     async def open(self, peer: str, *protocols: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Open a stream to a peer with the first of these protocols that it supports. Returns (reader, writer).
 
-        The peer is dialled if it is not connected or its connection turns out to be dead. Raises ConnectionRefusedError
-        if it supports none of the protocols, and otherwise the errors of `connect`.
+        `peer` is a multiaddr or a peer id. The peer is dialled if it is not connected or its connection turns out to be
+        dead. Raises ConnectionRefusedError if it supports none of the protocols, another OSError if it is unreachable,
+        and DecodeError if `peer` is malformed.
         """
         link = await self._get_link(peer)
         try:
@@ -200,7 +206,10 @@ class Host:
         return stream.reader, stream.writer
 
     async def ping(self, peer: str) -> float:
-        """Ping a peer, and return the round-trip time in seconds. Raises the errors of `connect`."""
+        """Ping a peer, given its multiaddr or id, and return the round-trip time in seconds.
+
+        Raises OSError if the peer is unreachable or does not reply, and DecodeError if `peer` is malformed.
+        """
         link = await self._get_link(peer)
         loop = asyncio.get_running_loop()
         begin = loop.time()
@@ -241,11 +250,13 @@ class Host:
     async def _dial(self, address: Multiaddr, expected: PeerId | None) -> Link:
         """Dial an address and wait until the peer is identified.
 
-        Raises OSError on failure or if it is not `expected`.
+        Raises OSError if the dial fails, or if the peer's id differs from `expected`. None accepts any peer.
         """
         host, port = _host_and_port(address)
         async with asyncio.timeout(TIMEOUT_S):
-            _, link = await asyncio.get_running_loop().create_connection(lambda: self._new_link(True), host, port)
+            _, link = await asyncio.get_running_loop().create_connection(
+                lambda: self._new_link(dialled=True), host, port
+            )
             try:
                 name = await link.ready
             except BaseException:
@@ -286,7 +297,7 @@ class Host:
         return Link(owner, connection, dialled=dialled)
 
     def _accept_link(self) -> Link:
-        link = self._new_link(False)
+        link = self._new_link(dialled=False)
         self._inbound[link] = None
         return link
 
@@ -322,6 +333,7 @@ class Host:
 
 
 def _is_dialable(address: Multiaddr) -> bool:
+    """Whether a multiaddr is exactly an IP address or DNS name followed by a TCP port."""
     return (
         len(address.parts) > 1 and address.parts[0][0] in _HOSTS and [name for name, _ in address.parts[1:]] == ["tcp"]
     )
@@ -331,4 +343,5 @@ def _host_and_port(address: Multiaddr) -> tuple[str, int]:
     """Return the host and port of a TCP multiaddr. Raises MultiaddrError for any other kind."""
     if not _is_dialable(address):
         raise MultiaddrError(f"{address} is not a TCP address, such as /ip4/127.0.0.1/tcp/4001")
-    return address.parts[0][1], int(address.parts[1][1])
+    (_, host), (_, port) = address.parts
+    return host, int(port)

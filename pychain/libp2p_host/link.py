@@ -75,6 +75,7 @@ class Link(asyncio.Protocol):
             async with asyncio.timeout(TIMEOUT_S):
                 stream: Stream = await opened
             return stream
+        # This includes cancellation, which would otherwise leave the stream open.
         except BaseException:
             self.forget(number)
             self.connection.reset(number)
@@ -84,6 +85,10 @@ class Link(asyncio.Protocol):
             self._opening.pop(number, None)
 
     async def ping(self) -> None:
+        """Send a ping and wait for the reply.
+
+        Raises TimeoutError without one, and ConnectionError if the connection ends.
+        """
         answer: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._pings.append(answer)
         self.connection.ping()
@@ -114,6 +119,7 @@ class Link(asyncio.Protocol):
         return waiting + self.connection.unsent > MAX_WAITING
 
     def flush(self) -> None:
+        """Write the connection's pending output to the socket, or discard it if the socket is closing."""
         output = self.connection.output()
         if output and self._transport is not None and self.is_open:
             self._transport.write(output)
@@ -140,7 +146,9 @@ class Link(asyncio.Protocol):
             self.close_gracefully(GoAway.PROTOCOL_ERROR if isinstance(error, DecodeError) else GoAway.NORMAL)
             return
         self.flush()
+        # The peer's window updates may have drained our queue.
         self.resume_writing()
+        # The peer has sent a go-away.
         if self.connection.farewell is not None:
             self.close_gracefully()
 
@@ -190,7 +198,7 @@ class Link(asyncio.Protocol):
                 self._owner.on_authenticated(self)
             case Identified() if not self.ready.done():
                 self.ready.set_result(self.peer)
-            case StreamReady(number, protocol, True):
+            case StreamReady(number, protocol, inbound=True):
                 serve = self._owner.handler_for(protocol)
                 if serve is not None:
                     self._streams[number] = Stream(self, number, protocol, serve)

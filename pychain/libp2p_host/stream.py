@@ -114,6 +114,10 @@ class Stream(asyncio.Transport):
             self._end()
 
     def _end(self) -> None:
+        """Mark the stream as closing and notify the asyncio protocol.
+
+        The stream stays tracked until the peer has finished sending.
+        """
         self._is_closing = True
         if self._has_ended:
             self._carrier.forget(self._number)

@@ -57,7 +57,7 @@ class AddressInfo:
     def is_stale(self, wall_s: int) -> bool:
         """Whether the address has failed repeatedly or was last seen long ago.
 
-        It is then not shared, and replaced first.
+        A stale address is not sent to peers, and is the first to be evicted from a full bucket.
         """
         return self.failures >= limits.ADDRESS_STALE_FAILURES or self.last_seen < wall_s - limits.ADDRESS_HORIZON_S
 
@@ -94,8 +94,12 @@ class AddressTable:
     # --- adding and removing
 
     def add(self, address: NetAddress, services: int, last_seen: int, source: str, wall_s: int) -> bool:
-        """Add an address to the new buckets, or refresh it if it is known. Returns True if it was added.
+        """Add an address to the new buckets, or refresh it if it is known. Returns True only if it was unknown and
+        added.
 
+        A known address that is not tried yet may also be put into one more new bucket.
+
+        services: the service bits of the node at that address.
         source: the network group of the peer that sent the address.
         """
         known = self._known.get(address)
@@ -113,14 +117,17 @@ class AddressTable:
         return False
 
     def _insert_new(self, known: AddressInfo, number: int, wall_s: int) -> bool:
-        """Insert an address into the new bucket `number`. Returns False if it is already there or loses its slot.
+        """Insert an address into the new bucket `number`. Returns False if it is already there or there is no room for
+        it.
 
-        A full bucket evicts a stale address, or else its worst-ranked address if the new one ranks better.
+        A full bucket evicts a stale address, or else its worst-ranked address if the new one ranks better. The rank is
+        a keyed hash, and lower is better.
         """
         address = known.address
         bucket = self._new.setdefault(number, {})
         if address in bucket:
             return False
+        # The rank is fixed for an address and a bucket, so sending the address again gives it no second try.
         rank = self._hash(f"rank\0{number}\0{address}")
         if len(bucket) >= limits.ADDRESS_BUCKET_SIZE:
             victim = next((other for other in bucket if self._known[other].is_stale(wall_s)), None)
@@ -153,6 +160,7 @@ class AddressTable:
         bucket, replaced = self._tried.get(number, {}), None
         if len(bucket) >= limits.ADDRESS_BUCKET_SIZE:
             replaced = min((self._known[address] for address in bucket), key=lambda other: other.last_success)
+            # An attacker's new addresses must not displace an address that is known to work.
             if self._defences.test_before_eviction and replaced.last_success > wall_s - limits.TRIED_KEPT_S:
                 return
             _remove(self._tried, number, replaced.address)
@@ -160,6 +168,7 @@ class AddressTable:
         for each in known.buckets:
             _remove(self._new, each, known.address)
         known.buckets = ()
+        # Tried buckets evict by the last success, so the rank is an unused 0.
         self._tried.setdefault(number, {})[known.address] = 0
         if replaced is not None:  # done last, or it could evict the promoted address from a full new bucket
             self._insert_new(replaced, self._new_bucket(replaced.address, replaced.address.netgroup), wall_s)
@@ -186,6 +195,7 @@ class AddressTable:
         while left:
             for bucket in left:
                 address = bucket.pop(self._random.below(len(bucket)))
+                # A new address can be in several buckets.
                 if address not in seen:
                     seen[address] = None
                     yield self._known[address]
@@ -203,6 +213,7 @@ class AddressTable:
         """
         if not self._defences.buckets:
             return self._hash(f"new\0{address}") % limits.NEW_BUCKETS
+        # The first hash picks one of the source's few buckets, and the second locates that bucket in the table.
         part = self._hash(f"part\0{source}\0{address.netgroup}") % limits.BUCKETS_A_SOURCE
         return self._hash(f"new\0{source}\0{part}") % limits.NEW_BUCKETS
 
@@ -261,6 +272,7 @@ class AddressTable:
 
     def _merge(self, rows: Sequence[SavedAddress | SavedAddress1]) -> None:
         """Insert saved addresses under this table's own key. Those that answered most recently go first."""
+        # There is no clock here, so the newest timestamp stands in for the current time.
         wall_s = max((row.last_seen for row in rows), default=0)
         for row in sorted(rows, key=lambda row: -row.last_success):
             try:
@@ -276,9 +288,9 @@ class AddressTable:
                 self.mark_tried(known, wall_s)
 
     def _restore(self, buckets: _Buckets, number: int, address: NetAddress) -> bool:
-        """Put a saved address back into its bucket.
+        """Put a saved address back into the bucket `number` of `buckets`, which is the new or the tried table.
 
-        Returns False if that is full, which only a forged file can cause.
+        Returns False if the bucket is full, which only a forged file can cause.
         """
         bucket = buckets.setdefault(number, {})
         if len(bucket) >= limits.ADDRESS_BUCKET_SIZE:
@@ -294,6 +306,7 @@ def _entry_from_row(row: SavedAddress | SavedAddress1, address: NetAddress) -> A
 
 
 def _remove(buckets: _Buckets, number: int, address: NetAddress) -> None:
+    """Remove an address from the bucket `number`, and drop the bucket if it becomes empty."""
     del buckets[number][address]
     if not buckets[number]:
         del buckets[number]

@@ -93,6 +93,7 @@ class AddressManager(Manager):
         address = peer.listen_address
         if address is not None and self.add(address, now, services=peer.hello.services):
             self._relay.queue_address(address, now.wall_s, peer.hello.services, peer, now)
+        # Only with this defence switched off does an inbound peer's claimed address count as tried.
         if address is not None and not self._defences.own_dials:
             self._mark_good(address, now)
         if self._relays:
@@ -105,7 +106,11 @@ class AddressManager(Manager):
             self._wire.send(peer.peer_id, GetAddrs())
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """Forget a peer, and record that its address was last seen now."""
+        """Forget a peer. If it exchanged addresses with us, record that its address was last seen now.
+
+        If we refused the peer for its old protocol version, its failures are capped so that its address stays in the
+        table.
+        """
         state = self._peer_states.pop(peer.peer_id, None)
         self._relay.peer_closed(peer.peer_id)
         known = self._table.get(peer.address)
@@ -168,6 +173,7 @@ class AddressManager(Manager):
         state = self._peer_states.get(peer.peer_id)
         if state is None:
             return
+        # Only short, unrequested messages announce new nodes. A response to `get_addrs` is not relayed.
         is_news = not state.asked and len(addrs.entries) <= limits.MAX_RELAYED_ADDRS
         state.asked = False
         source = peer.address.source_group
@@ -181,11 +187,14 @@ class AddressManager(Manager):
             # Peers cannot add DNS names: an attacker could direct our lookups to any name server.
             if address.ip is None or not address.is_usable or not address.is_in_scope_of(peer.address):
                 continue
+            # A peer must not be able to point our dials at other services on privileged ports.
             if address.port < limits.LEAST_HEARSAY_PORT:
                 continue
             last_seen = entry.last_seen
+            # A time in the future is false, so the address is treated as old.
             if last_seen > now.wall_s + limits.ADDRESS_FUTURE_S:
                 last_seen = max(now.wall_s - limits.ADDRESS_DOUBT_S, 0)
+            # We have not seen the node ourselves, so the address is stored as older than the peer claims.
             aged = max(last_seen - limits.ADDRESS_HEARSAY_S, 0)
             is_new = self.add(address, now, last_seen=aged, services=entry.services, source=source)
             if is_new and is_news and last_seen >= now.wall_s - limits.ADDRESS_RELAY_AGE_S:

@@ -48,13 +48,14 @@ class AdvertisedAddresses:
         return tuple([address for address in self.all if is_in_scope(address, reader)])
 
     def advertised_to(self, reader: NetAddress) -> tuple[Multiaddr, ...]:
-        """Returns the addresses to advertise to a peer at `reader`, or none if all use the other IP version.
+        """Returns the addresses to advertise to a peer at `reader`.
 
-        The peer may lack that IP version, and what we advertise replaces the working address that it has dialled.
+        The result is empty if all our addresses use another IP version than `reader`. The peer may be unable to use
+        them, and they would replace the working address that it has dialled.
         """
         found = self.reachable_from(reader)
         other = "ip6" if reader.ip is not None and reader.ip.version == 4 else "ip4"
-        return () if all(address.parts[0][0] == other for address in found) else found
+        return () if all(address.parts[0][0] == other for address in found) else found  # the first protocol's name
 
     def signed_record(self, addresses: tuple[Multiaddr, ...]) -> bytes:
         """Returns the signed peer record for `addresses`, or empty bytes if there are none. Records are cached."""

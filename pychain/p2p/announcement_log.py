@@ -106,6 +106,7 @@ class Holders:
 
     def allocate_bit(self) -> int:
         """Allocate the lowest free bit for a new peer, and return it as a mask."""
+        # Adding 1 carries into the lowest zero bit, and the mask keeps only that bit.
         bit = ~self._used & (self._used + 1)
         self._used |= bit
         return bit
@@ -128,6 +129,7 @@ class Holders:
             if txid in young:
                 holders = young[txid]
             else:
+                # When the young generation is full, the old one is dropped whole, which needs no order of entries.
                 if len(young) >= self._capacity:
                     self._old = young
                     self._young = young = {}

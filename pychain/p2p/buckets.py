@@ -109,10 +109,12 @@ class Buckets:
         Returns False if the message exceeds either rate limit, which never happens with an honest peer.
         """
         bucket = _BUCKETS.get(type(message))
+        # The type has no bucket of its own. Blocks pass here, because their handlers charge the unrequested ones.
         if bucket is None:
             return type(message) in _CHARGED_BY_HANDLER or self._spend(_ALL, 1, mono_ns)
         full_at, index, items_of = self._full_at, bucket.index, bucket.items_of
         count = 1 if items_of is None else len(items_of(message))
+        # Index 0 is the overall bucket.
         if full_at[0] > mono_ns or full_at[index] > mono_ns:
             return self._spend(_ALL, 1, mono_ns) and self._spend(bucket, count, mono_ns)
         # Fast path: both buckets are full, and no single message can cost more than a full bucket.

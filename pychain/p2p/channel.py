@@ -82,14 +82,15 @@ class Channel(Protocol):
     def output(self) -> bytes:
         """Remove and return the bytes that the channel itself has to send.
 
-        Called on opening and after each `receive`.
+        The owner calls this after `on_opened` and after each `receive`.
         """
         ...
 
     def resolve(self) -> Channel:
         """Returns the channel to use from now on.
 
-        That is `self`, unless this channel only detects the peer's protocol.
+        Most channels return `self`. A channel that only detects the peer's protocol returns the channel that it has
+        chosen.
         """
         ...
 

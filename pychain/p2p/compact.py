@@ -74,9 +74,11 @@ def compact_block(block: Block, nonce: int, unknown: Iterable[int] = ()) -> Comp
     for position in (0, *unknown):
         raw = block.raw[block.offsets[position] : block.offsets[position + 1]]
         size += len(raw)
+        # The first transaction, the coinbase, is included whatever its size, because no mempool has it.
         if prefilled and size > PREFILLED_BYTES:
             break
         prefilled.append(Prefilled(position, raw))
+    # Collect the runs of txids between the prefilled transactions. Only these get short ids.
     others = []
     start = 0
     for each in prefilled:
@@ -133,6 +135,7 @@ class PartialBlock:
             if found is None:
                 return False
             for position, index in zip(wanted, found, strict=True):
+                # A negative index means no match or several matches.
                 if index >= 0:
                     at = start + HASH_BYTES * index
                     self._transactions[position] = raw_of(bytes(txids[at : at + HASH_BYTES]))
@@ -460,6 +463,7 @@ class CompactBlocks(Manager):
 
         If that makes too many pushing peers, the one whose last delivery is the oldest is asked to stop.
         """
+        # Popping and reinserting makes this peer the most recent. A peer that already pushes needs no message.
         if self._pushing.pop(peer.peer_id, None) is None:
             if not self._changes.take(1, now.mono_ns):
                 return

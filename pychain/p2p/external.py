@@ -103,15 +103,17 @@ class ExternalAddress(Manager):
                     self._record_observation(peer, seen, now)
 
     def seen_by(self, peer: Peer, channel: Libp2pChannel) -> NetAddress | None:
-        """Returns our address as a libp2p peer has reported it through identify, or None if it is unusable.
+        """Returns our address as a libp2p peer has reported it through identify.
 
-        The address is not verified, so it may be advertised only to that peer.
+        Returns None if the address is not public, if we do not learn addresses from peers, or if the peer is outbound
+        and we are known to be unreachable. The address is not verified, so it may be advertised only to that peer.
         """
         observed = channel.connection.about.observed
         try:
             seen = None if observed is None else NetAddress.parse(str(observed))
         except AddressError:
             return None
+        # An inbound peer has just reached us at this address, whatever the reachability tests found.
         may_use = self._learns and (peer.inbound or self._is_reachable)
         return self._dialable_address(peer, seen) if seen is not None and may_use else None
 
@@ -178,6 +180,7 @@ class ExternalAddress(Manager):
         A host is adopted once `EXTERNAL_WITNESSES` network groups report it. It is dropped when peers report only other
         hosts.
         """
+        # For each reported host, the network groups that report it. Peers of one group may have one owner.
         groups: dict[str, dict[str, None]] = {}
         for observation in reversed(self._observations.values()):
             ip = observation.address.ip

@@ -140,7 +140,10 @@ class Gossip(Manager):
             self._misbehaviour.penalise(peer, Offence.UNASKED, f"block {hash_hex(header.hash)}", now)
 
     def _on_headers(self, peer: Peer, message: Headers, now: Now) -> None:
-        """Handle `headers`, which is a response to `get_headers` or an announcement, and queue them for validation."""
+        """Handle `headers`, which is a response to `get_headers` or an announcement, and queue them for validation.
+
+        The peer is penalised if the headers do not form a chain, or if the ledger's queue refuses them.
+        """
         best = self._tree.best_header
         # Fast path: most announcements repeat our best header, which needs no decoding and no checks.
         if message.headers == (best.header.raw,) and self._sync.try_record_best_header(peer.peer_id):
@@ -173,7 +176,12 @@ class Gossip(Manager):
     def _submit_body(self, entry: Entry, raw: bytes, peer: int | None, asked: bool, now: Now) -> None:
         """Queue a block's body for verification, and offer the block for compact relay.
 
-        An unrequested body is dropped unless it has more work than the tip and the ledger is not congested.
+        The body of an invalid block is dropped. An unrequested body is dropped unless it has more work than the tip and
+        the ledger is not congested.
+
+        entry: the block's record in the block index.
+        peer: the number of the sender, or None for a block that was submitted locally.
+        asked: whether we requested the block.
         """
         if entry.invalid or not (asked or (self._tree.outweighs_tip(entry) and not self._ledger.is_congested())):
             return
@@ -187,7 +195,7 @@ class Gossip(Manager):
         self._compact.on_headers_checked(checked, now)
         for entry, raw, peer in self._ledger.attached_bodies(checked):
             # A block without a peer was submitted locally, and counts as requested.
-            self._submit_body(entry, raw, peer, peer is None, now)
+            self._submit_body(entry, raw, peer, asked=peer is None, now=now)
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Act on the outcomes of a turn that concern peers."""
@@ -196,6 +204,7 @@ class Gossip(Manager):
 
     def _on_block_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Continue the sync, penalise senders and announce the new tip, according to this turn's outcomes."""
+        # The block tree has dropped headers, which the announcer and compact relay may still refer to.
         if outcomes.forgotten:
             self._announcer.restart()
             self._compact.restart()
@@ -217,6 +226,7 @@ class Gossip(Manager):
     def _on_headers_checked(self, headers: HeaderList, peer: int, now: Now) -> None:
         """Report a validated list of headers to sync, and penalise its sender if the list was invalid."""
         last = headers.last
+        # `resume` is the fork point of a chain that is not stored yet, and the last header received on it.
         resume = None if headers.resume is None else (headers.resume[0].hash, headers.resume[1])
         # The peer has nothing more for us if its response was short, invalid or of no use, unless the ledger has asked
         # to resume a chain that it has not stored yet.

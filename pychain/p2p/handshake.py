@@ -70,6 +70,7 @@ class Handshake(Manager):
         """Send our hello on a newly established channel, and start the timeout for the peer's hello."""
         self._peers[peer.peer_id] = peer
         self._start_timer(peer, now.mono_ns + HELLO_TIMEOUT_NS)
+        # A peer without encryption gets only a goodbye, which is sent when its hello arrives.
         if peer.is_outdated:
             return
         peer.hello_work = self.ours.tip_work
@@ -130,6 +131,7 @@ class Handshake(Manager):
     def _refusal(self, peer: Peer, hello: Hello) -> tuple[GoodbyeCode, str] | None:
         """Returns the goodbye code and text with which to refuse a peer, or None if its hello is acceptable."""
         if hello.genesis != self.ours.genesis:
+            # Hashes are displayed in reversed byte order.
             ours, theirs = self.ours.genesis[::-1].hex(), hello.genesis[::-1].hex()
             text = f"different networks: the genesis here is {ours}, yours is {theirs}"
             return GoodbyeCode.WRONG_NETWORK, text

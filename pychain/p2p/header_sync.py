@@ -165,8 +165,8 @@ class HeaderSync:
         if result.last is not None:
             self._record_tip(source, result.last)
         if result.resume is not None:
-            start, after = result.resume
-            self.ask(source, now, start, (after,))
+            fork_point, last_received = result.resume
+            self.ask(source, now, after=fork_point, beyond=(last_received,))
         elif result.count == limits.MAX_HEADERS:
             # A full message means that the peer may have more.
             self.ask(source, now, result.last)
@@ -260,7 +260,11 @@ class HeaderSync:
             self._begin_round(known, self._fanout, now)
 
     def _begin_round(self, known: int, more: int, now: Now) -> None:
-        """Start a round at our best weight `known`. If the round times out, `more` further peers are asked."""
+        """Start a round of header requests.
+
+        known: the weight of our best header.
+        more: how many further peers to ask if the round times out.
+        """
         self._round_weight, self._fanout, self._round_ns = known, more, now.mono_ns
         self._extend_round(now)
 

@@ -83,7 +83,10 @@ class Libp2pChannel(ChannelBase):
             self.advertise(addresses, self._advertised.signed_record(addresses))
 
     def advertise(self, addresses: tuple[Multiaddr, ...], record: bytes) -> None:
-        """Set the addresses and signed record that identify advertises, and push them if it was asked before."""
+        """Set the addresses and the signed peer record that identify advertises.
+
+        They are also pushed to the peer at once, if it is connected and supports identify/push.
+        """
         self.advertised = addresses
         self.connection.announce(addresses, record)
 
@@ -124,6 +127,7 @@ class Libp2pChannel(ChannelBase):
 
     def _handle_event(self, event: Event) -> bool:
         """Handle one libp2p event. Returns True if it carries data of the peer protocol."""
+        # On a call-back, wait for identify to show that the peer supports our protocol.
         if isinstance(event, Identified) and self.calls_back and self._stream is None and PROTOCOL in self.protocols:
             self._stream = self.connection.open(PROTOCOL)
         match event:

@@ -66,6 +66,7 @@ class Guests(Manager):
         """
         if peer.peer_id in self._guests or peer.state is not PeerState.SECURING:
             return
+        # A guest that has left SECURING has become a full peer or is closing, and no longer counts.
         inbound = [guest for guest in self._guests.values() if guest.inbound and guest.state is PeerState.SECURING]
         older = [guest for guest in inbound if guest.identity == peer.identity]
         if peer.inbound and len(older) >= MAX_CONNECTIONS_PER_GUEST:
@@ -119,6 +120,7 @@ class Guests(Manager):
 
     def dial_failed(self, address: NetAddress, now: Now) -> None:
         """If `address` was dialled as a guest, report the failure, and schedule a retry if the guest is configured."""
+        # The values are None, so the result is None only if the address was in the table.
         if self._dialling.pop(address, address) is None:
             self._dial_later(address, now)
             self.on_failure(address, now)

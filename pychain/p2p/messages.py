@@ -373,6 +373,7 @@ class Codec:
     def _unframe(self, data: bytes) -> Fields | None:
         """Decode `data` if it is exactly one frame of a known type, and return None otherwise."""
         size = len(data) - LENGTH_BYTES
+        # The header's first field is the payload length.
         return self.decode(data[LENGTH_BYTES:]) if size > 0 and _HEAD.unpack_from(data)[0] == size else None
 
     def decode(self, payload: bytes) -> Fields | None:
@@ -389,6 +390,7 @@ class Codec:
             message: Fields = decoder.decode(payload[1:] if len(payload) < _SHORT else memoryview(payload)[1:])
         except (MsgspecError, UnicodeError, RecursionError) as error:
             raise MessageError(f"malformed {type_name(payload[0])}: {printable(str(error))}") from None
+        # Only `want` may name the compact form of a block.
         if (type(message) is Inv or type(message) is Missing) and message.kind is _COMPACT_BLOCK:
             raise MessageError(f"malformed {type_name(payload[0])}: a compact block is a form and no object")
         return message

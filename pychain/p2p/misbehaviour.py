@@ -101,10 +101,12 @@ class _Score:
     def add(self, points: int, mono_ns: int) -> int:
         """Apply the decay up to `mono_ns`, add `points`, and return the new score."""
         self.points = self.points_at(mono_ns) + points
+        # Advance by whole steps only, so that frequent offences do not discard the time of a partial step.
         self.since_ns += self._steps(mono_ns) * limits.MISBEHAVIOUR_DECAY_NS
         return self.points
 
     def _steps(self, mono_ns: int) -> int:
+        """Returns how many points have decayed between `since_ns` and `mono_ns`."""
         return (mono_ns - self.since_ns) // limits.MISBEHAVIOUR_DECAY_NS
 
 
@@ -120,6 +122,8 @@ class Misbehaviour(Manager):
 
     def penalise(self, peer: Peer, offence: Offence, text: str, now: Now) -> None:
         """Add an offence to a peer's score. At the threshold, disconnect the peer and discourage its host.
+
+        A manual peer is disconnected only for a protocol error. Manual and loopback hosts are never discouraged.
 
         text: one line that describes the offence. It is sent to the peer in the goodbye.
         """
@@ -174,6 +178,7 @@ class Misbehaviour(Manager):
         If the table is full, the oldest entry is dropped.
         """
         host = _host_key(address)
+        # Removing the host first moves it to the end of the table, which is ordered by age.
         self._discouraged.pop(host, None)
         self._discouraged[host] = now.mono_ns + limits.DISCOURAGEMENT_NS
         drop_oldest(self._discouraged, keep=limits.MAX_DISCOURAGED)
@@ -185,6 +190,7 @@ class Misbehaviour(Manager):
 
         Raises `AddressError` if there are already `MAX_BANS` bans.
         """
+        # Drop the expired bans, so that they do not count towards the limit.
         self._bans = {known.network: known for known in self.bans(now)}
         if network not in self._bans and len(self._bans) >= limits.MAX_BANS:
             raise AddressError(f"there are {limits.MAX_BANS} bans already: remove one first")
@@ -215,6 +221,7 @@ class Misbehaviour(Manager):
     def load(self, data: bytes) -> None:
         """Add the bans that `dump` serialised. Raises `DecodeError`, and changes nothing, if the data is damaged."""
         bans = [Ban(parse_network(row.network), row.created, row.until) for row in saved.load(_MAGIC, data, _DECODER)]
+        # The current bans come last, so they override saved ones and survive the cut to the limit.
         known = {ban.network: ban for ban in [*bans, *self._bans.values()]}
         self._bans = dict(list(known.items())[-limits.MAX_BANS :])
 

@@ -223,18 +223,21 @@ class _HostInfo(NamedTuple):
 def _classify_host(host: str) -> _HostInfo:
     """Classify a host as loopback, private or public, and compute its network group."""
     ip = _ip(host)
+    # A DNS name counts as public and is its own group, except for localhost.
     if ip is None:
         is_loopback = host == "localhost"
-        return _HostInfo(None, is_loopback, False, True, "" if is_loopback else host)
+        return _HostInfo(None, is_loopback, is_private=False, is_unicast=True, group="" if is_loopback else host)
     is_loopback, is_private, is_unicast = _within(ip, _LOOPBACK), _within(ip, _PRIVATE), not _within(ip, _UNUSABLE)
     if is_loopback or is_private:
         return _HostInfo(ip, is_loopback, is_private, is_unicast, "")
     prefix = 16 if ip.version == 4 else 32
     host_bits = ip.max_prefixlen - prefix
-    return _HostInfo(ip, False, False, is_unicast, f"{type(ip)(int(ip) >> host_bits << host_bits)}/{prefix}")
+    group = f"{type(ip)(int(ip) >> host_bits << host_bits)}/{prefix}"
+    return _HostInfo(ip, is_loopback=False, is_private=False, is_unicast=is_unicast, group=group)
 
 
 def _within(ip: IPAddress, spans: tuple[tuple[int, int, int], ...]) -> bool:
+    """Whether `ip` is in one of the ranges, each given as (IP version, first address, last address)."""
     version, number = ip.version, int(ip)
     return any(first <= number <= last and family == version for family, first, last in spans)
 

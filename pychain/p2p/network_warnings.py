@@ -139,6 +139,7 @@ class NetworkWarnings(Manager):
 
     def pop_goodbye_dial(self, address: NetAddress) -> bool:
         """Returns True if `address` was dialled only to deliver a goodbye, and forgets that dial."""
+        # The values are None, so the result is None only if the address was in the table.
         return self._farewells.pop(address, address) is None
 
     def _forget(self, host: str) -> None:
@@ -157,9 +158,9 @@ class NetworkWarnings(Manager):
         self._alone_ns, self._is_alone = None, False
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """Redial a listener with an old version to deliver a goodbye.
+        """Redial an outbound peer with an old version to deliver a goodbye.
 
-        If no peer is left, start the timer for the warning.
+        If no peer is left, start the timer for the warning about mining without peers.
         """
         if peer.is_outdated and _is_older(peer) and not peer.inbound and peer.role is not Role.GUEST:
             # It could not read our encrypted handshake, so connect once more in plaintext.
@@ -178,6 +179,7 @@ class NetworkWarnings(Manager):
             del self._older[host]
         if self._alone_ns is not None and now.mono_ns >= self._alone_ns:
             self._schedule_check(now)
+            # A node that knows of no other node may be the whole network, so mining without peers is expected.
             has_known = self._has_known or len(self._addresses) > 0 or bool(self._slots.manual)
             was_alone, self._is_alone = self._is_alone, has_known and self._mines(now)
             if self._is_alone and not was_alone:

@@ -74,6 +74,7 @@ class OwnAnnouncer(Manager):
         peer = None if self._first is None else self._peers.get(self._first)
         if peer is None or not peer.is_open or now.mono_ns >= self._first_until_ns:
             able = [peer.peer_id for peer in self._peers.all() if peer.role is Role.OUTBOUND and peer.hello is not None]
+            # Avoid the previous first peer, unless it is the only candidate.
             able = [peer_id for peer_id in able if peer_id != self._first] or able
             self._first = able[self._random.below(len(able))] if able else None
             self._first_until_ns = now.mono_ns + jitter_duration(self._random, FIRST_PEER_NS)

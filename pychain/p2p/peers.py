@@ -110,6 +110,7 @@ class Peers:
         data = peer.pack(message)
         if data:  # empty if the channel's flow control holds the bytes back
             self.outbox.effects.append(Send(peer_id, data))
+        # For a plaintext channel the queue length is computed inline, which saves a call for each message.
         if not peer.is_bare or peer.sent.bytes - peer.drained_bytes > self._unsent_limit:
             self._check_unsent(peer)
 
@@ -142,6 +143,9 @@ class Peers:
 
 
 def _sum(before: Traffic, now: Iterable[Traffic]) -> Traffic:
+    """Returns new counters that hold the traffic of closed connections (`before`) plus that of the open ones
+    (`now`).
+    """
     total = Traffic()
     total.add(before)
     for traffic in now:

@@ -93,6 +93,7 @@ class PeerProtocol:
         # The listener runs a version without encryption, so it can only read our goodbye in plaintext.
         if is_farewell:
             make = outdated_channel
+        # Guests and call-backs always use libp2p, which is the second kind of channel if there are two.
         elif called_back or (not inbound and self._guests.is_dialling(endpoint.address)):
             make = self._dialects.second or make
         channel = make(called_back or not inbound, self._dialects.entropy)
@@ -163,7 +164,8 @@ class PeerProtocol:
     def _advance_channel(self, peer: Peer, now: Now) -> None:
         """Send the channel's pending handshake bytes.
 
-        Once the channel is established, check the peer id and send hello.
+        Once the channel is established, check the peer id, register the peer with the slot manager and send hello. A
+        peer with the wrong id is disconnected.
         """
         self._peers.send_channel_output(peer)
         if not peer.is_open or not peer.channel.established:

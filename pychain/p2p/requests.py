@@ -178,9 +178,8 @@ class RequestTracker(Manager):
             elif txid in announcer.announced or (wanted.tried is not None and peer_id in wanted.tried):
                 continue
             announcer.announced[txid] = None
-            if (
-                wanted.request is None and wanted.waiting is None and room > 0
-            ):  # the only announcer, so skip the ranking
+            # This peer is the only announcer, so skip the ranking.
+            if wanted.request is None and wanted.waiting is None and room > 0:
                 room -= 1
                 wanted.request = request
                 request.txids.append(txid)
@@ -249,6 +248,7 @@ class RequestTracker(Manager):
         freed: dict[int, None] = {}
         while self._requests and self._requests[0].until_ns <= now.mono_ns and len(unasked) < _MAX_OVERDUE_A_TURN:
             request = self._requests.popleft()
+            # Every transaction of this request has arrived or was given up, so the peer is not slow.
             if request.left == 0:
                 continue
             freed[request.peer] = None

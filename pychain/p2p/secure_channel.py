@@ -124,15 +124,17 @@ def channels(
         if dialled:
             if dials_plain:
                 return PlainChannel()
+            # A listener of an old version answers in plaintext. Detecting that lets us report its version.
             return DetectingChannel(
-                {} if accepts_plain else {PLAIN_GREETING: OutdatedChannel}, SecureChannel(identity, True, entropy)
+                {} if accepts_plain else {PLAIN_GREETING: OutdatedChannel},
+                begun=SecureChannel(identity, dialled=True, entropy=entropy),
             )
         kinds: dict[bytes, Callable[[], Channel]] = {
-            SECURE_GREETING: lambda: SecureChannel(identity, False, entropy),
+            SECURE_GREETING: lambda: SecureChannel(identity, dialled=False, entropy=entropy),
             PLAIN_GREETING: PlainChannel if accepts_plain else OutdatedChannel,
         }
         if libp2p is not None:
-            kinds[LIBP2P_GREETING] = lambda: libp2p(False, entropy)
+            kinds[LIBP2P_GREETING] = lambda: libp2p(False, entropy)  # False: we did not dial
         return DetectingChannel(kinds)
 
     return make

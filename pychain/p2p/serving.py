@@ -158,9 +158,11 @@ class Serving(Manager):
         last = tip.ancestor(min(tip.height, fork.height + limits.MAX_HEADERS))
         index = self._tree.headers
         stop = self._tree.get(request.stop)
+        # The stop hash is ignored unless it is on the part of our chain that we are about to send.
         if stop is not None and fork.height < stop.height and last.descends_from(stop):
             last = stop
         self._peers.send(peer.peer_id, Headers(tuple(map(index.raw, index.path(fork.row, last.row)))))
+        # The peer now gets all headers up to our tip, so it can use pushed blocks again.
         if last is tip:
             peer.header_gap = 0
 
@@ -208,6 +210,7 @@ class Serving(Manager):
             entry = self._tree.get(queue[0])
             assert entry is not None
             raw = self._cached_bytes(entry)
+            # The block is only on disk. One read also fetches the following queued blocks that are only on disk.
             if raw is None:
                 hashes = tuple(takewhile(self._is_on_disk, islice(queue, READ_BLOCKS)))
                 job = self._outbox.new_job()
@@ -256,6 +259,7 @@ class Serving(Manager):
         if peer_id is None:
             return False
         queue = self._queues.get(peer_id)
+        # The peer may have disconnected during the read.
         if peer_id in self._reading and queue:
             del self._reading[peer_id]
             missing = []
@@ -275,6 +279,7 @@ class Serving(Manager):
     def _wait_for_budget(self, peer_id: int) -> None:
         """Make a peer wait for the shared budget, and start the checks for stalled peers if they are not running."""
         self._waiting[peer_id] = None
+        # A new shortage begins, so all peers start with an equal share.
         if self._check_ns is None:
             self._served.clear()
             self.wake(0)
@@ -284,6 +289,7 @@ class Serving(Manager):
         if not self._waiting:
             self._check_ns = None
             return
+        # The first check only records how much each peer has read, for the next check to compare with.
         if self._check_ns is not None:
             if now.mono_ns < self._check_ns:
                 return

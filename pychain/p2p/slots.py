@@ -120,7 +120,7 @@ class SlotManager(Manager):
         """The table's count of additions when the last search failed, or None if that search succeeded."""
         addresses.on_addition = self._on_address_added
         for endpoint in manual:
-            self._register_manual(endpoint, 0)
+            self._register_manual(endpoint, mono_ns=0)
 
     # --- the operator's requests
 
@@ -159,7 +159,7 @@ class SlotManager(Manager):
         if active:
             for manual in self._manual.values():  # failures while networking was off were not their fault
                 manual.failures = 0
-                self._redial_at(manual.endpoint.address, 0)
+                self._redial_at(manual.endpoint.address, at_ns=0)
             self._schedule_dial()
         else:
             for peer in list(self._peers.values()):
@@ -168,7 +168,7 @@ class SlotManager(Manager):
     def dial_once(self, endpoint: Endpoint) -> None:
         """Dial an endpoint once without using a slot, unless networking is off or it is connected or being dialled."""
         if self._active and not self._is_in_use(endpoint.address):
-            self._dial(endpoint, None)
+            self._dial(endpoint, role=None)
 
     # --- connections
 
@@ -210,7 +210,7 @@ class SlotManager(Manager):
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Record an outbound peer's identity if it is manual, and its address if it is an anchor.
 
-        Close it if a feeler.
+        A feeler connection is closed, because its hello has proved that the address is reachable.
         """
         if peer.inbound:
             return
@@ -242,6 +242,7 @@ class SlotManager(Manager):
         self.anchors.remove(peer.peer_id)
         if not peer.inbound and _has_goodbye_code(peer, GoodbyeCode.SELF_CONNECTION):
             self._remember_own(peer.address)
+        # Other addresses of this node were not dialled while it was connected. Manual ones now need a redial.
         released = [address for address, peer_id in self._duplicates.items() if peer_id == peer.peer_id]
         for address in released:
             del self._duplicates[address]
@@ -264,7 +265,7 @@ class SlotManager(Manager):
             return
         for address in self._redials.due(now.mono_ns):
             if not self._is_connected(self._manual[address]):
-                self._dial(self._manual[address].endpoint, None)
+                self._dial(self._manual[address].endpoint, role=None)
         while (due := self._next_dial_ns()) is not None and due <= now.mono_ns:
             self._dial_next(now)
 
@@ -298,6 +299,10 @@ class SlotManager(Manager):
         self.wake(at_ns)
 
     def _dial(self, endpoint: Endpoint, role: Role | None) -> None:
+        """Dial an endpoint.
+
+        `role` is the kind of slot that the connection fills, or None for a manual or one-off dial.
+        """
         self._dialling[endpoint.address] = role
         self._wire.dial(endpoint)
 
@@ -316,7 +321,8 @@ class SlotManager(Manager):
     def _free_slot(self) -> Role | None:
         """Returns the role of the next outbound slot to fill, or None if all are full.
 
-        Anchors go first, then full peers.
+        Block-relay-only slots come first while saved anchors remain to be dialled. Otherwise full connections come
+        first.
         """
         roles = [*self._dialling.values(), *[peer.role for peer in self._outbound.values() if _holds_slot(peer)]]
         free = [role for role, most in self._most.items() if roles.count(role) < most]
@@ -356,6 +362,7 @@ class SlotManager(Manager):
 
     def _dial_from_table(self, role: Role, now: Now) -> bool:
         """Dial a table address in a network group that no outbound peer uses. Returns False if there is none."""
+        # One connection for each network group means that an attacker needs addresses in many networks.
         groups = {address.netgroup: None for address, fills in self._dialling.items() if fills is not None}
         groups.update({peer.address.netgroup: None for peer in self._outbound.values() if peer.is_open})
 
@@ -457,11 +464,11 @@ class SlotManager(Manager):
         return one.hello.nonce == other.hello.nonce and one.address.host == other.address.host
 
     def _close_duplicate(self, older: Peer, newer: Peer) -> Peer | None:
-        """Close one of two connections to the same node, and return it. Returns None if the remote side has to close
-        one.
+        """Close one of two connections to the same node, and return the closed one.
 
         If each side dialled the other, both close the connection that the side with the greater nonce dialled, so that
-        they never close one each. If one side dialled twice, that side closes the newer connection.
+        they never close one each. If one side dialled twice, that side closes the newer connection. So the result is
+        None if both connections are inbound.
         """
         assert newer.hello is not None
         if older.inbound != newer.inbound:
@@ -472,6 +479,7 @@ class SlotManager(Manager):
         else:
             loser, survivor = newer, older
         survivor.manual = survivor.manual or loser.manual
+        # Remember the address, or it would be dialled again at once.
         if not loser.inbound:
             self._duplicates[loser.address] = survivor.peer_id
         self._wire.hang_up(loser.peer_id, GoodbyeCode.DUPLICATE, "this node is connected already")
@@ -555,6 +563,7 @@ def choose_victim(inbound: Iterable[Peer], is_discouraged: Callable[[Peer], bool
     discouraged = [peer for peer in candidates if is_discouraged(peer)]
     if discouraged:
         return max(discouraged, key=_age)
+    # Each step removes the peers that it protects from the candidates.
     candidates = _without_groups(candidates, secret)
     candidates = _without_best(candidates, lambda peer: peer.round_trip.least_ns, lowest=True)
     candidates = _without_best(candidates, lambda peer: peer.last_transaction_ns, lowest=False)
@@ -565,6 +574,7 @@ def choose_victim(inbound: Iterable[Peer], is_discouraged: Callable[[Peer], bool
     groups: dict[str, list[Peer]] = {}
     for peer in candidates:
         groups.setdefault(peer.address.source_group, []).append(peer)
+    # Each group is sorted oldest first, so its last peer is its youngest.
     largest = max(groups.values(), key=lambda group: (len(group), _age(group[-1])))
     return largest[-1]
 
@@ -604,11 +614,12 @@ def _without_best(peers: list[Peer], merit: Callable[[Peer], int | None], *, low
 def _without_oldest(peers: list[Peer]) -> list[Peer]:
     """Returns the eviction candidates without the longest connected half, oldest first.
 
-    Up to half of the protected slots are reserved for private and loopback hosts.
+    Private and loopback hosts are protected first, and may take up to half of the protected slots.
     """
     by_age = sorted(peers, key=_age)
     local = [peer for peer in by_age if peer.address.is_local][: len(by_age) // 4]
     others = [peer for peer in by_age if peer not in local]
+    # The protected local peers count towards the protected half.
     return others[len(by_age) // 2 - len(local) :]
 
 

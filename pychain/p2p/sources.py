@@ -138,6 +138,7 @@ class Source:
         The caller removes them from `in_flight`.
         """
         overdue = []
+        # Requests are ordered by time, so the first one that is not overdue ends the search.
         for block_hash, asked_ns in self.in_flight.items():
             if mono_ns < asked_ns + timeout_ns:
                 break
@@ -176,6 +177,7 @@ class Ranking:
         while self._heap and found is None:
             entry = heappop(self._heap)
             _, reach, source = entry
+            # A source that lacks this block may have later ones, so it goes back into the queue.
             if not source.may_have(block_hash):
                 lacking.append(entry)
             elif reach >= height:

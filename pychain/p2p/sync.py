@@ -13,7 +13,7 @@ that each peer gets them in batches.
 Invariants:
 
 - `_asked` maps each block in flight to the peer that was asked last. Peers that were asked before it are in
-  `_earlier`. The block is in the `in_flight` of all those peers, and `_release` removes it from all of them.
+  `_earlier`. The block is in the `in_flight` of all those peers, and `_cancel_requests` removes it from all of them.
 - A peer is asked only for blocks on a chain whose headers it has sent.
 - `_plan` is only a cache. Each entry is checked again before it is requested, so the plan can be dropped at any time.
 """
@@ -111,6 +111,7 @@ class SyncManager(Manager):
         self._lacking.pop(peer.peer_id, None)
         if gone is not None:
             for block_hash in gone.in_flight:
+                # The peer was either the last one asked for the block, or one of the earlier ones.
                 if self._asked.get(block_hash) == peer.peer_id:
                     del self._asked[block_hash]
                 elif block_hash in self._earlier:
@@ -190,6 +191,7 @@ class SyncManager(Manager):
         source = self._peers.get(peer_id)
         # Only requested blocks count, so a peer cannot raise its quota or skew the average size with unrequested ones.
         if source is not None and block_hash in source.in_flight:
+            # An exponential moving average, in which the new block has a weight of one eighth.
             self._average_size += (size - self._average_size) // 8
             source.record_delivery()
         elif source is not None:
@@ -310,9 +312,11 @@ class SyncManager(Manager):
             candidates.sort(key=lambda source: source.rank)
             batches: dict[int, list[bytes]] = {}
             for source in candidates[: _MAX_ASKED_TOO if earlier else 1]:
+                # `_assign` overwrites the peer that was asked last, whose request stays open.
                 earlier.append(self._peers[self._asked[block_hash]])
                 self._assign(source, block_hash, batches, now)
             self._send_wants(batches)
+            # No other peer can deliver the block now, so try again later.
             if not batches:
                 self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
 
@@ -426,6 +430,7 @@ class SyncManager(Manager):
                 if tip not in reaches:
                     reaches[tip] = self._view.common_height(tip, self._targets.target)
                 reach = max(reach, reaches[tip])
+            # While rounds are rate-limited (`_allowed_ns` is set), only idle peers get requests.
             if reach >= height and source.has_room and not (source.in_flight and self._allowed_ns is not None):
                 candidates.append((source, reach))
         return candidates

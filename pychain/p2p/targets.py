@@ -84,6 +84,7 @@ class Targets:
         best = followed = self._describe_branch(tree.best_header, now)
         self.is_stalled = self._is_stalled(best, now)
         branches = [best]
+        # If the best branch is stalled, follow the heaviest other branch that is not.
         for last in self._heavier_than_tip() if self.is_stalled else ():
             followed = self._describe_branch(last, now)
             branches.append(followed)
@@ -96,6 +97,7 @@ class Targets:
         awaited = [each for each in branches if now.mono_ns < each.since_ns + PATIENCE_NS]
         for each in awaited:
             self._wake_at(each.since_ns + PATIENCE_NS)
+        # A lighter branch counts as a sync only if it is far ahead of our tip.
         is_syncing = any(each is best or each.last.height - tree.tip.height > BEHIND_BLOCKS for each in awaited)
         self._ledger.is_withheld = not is_syncing
         self._set_withheld(None if best in awaited else best)
@@ -143,7 +145,7 @@ class Targets:
     def _is_stalled(self, branch: _Branch, now: Now) -> bool:
         """Whether a branch's first missing block is overdue or offered by no peer.
 
-        Schedules a wake-up for its timeout.
+        If the block is not overdue yet, this also schedules a wake-up for its timeout.
         """
         first = branch.first_missing
         if first is None:

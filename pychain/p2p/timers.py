@@ -52,9 +52,11 @@ class Timers(Generic[K]):
     def due(self, mono_ns: int) -> Iterator[K]:
         """Remove and yield the keys that are due; the caller may set and cancel timers in between."""
         while (at_ns := self.deadline()) is not None and at_ns <= mono_ns:
-            key = heappop(self._heap)[2]
+            _, _, key = heappop(self._heap)
             del self.live[key]
             yield key
 
     def _is_live(self, entry: tuple[int, int, K]) -> bool:
-        return self.live.get(entry[2]) == entry[1]
+        """Whether a heap entry belongs to a running timer, and was neither replaced nor cancelled."""
+        _, serial, key = entry
+        return self.live.get(key) == serial

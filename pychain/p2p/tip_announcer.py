@@ -29,8 +29,9 @@ class TipAnnouncer(Manager):
         """The last tip that was announced."""
 
     def restart(self) -> None:
-        """Treat the current tip as announced, because the block tree has dropped headers and may lack the announced
-        one.
+        """Treat the current tip as announced.
+
+        Call this after the block tree has dropped headers, because the last announced tip may be one of them.
         """
         self.announced = self._tree.tip
 

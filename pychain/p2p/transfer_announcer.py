@@ -242,6 +242,7 @@ class TransferAnnouncer(Manager):
         """
         if not self._waits:
             self._waits = self._random.waits(_DELAYS_PER_DRAW)[::-1]
+        # The drawn delays are fixed-point factors on the mean, with `WAIT_BITS` fractional bits.
         at_ns = self._release_ns[receiver.timer] = now.mono_ns + (receiver.delay_ns * self._waits.pop() >> WAIT_BITS)
         self.wake(at_ns)
 
@@ -276,6 +277,7 @@ class TransferAnnouncer(Manager):
     def _release(self, receiver: _Receiver, mono_ns: int) -> None:
         """End a peer's random delay: allow all queued transactions to be sent, and start a replay if one is wanted."""
         receiver.released = self._log.end
+        # The peer wants no transactions at all, so skip its whole queue.
         if receiver.fee_filter == limits.NO_TRANSACTIONS:
             receiver.position, receiver.wants_replay = receiver.released, False
         # A replay that is running is not restarted, or frequent requests could keep it from ever reaching its end.
@@ -307,6 +309,7 @@ class TransferAnnouncer(Manager):
             return now.mono_ns
         if receiver.replayed < receiver.replay_end:
             return now.mono_ns + _REPLAY_TOKEN_NS
+        # A replay was requested while one was running. It starts after a new delay.
         if receiver.wants_replay:
             self.replay(receiver.peer_id, now)
         return NEVER

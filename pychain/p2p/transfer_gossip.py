@@ -99,7 +99,7 @@ class TransferGossip(Manager):
     def _on_txs(self, peer: Peer, txs: Txs, now: Now) -> None:
         """Queue a peer's transfers for validation.
 
-        During a sync they are dropped, and its mempool is requested later.
+        During a sync the transfers are dropped, and the peer's mempool is requested later.
         """
         if self._ledger.is_behind():
             self._recovery.on_missed(peer.peer_id, now)
@@ -181,6 +181,7 @@ class TransferGossip(Manager):
         oldest, (room, block_s) = self._oldest(), self._room
         if oldest is not None and oldest.since <= block_s - limits.OVERLOOKED_S and len(oldest.transfer.raw) <= room:
             self._announcer.replay_to_all(now)
+            # A replay of a large mempool is much traffic, so the pause before the next one grows with the mempool.
             pause_s = max(limits.OVERLOOKED_S, len(self._pending) // limits.REPLAYED_A_SECOND)
             self._next_replay_ns = now.mono_ns + pause_s * NS
 

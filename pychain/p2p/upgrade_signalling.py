@@ -57,6 +57,7 @@ def encode_upgrades(upgrades: Upgrades) -> dict[str, msgspec.Raw]:
 
 def decode_upgrades(hello: Hello) -> tuple[UpgradeDigest, ...]:
     """Returns the upgrades that a peer's hello lists, or an empty tuple if the list is missing or malformed."""
+    # The default, 0x90, is an empty MessagePack array.
     try:
         return tuple([UpgradeDigest(*line) for line in _decoder.decode(hello.named.get(NAME, b"\x90"))])
     except msgspec.MsgspecError:
@@ -159,8 +160,10 @@ class UpgradeSignalling(Manager):
     def _compare(self, hello: Hello) -> _Difference | None:
         """Returns how a peer's rules differ from ours, or None if they are the same."""
         upgrades, theirs = self._upgrades, decode_upgrades(hello)
+        # `mark` holds the upgrade at the height of `shared_accounts_mark`, if this network has one.
         mark = [line for line in upgrades.adopted if line.height == upgrades.shared_accounts_mark]
         has_mark = bool(mark) and mark[0] in theirs
+        # An optional mark that the peer lacks is left out, so that it never causes a disconnection.
         ours = [line for line in upgrades.adopted if line.height != upgrades.optional_mark or has_mark]
         height = first_differing_height(ours, theirs)
         is_strict, lacks_mark = has_mark and MARK_NAME not in hello.named, bool(mark) and not has_mark
@@ -168,7 +171,15 @@ class UpgradeSignalling(Manager):
             return None
         we_add = [line.height for line in ours if line not in theirs]
         they_add = any(line not in ours for line in theirs)
-        return _Difference(height, bool(we_add), they_add, height in we_add, is_strict, lacks_mark, not theirs)
+        return _Difference(
+            height=height,
+            we_add=bool(we_add),
+            they_add=they_add,
+            must_leave=height in we_add,
+            is_strict=is_strict,
+            lacks_mark=lacks_mark,
+            is_silent=not theirs,
+        )
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Check the peers' upgrades again if the tip has moved."""
@@ -178,7 +189,9 @@ class UpgradeSignalling(Manager):
     def _enforce_upgrades(self, now: Now) -> None:
         """Disconnect the peers that lack an upgrade which is about to activate, and log new warnings.
 
-        This is called when the tip has changed or a peer has connected.
+        A peer that lists no upgrades is also disconnected once a day from `FAREWELL_BLOCKS` before the upgrade, because
+        the goodbye is the only warning that old versions log. Call this when the tip has changed or a peer has
+        connected.
         """
         next_height = self._tree.tip.height + 1
         for peer_id, other in list(self._connected.items()):
@@ -219,6 +232,7 @@ class UpgradeSignalling(Manager):
             return []
         near = self._tree.tip.height + NOTICE_BLOCKS
         differences = [other.difference for other in (*self._connected.values(), *self._gone.values())]
+        # The heights at which peers have an upgrade that we lack (ahead), lack ours (behind), or both (conflicting).
         ahead: list[int] = []
         behind: list[int] = []
         conflicting: list[int] = []
@@ -239,10 +253,16 @@ class UpgradeSignalling(Manager):
         return [*lines, *self._warn_of_old_versions(differences, near)]
 
     def _warn_of_old_versions(self, differences: list[_Difference], near: int) -> list[str]:
-        """Returns the warnings about peers of 0.2 and 0.3 on a network with `shared_accounts_mark`."""
+        """Returns the warnings about peers of 0.2 and 0.3 on a network with `shared_accounts_mark`.
+
+        differences: how each connected or remembered peer differs from us.
+        near: the highest block height that is close enough for a warning.
+        """
         mark, shared = self._upgrades.shared_accounts_mark, self._rules.first_shared_height
         if mark is None:
             return []
+        # Each value below is (height, reason) for the first block that old peers reject, or None. `strict` is for
+        # version 0.3, and `older` for 0.2 and before.
         payment = None if shared is None else (shared, "has a payment from a shared account")
         early = payment if shared is not None and shared < mark else None
         strict: tuple[int, str] | None
