@@ -85,6 +85,7 @@ def key_prefix(hrp: str, beginning: str) -> bytes:
     for character in data:
         bits = bits << 5 | _VALUES[character]
     size = min(len(data) * 5 // 8, KEY_BYTES)
+    # Each character gives 5 bits. Bits that do not fill a whole byte are dropped.
     return (bits >> len(data) * 5 - size * 8).to_bytes(size, "big")
 
 
@@ -106,6 +107,7 @@ def bech32m_decode(text: str) -> tuple[str, list[int]]:
     prefix, separator, data = text.lower().rpartition("1")
     if not separator or not prefix or len(data) < _CHECKSUM_SYMBOLS:
         raise DecodeError("an address is a prefix, the digit 1, and at least six more characters")
+    # Positions in messages count from 1, and the data begins after the prefix and the separator.
     for position, character in enumerate(data, len(prefix) + 2):
         if character not in _VALUES:
             raise DecodeError(f"the address is mistyped: addresses do not use '{character}', character {position}")

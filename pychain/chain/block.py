@@ -57,6 +57,7 @@ class Columns(NamedTuple):
 
     def parties(self) -> tuple[array[int], array[int]]:
         """The senders and the recipients of all transfers, as indexes into the keys."""
+        # Each record begins with two 32-bit words, the sender's index and the recipient's.
         words = array("I", self.transfers)
         step = _MOVE.size // words.itemsize
         return words[::step], words[1::step]
@@ -170,6 +171,7 @@ class Block:
         """The data of `moves` and `accounts` in packed form, which is all that validation and the store need."""
         columns = self._columns
         if columns is None:
+            # `offsets[0]` is the coinbase, which is not a transfer.
             columns = self._columns = Columns(*native.transfer_rows(self.raw, self.offsets[1:]))
         return columns
 
@@ -232,6 +234,7 @@ def decode_block(raw: bytes, header: Header | None = None) -> Block:
     if count > reader.remaining // MIN_TRANSACTION_BYTES:
         raise DecodeError(f"{count} transactions cannot fit in {reader.remaining} bytes")
     offsets = native.transaction_offsets(raw, reader.position, count)
+    # The C core stops at the first malformed transaction, so it returned fewer offsets than expected.
     if len(offsets) <= count:
         transaction_end(raw, offsets[-1])  # raises the error that says what is wrong
         raise AssertionError("the core and the decoder see different transactions")
@@ -271,6 +274,7 @@ def _empty_block(raw: bytes, header: Header, txid: bytes) -> Block:
 def read_coinbase_height(raw: bytes) -> int:
     """Return the height in a raw block's coinbase, without validating the block. `HEAD_BYTES` of it are enough."""
     reader = Reader(raw, HEADER_BYTES)
+    # Skip the transaction count and the coinbase's type byte.
     reader.compact_size()
     reader.u8()
     return reader.u32()

@@ -113,6 +113,7 @@ def payable_condition(ways: Iterable[Way]) -> Condition:
     account. Raises DecodeError if the paths exceed the consensus limits.
     """
     ordered = tuple(sorted(way._replace(keys=tuple(sorted(way.keys))) for way in ways))
+    # The result is not needed. Decoding raises DecodeError if the paths exceed the limits.
     decode_condition(Condition(ordered).raw)
     candidates = (Condition(ordered, salt) for salt in _SALTS)
     return next(found for found in candidates if native.is_canonical_large_order(found.account))
@@ -138,6 +139,7 @@ def shared_transfer_bytes(condition: Condition, way: int) -> int:
 def read_spending_path(body: bytes) -> Way:
     """Return the spending path that a `shared_transfer_body` uses. Raises DecodeError if the body is malformed."""
     try:
+        # The last field of the head is the memo's length, and the condition follows the memo.
         ways, _, end = read_ways(body, HEAD.size + HEAD.unpack_from(body)[-1])
         way = ways[body[end]]
     except (ValueError, IndexError, struct.error):
@@ -154,6 +156,7 @@ def new_shared_transfer(body: bytes, signatures: Mapping[int, bytes], preimage: 
 
     Raises DecodeError if the signers or the preimage do not satisfy the path.
     """
+    # `signers` is a bit mask with one bit for each key of the spending path.
     signers = u16(sum(1 << number for number in signatures))
     ordered = [signature for _, signature in sorted(signatures.items())]
     transfer = decode_transaction(b"".join((body, signers, *ordered, preimage)))

@@ -20,6 +20,7 @@ def find_hash_index(joined: bytes, wanted: bytes) -> int:
     at = joined.find(wanted)
     while at > 0 and at % HASH_BYTES:  # a match that straddles two hashes does not count
         at = joined.find(wanted, at + 1)
+    # Floor division keeps the -1 of a failed search.
     return at // HASH_BYTES
 
 

@@ -223,6 +223,7 @@ class ChainSpec:
     """The hard forks that are scheduled for this chain."""
 
     def __post_init__(self) -> None:
+        """Raise ConfigError if the values are out of range or contradict each other."""
         if not 0 < self.pow_limit < 2**256:
             raise ConfigError(f"chain spec '{self.name}': pow_limit must be 1 to 2^256 - 1, not {self.pow_limit}")
         _check_bits(f"chain spec '{self.name}': genesis", self.genesis_bits, self.pow_limit)
@@ -288,6 +289,7 @@ class ChainSpec:
         sizes = [each.max_block_bytes for each in upgrades.block_sizes if each.height <= height]
         rules = [each.retarget.rule for each in upgrades.retargets if each.retarget and each.height <= height]
         has_shared = upgrades.shared_accounts is not None and upgrades.shared_accounts <= height
+        # The upgrades are listed latest first, so index 0 is the latest active value, or else the spec's own.
         return HeightRules(
             [*sizes, self.max_block_bytes][0],
             bytes((COINBASE_TYPE, TRANSFER_TYPE, SHARED_TYPE)[: 3 if has_shared else 2]),

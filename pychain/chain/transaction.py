@@ -116,6 +116,8 @@ class SharedTransfer(Transfer, frozen=True, gc=False):
 
     @property
     def condition(self) -> bytes:
+        # The last byte of the signed body is the index of the spending path, which is not part of the condition.
+        """The serialised spending condition of the sender's account."""
         return self.raw[self.parts.condition : self.parts.body - 1]
 
     @property
@@ -256,6 +258,7 @@ def transaction_end(data: bytes, start: int) -> int:
         raise DecodeError(f"expected a transaction at offset {start}, where the data end")
     if data[start] == TRANSFER_TYPE:
         size = TRANSFER_BYTES
+        # If even the fixed part is truncated, the length field is not read, and the check at the end raises the error.
         if left >= size:
             size += _MEMO_LENGTH.unpack_from(data, start + _MEMO_LENGTH_AT)[0]
     elif data[start] == COINBASE_TYPE:

@@ -156,6 +156,9 @@ NO_UPGRADES = Upgrades()
 
 
 def first_differing_height(ours: Iterable[UpgradeDigest], theirs: Iterable[UpgradeDigest]) -> int | None:
-    """Return the lowest height at which two upgrade schedules differ, or None if they are equal."""
+    """Return the lowest height at which two upgrade schedules differ, or None if they are equal.
+
+    ours, theirs: the two schedules, each as the (height, digest) pairs of `Upgrades.adopted`.
+    """
     differing = set(ours) ^ set(theirs)
     return min([line.height for line in differing], default=None)

@@ -96,6 +96,7 @@ def asert_target(
     # The specification's cubic approximation of 2^fraction, scaled by 65536.
     factor = ((195766423245049 * fraction + 971821376 * fraction**2 + 5127 * fraction**3 + 2**47) >> 48) + 65536
     product = anchor_target * factor
+    # Multiply by 2^shifts, and remove the 16 fractional bits of `factor`.
     target = product << shifts - 16 if shifts >= 16 else product >> 16 - shifts
     return max(1, min(target, pow_limit))
 
@@ -142,6 +143,7 @@ class Bitcoin(RetargetRule):
     def next_bits(self, spec: ChainSpec, branch: Branch) -> int:
         window = _bitcoin_window(spec)
         tip = branch.header(branch.height)
+        # The difficulty changes only at the first block of a window.
         if (branch.height + 1) % window:
             return tip.bits
         expected = window * spec.spacing_s
@@ -192,6 +194,7 @@ class Lwma(RetargetRule):
 
     def next_bits(self, spec: ChainSpec, branch: Branch) -> int:
         window = spec.retarget_params.get("window", LWMA_WINDOW)
+        # Until a full window of solve times exists after block 1, the difficulty stays that of genesis.
         if branch.height <= window:
             return spec.genesis_bits
         clamp = LWMA_SOLVE_CLAMP * spec.spacing_s

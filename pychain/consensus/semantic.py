@@ -69,6 +69,7 @@ def check_body(block: Block) -> None:
     """Raise RuleError unless the transactions match the header's merkle root and the tree is not mutated."""
     if not block.count:
         raise RuleError(Rule.MERKLE_ROOT, "no transactions")
+    # The root of a single transaction is its txid.
     root, mutated = (block.txids, False) if block.count == 1 else native.merkle_root_checked(block.txids)
     if root != block.header.merkle_root:
         raise RuleError(Rule.MERKLE_ROOT)
@@ -137,9 +138,10 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
         _check_shared(block)
     # The C core counts the leading transfers that are within bounds. The first bad one is checked again here, to raise
     # the matching error.
-    sound = native.transfers_in_bounds(block.columns.transfers)
-    if sound < block.count - 1:
-        _check_bounds(*block.columns.move(sound)[2:])
+    valid_count = native.transfers_in_bounds(block.columns.transfers)
+    if valid_count < block.count - 1:
+        _, _, sequence, amount, fee = block.columns.move(valid_count)
+        _check_bounds(sequence, amount, fee)
 
 
 def _check_memos(block: Block) -> None:
@@ -185,6 +187,8 @@ def check_signatures(
         positions.append(_unverified_positions(block, known))
         offsets = native.transaction_offsets(raws, base + block.offsets[0], block.count) if base else block.offsets
         if len(positions[-1]) == block.count - 1:
+            # All transfers need checking. `offsets` has each transaction's start and then the block's end, and index 0
+            # is the coinbase, which has no signature.
             starts += offsets[1:-1]
             ends += offsets[2:]
         else:
@@ -198,6 +202,7 @@ def check_signatures(
     verdicts: list[RuleError | None] = []
     first = 0
     for chosen in positions:
+        # `valid` has one byte for each checked transfer, in block order, and 0 means an invalid signature.
         bad = valid.find(0, first, first + len(chosen))
         error = None if bad < 0 else RuleError(Rule.TX_SIGNATURE, f"transfer {chosen[bad - first]} of the block")
         verdicts.append(error)
@@ -213,6 +218,7 @@ def check_strict_signatures(spec: ChainSpec, transfers: Sequence[Transfer], thre
     """The batch positions of each multisig transfer's extra signatures. Its first one is at the transfer's index."""
     for at, transfer in enumerate(transfers):
         if isinstance(transfer, SharedTransfer):
+            # The first signature takes the transfer's own index in the batch, and the others are appended at the end.
             (keys[at], signatures[at]), *others = signatures_of(transfer)
             further[at] = slice(len(keys), len(keys) + len(others))
             keys += [key for key, _ in others]

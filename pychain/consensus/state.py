@@ -87,10 +87,12 @@ class BlockConnection:
 
     @property
     def changes(self) -> AccountTable:
+        """The accounts that the block touched, as they are after it. Empty until `advance` returns True."""
         return AccountTable(self.rows)
 
     @property
     def undo(self) -> Undo:
+        """The accounts that the block touched, as they were before it. Complete once `advance` returns True."""
         return tuple(decode_rows(self._before))
 
     @property

@@ -130,6 +130,8 @@ def parse_transfer(raw: bytes, txid: bytes | None = None) -> Transfer:
 
     txid: the transfer's id if already known, which saves hashing it. The signature is not verified.
     """
+    # The fast path decodes an ordinary single-key transfer. Anything else takes the full decoder, which names the
+    # fault.
     if txid is not None and (usual := decode_plain_transfer(raw, txid)) is not None:
         return usual
     transaction = parse_transaction(raw, txid)

@@ -23,6 +23,7 @@ def supply_at(spec: ChainSpec, height: int) -> int:
     if spec.halving_interval == 0:
         return total
     for halvings in range(MAX_HALVINGS):
+        # The blocks from `first` to `last` all have the same subsidy. Genesis has none, so the first range starts at 1.
         first = max(1, halvings * spec.halving_interval)
         last = min(height, (halvings + 1) * spec.halving_interval - 1)
         total += max(0, last - first + 1) * (spec.initial_subsidy >> halvings)

@@ -105,7 +105,7 @@ class _Transition:
     def is_invalid(self) -> bool:
         """Whether a block of the plan has been marked invalid.
 
-        Checking the last is enough, as descendants inherit it.
+        Only the last block is checked, because the descendants of an invalid block are invalid too.
         """
         return bool(self.plan.connect) and self.plan.connect[-1].invalid
 
@@ -119,6 +119,7 @@ class _Transition:
 
     @property
     def done(self) -> bool:
+        """Whether every block of the plan has been disconnected or connected."""
         return not (self.to_undo or self.to_connect)
 
 
@@ -192,6 +193,7 @@ class Activation:
         elif transition.to_connect:
             cost = self._connect(transition, budget)
         else:
+            # The plan has no blocks left, so the only remaining step is to move the tip.
             cost = BLOCK_WORK
         # The step may itself have finished or dropped the transition.
         if transition.done and self._transition is transition:
@@ -203,7 +205,11 @@ class Activation:
         return bool(plan.disconnect) and self._tree.is_final(plan.disconnect[-1])
 
     def _undo(self, transition: _Transition, entry: Entry) -> int:
-        """Disconnect one block by applying its undo record to the transition's layer. Returns the cost."""
+        """Disconnect one block by applying its undo record to the transition's layer. Returns the cost.
+
+        If the undo record is pruned or damaged, the block becomes final and the transition is dropped. If the body is
+        not cached, this only starts reading it, and the step is repeated in a later turn.
+        """
         rows = self._finality.undo(entry)
         if rows is None:
             self._transition = None
@@ -318,6 +324,7 @@ class Activation:
         """Put the changes into the overlay, move the tip, and record the change as an outcome."""
         overlay, plan = self._overlay, transition.plan
         overlay.put_accounts(transition.layer.changes)
+        # The overlay moves its tip back one block at a time, so the highest block is disconnected first.
         for undone in reversed(transition.undone):
             overlay.disconnect(undone.entry.hash, undone.entry.prev_hash)
         tip = plan.fork
@@ -370,6 +377,7 @@ def plan_reorg(tree: BlockTree, target: Entry) -> ReorgPlan:
     fork = tree.fork_point(tip, target)
     disconnect = tree.path(fork, tip)[::-1]
     connect = tree.path(fork, target)
+    # Keep the blocks that are no heavier than the active chain, and one more block, which outweighs it.
     if disconnect:
         lighter = bisect_right(connect, tree.weight(tree.valid_tip), key=tree.weight)
         del connect[lighter + 1 :]
@@ -414,6 +422,7 @@ class Finality:
         """
         tip = self._tree.tip
         fork = self._tree.fork_point(tip, target)
+        # If the fork point is the tip, `target` only extends the chain, and no undo record is needed.
         return fork is tip or self.undo(tip.ancestor(fork.height + 1)) is not None
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
@@ -422,9 +431,12 @@ class Finality:
             self.check_best_header()
 
     def check_best_header(self) -> None:
-        """Make sure that the chain can move to the best header, so that no blocks are downloaded in vain."""
+        """Exclude branches that would disconnect a final block, until the best header is one that the chain can reach.
+
+        This keeps sync from downloading blocks that could never be connected.
+        """
         while not self.allows(self._tree.best_header):
-            pass  # each refusal leaves another best header
+            pass  # a refusal excludes that branch, so the tree has chosen a new best header
         self._publish_warning()
 
     def warnings(self) -> list[str]:
@@ -443,6 +455,7 @@ class Finality:
     def _publish_warning(self) -> None:
         """Publish the warning about a heavier branch that cannot be followed, once for each branch."""
         missed = self._tree.best_excluded
+        # A branch is identified by its first block, so that a growing branch does not repeat the warning.
         first = None if missed is None else missed.ancestor(self._tree.fork_point(self._tree.tip, missed).height + 1)
         if first is not None and first is not self._warned_about:
             self._outbox.publish(Notice("warning", *self.warnings()))

@@ -103,10 +103,13 @@ class Bodies:
         self._expected[block_hash] = None
 
     def no_longer_expect(self, block_hash: bytes) -> None:
+        """Undo `expect`, so that sync may download the body again."""
         self._expected.pop(block_hash, None)
 
     def is_needed(self, entry: Entry) -> bool:
-        """Whether the body must be fetched."""
+        """Whether the body must be downloaded: it is not stored, being verified, or being rebuilt from a compact
+        block.
+        """
         return not self.is_stored_or_verifying(entry) and entry.hash not in self._expected
 
     def _is_stored(self, entry: Entry) -> bool:
@@ -149,6 +152,7 @@ class Bodies:
         invalid: list[InvalidBlock] = []
         for each in verified:
             entry, result = each.verification.entry, each.result
+            # A local copy and a peer's copy of one block can be verified at the same time, so this is a count.
             if (pending := self._under_verification.pop(entry.hash)) > 1:
                 self._under_verification[entry.hash] = pending - 1
             if isinstance(result, RuleError):
@@ -175,7 +179,7 @@ class Bodies:
     def prefetch(self, entries: Sequence[Entry]) -> None:
         """Start a job that reads these stored bodies into the cache, as many as fit into one job.
 
-        Does nothing if the first body needs no read, or if `MAX_READS` jobs are pending. Once the job is done, `recent`
+        Does nothing if the first body needs no read, or if `MAX_READS` jobs are pending. Afterwards `get_cached`
         returns the blocks, or `is_damaged` is true for them.
         """
         if self._needs_read(entries[0].hash) and len(self._reading) < MAX_READS:
@@ -186,6 +190,7 @@ class Bodies:
             self._outbox.emit(ReadBlocks(job, hashes, decoded=True, most_bytes=READ_BYTES))
 
     def _needs_read(self, block_hash: bytes) -> bool:
+        """Whether a body is neither cached, nor being read, nor known to be damaged."""
         return not (block_hash in self._recent or block_hash in self._being_read or block_hash in self._damaged)
 
     def get_cached(self, block_hash: bytes) -> Block | None:
@@ -205,6 +210,7 @@ class Bodies:
         for block_hash in hashes:
             del self._being_read[block_hash]
         # The block that is needed first is kept last, so that a large block behind it cannot evict it.
+        # `blocks` is shorter than `hashes` if the job stopped at `READ_BYTES`.
         for block_hash, block in reversed(list(zip(hashes, result.blocks, strict=False))):
             if isinstance(block, Block):
                 self._cache_block(block)
@@ -226,6 +232,8 @@ class Bodies:
             return
         self._recent[block.hash] = block
         self._recent_bytes += len(block.raw) + DECODED_BYTES
+        # The new block always stays, even if it is larger than the whole cache, because activation may be waiting for
+        # it.
         while self._recent_bytes > RECENT_BYTES and len(self._recent) > 1:
             _, oldest = self._recent.popitem(last=False)
             self._recent_bytes -= len(oldest.raw) + DECODED_BYTES

@@ -57,6 +57,7 @@ class QueueEnds:
             self._rank_changed()
 
     def _rank_changed(self) -> None:
+        """Push the last transfer of each changed queue onto the heap. Queues that have become empty are skipped."""
         senders, self._unranked = self._unranked, {}
         for sender in senders:
             if queue := self._queues.get(sender):
@@ -67,6 +68,7 @@ class QueueEnds:
         end = _heap_entry(queue)
         heapq.heappush(self._heap, end)
         if self._sweep:
+            # During a rebuild the entry goes into both heaps, because this account may have been moved already.
             heapq.heappush(self._next, end)
             self._continue_rebuild()
         elif len(self._heap) > MAX_ENTRIES_PER_ACCOUNT * len(self._queues) + 64:
@@ -95,10 +97,12 @@ class QueueEnds:
         # The ends that chosen transfers uncover get their own heap, because the caller may evict nothing after all.
         uncovered: list[_End] = []
         while excess > 0 and (self._heap or uncovered):
+            # Pop from whichever of the two heaps has the cheaper first entry.
             heap = min(filter(None, (self._heap, uncovered)), key=lambda heap: heap[0])
             end = heapq.heappop(heap)
             rate, _, sender = end
             queue = shortened.get(sender, self._queues.get(sender, ()))
+            # Skip a stale entry, whose queue has changed since the entry was pushed.
             if not queue or _heap_entry(queue) != end:
                 continue
             if heap is not uncovered:
@@ -110,6 +114,8 @@ class QueueEnds:
             shortened[sender] = queue[:-1]
             if len(queue) > 1:
                 heapq.heappush(uncovered, _heap_entry(queue[:-1]))
+        # This method only chooses, so the valid entries go back. They become stale if the caller evicts their
+        # transfers.
         for end in popped:
             heapq.heappush(self._heap, end)
         return chosen

@@ -117,6 +117,7 @@ class HeaderIntake:
         while (queue := self._short or self._queue) and budget > 0:
             current = queue[0]
             end = min(len(current.headers), current.checked + budget)
+            # Each list costs at least 1, so the loop also ends if a presync only stores headers that it had held back.
             budget -= max(1, end - current.checked)
             if self._check_list(current, end, now.wall_s):
                 queue.popleft()
@@ -205,7 +206,11 @@ class HeaderIntake:
         return self._branch
 
     def _check_list(self, headers: HeaderList, end: int, wall_s: int) -> bool:
-        """Check a list up to index `end`, recording any fault in the list. Returns True if the list is finished."""
+        """Check a list up to index `end`. Returns True if the list is finished, which includes ending at a fault.
+
+        The headers go into the tree, or into the peer's presync if their chain has not proved enough work. A fault is
+        recorded in the list instead of being raised, and ends the peer's presync.
+        """
         presync = self._presync_of(headers, wall_s)
         is_released = True
         try:
@@ -314,6 +319,8 @@ class HeaderIntake:
         assert headers.peer is not None
         if presync.done:
             self._end_presync(headers.peer)
+        # Request more headers: from the start again if pass 2 has just begun, or else after the last header of a full
+        # list.
         elif presync.start_second_pass() or headers.is_full:
             headers.resume = (presync.start, presync.last)
         else:
@@ -468,6 +475,7 @@ class Presync:
         bit_index = self._count // COMMITMENT_PERIOD
         if self.state is Pass.WORK:
             if bit_index % 8 == 0:
+                # The bits are packed eight to a byte, lowest bit first.
                 self._bits.append(0)
             self._bits[-1] |= bit << bit_index % 8
         elif bit_index >= 8 * len(self._bits) or bit != self._bits[bit_index // 8] >> bit_index % 8 & 1:

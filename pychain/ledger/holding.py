@@ -81,7 +81,11 @@ class Holding:
                     self.drop(pending.transfer, Policy.REPLACED, wall_s)
 
     def on_removed(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
-        """Drop, defer or hold a transfer that has left the mempool unmined, or could not return to it."""
+        """Handle a transfer that has left the mempool unmined, or could not return to it after a reorganisation.
+
+        If the reason `why` is permanent, the transfer is dropped. Otherwise a transfer that was submitted to this node
+        is deferred, and any other transfer is reported as dropped but kept in the orphan pool.
+        """
         if not why.is_temporary:
             self.drop(transfer, why, wall_s)
         elif transfer.txid in self.own.unmined:
@@ -94,6 +98,8 @@ class Holding:
     def drop(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
         """Permanently drop a transfer that is not in the mempool, and the deferred transfers that depend on it."""
         dropped = [transfer]
+        # After a replacement or conflict another transfer has this sequence, so the later transfers remain valid if
+        # they are still funded. After any other reason they would be stuck behind a gap.
         if why in _SEQUENCE_STAYS_TAKEN:
             self.check_funding_of(transfer.sender)
         elif transfer.sender in self.own.deferred:
@@ -101,6 +107,7 @@ class Holding:
         for each in dropped:
             if each.txid in self.own.unmined:
                 self.own.drop(each, why.value, wall_s)
+            # The recipient's own held transfers may have counted on these coins.
             if why in _SEQUENCE_STAYS_TAKEN or why is Policy.UNFUNDED:
                 self.check_funding_of(each.recipient)
             self._outbox.publish(TransferDropped(each, why.value))
@@ -121,6 +128,7 @@ class Holding:
         # The mempool's own expiry is not enough, because it starts again when a transfer returns or the node restarts.
         expired = takewhile(lambda pending: pending.since < before_s, self.own.unmined.values())
         txids = [pending.transfer.txid for pending, _ in zip(expired, range(EXPIRED_A_TURN), strict=False)]
+        # The newest go first, because withdrawing a transfer also drops the later ones of its account.
         for txid in reversed(txids):
             self.withdraw(txid, Policy.EXPIRED, wall_s)
         return len(txids) < EXPIRED_A_TURN
@@ -153,10 +161,12 @@ class Holding:
                 continue
             if incoming is None:
                 incoming = self._held_by_recipient()
+            # This is an upper bound, which assumes that every pending and held payment to the account is mined.
             left = self._possible_balance(account) + sum(incoming[account].values())
             for transfer in held:
                 left -= transfer.amount + transfer.fee
                 if left < 0:
+                    # The recipient can no longer count on this payment when its own funding is checked.
                     incoming[transfer.recipient].pop(transfer.txid, None)
                     self._drop_unfunded(transfer, wall_s)
 
@@ -169,7 +179,11 @@ class Holding:
             self.check_funding_of(transfer.recipient)
 
     def _held_of(self, sender: bytes) -> list[Transfer]:
-        """Returns an account's held transfers that were valid once, ordered by sequence."""
+        """Returns an account's deferred transfers, and its orphans that no peer sent, ordered by sequence.
+
+        A deferred transfer wins over an orphan with the same sequence.
+        """
+        # Orphans from peers are left out. Their signatures are unchecked, so they may be forged.
         held = [waiting.transfer for waiting in self.waiting.of_sender(sender) if waiting.peer is None]
         by_sequence = {transfer.sequence: transfer for transfer in held + self.own.deferred_of(sender)}
         return [by_sequence[sequence] for sequence in sorted(by_sequence)]

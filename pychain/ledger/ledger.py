@@ -122,7 +122,7 @@ class Ledger:
         Raises DecodeError if a block does not begin with a header.
         """
         headers = decode_headers([raw[:HEADER_BYTES] for raw in raws])
-        self.headers.submit(HeaderList(None, headers, raws=raws))
+        self.headers.submit(HeaderList(peer=None, headers=headers, raws=raws))
 
     def turn(self, now: Now) -> list[Any]:
         """Do a bounded amount of work, and return the jobs to run and the events to publish.
@@ -130,7 +130,7 @@ class Ledger:
         Call it again at once while `wants_turn` is true, and after each `take`.
         """
         for entry, raw, _ in self.attached_bodies(self.check_headers(now)):
-            self.bodies.verify(entry, raw, None, asked=True)
+            self.bodies.verify(entry, raw, peer=None, asked=True)
         self.work(now, moving=True)
         # A body that does not match its header leaves the block valid, so `publish_events` does not report it. Without
         # peers nobody will send the right body, so the caller must learn of it here.
@@ -217,7 +217,7 @@ class Ledger:
         that.
         """
         if self.tree.changed or not self.overlay.empty:
-            self.commits.work(not at_once and (self.activation.wants_turn or self.bodies.verifying > 0))
+            self.commits.work(block_follows=not at_once and (self.activation.wants_turn or self.bodies.verifying > 0))
 
     @property
     def wants_turn(self) -> bool:
@@ -326,6 +326,8 @@ def _load_tree(rulebook: Rulebook, store: Store, overlay: Overlay) -> BlockTree:
     if tip is None:
         overlay.put_body(genesis.hash, genesis.raw)
         overlay.put_accounts(genesis_accounts(rulebook.spec))
+        # Genesis is never disconnected and pays no reward, so it gets an undo record of zero accounts and an empty
+        # reward.
         overlay.connect(genesis, bytes(1), Reward(bytes(32), 0))
         return tree
     slices = iter(store.index())

@@ -78,11 +78,12 @@ class _Rows:
         """Yields the locations of an account's transactions before `start`, newest first. This scans every block."""
         for block_hash, block in reversed(self.chain.items()):
             for position in range(block.count - 1, -1, -1):
-                place = TransactionPlace(block_hash, position)
+                location = TransactionPlace(block_hash, position)
+                # Nothing is yielded until the scan has passed `start`.
                 if start is not None:
-                    start = None if place == start else start
+                    start = None if location == start else start
                 elif key in parties(block.transaction(position)):
-                    yield place
+                    yield location
 
     def copy(self) -> _Rows:
         return _Rows(
@@ -181,7 +182,10 @@ class MemoryStore:
         return self._rows.transaction(txid)
 
     def history(self, key: bytes, limit: int, before: bytes | None = None) -> list[TransactionPlace]:
-        """Returns up to `limit` transactions of an account, newest first, that are older than the txid `before`."""
+        """Returns up to `limit` transactions of an account, newest first, that are older than the txid `before`.
+
+        The result is empty if `before` is given and is not in the active chain.
+        """
         rows = self._rows
         start = None if before is None else rows.transaction(before)
         return [] if before is not None and start is None else list(islice(rows.history(key, start), limit))
@@ -358,11 +362,12 @@ def parties(transaction: Transaction) -> tuple[bytes, ...]:
 
 def positions_by_account(block: Block) -> dict[bytes, list[int]]:
     """Returns, for each account that a block involves, the positions of its transactions in the block, in order."""
-    places: list[list[int]] = [[] for _ in block.accounts]
+    by_account_index: list[list[int]] = [[] for _ in block.accounts]
     for position, (sender, recipient, _, _, _) in enumerate(block.moves, 1):
-        places[sender].append(position)
+        by_account_index[sender].append(position)
         if recipient != sender:
-            places[recipient].append(position)
-    positions = dict(zip(block.accounts, places, strict=True))
+            by_account_index[recipient].append(position)
+    positions = dict(zip(block.accounts, by_account_index, strict=True))
+    # The coinbase is at position 0, so it goes to the front of its recipient's list.
     positions.setdefault(block.transaction(0).recipient, []).insert(0, 0)
     return positions

@@ -133,7 +133,9 @@ class MempoolReader(Protocol):
 
     def __contains__(self, txid: Any, /) -> bool: ...
 
-    def get(self, txid: Any, /) -> Pending | None: ...
+    def get(self, txid: Any, /) -> Pending | None:
+        """Returns the pending transfer with this txid, or None."""
+        ...
 
     def entries(self) -> Iterable[Pending]:
         """All pending transfers, in the order of arrival."""
@@ -297,34 +299,34 @@ class Mempool:
         if transfer.fee < due:
             raise PolicyError(Policy.RELAY_FEE, f"fee {transfer.fee}, at least {due} for {size} bytes")
         account, queue = self._accounts.account(transfer.sender), self._queues.get(transfer.sender, ())
-        place = transfer.sequence - account.sequence
-        if place < 0:
+        index = transfer.sequence - account.sequence
+        if index < 0:
             raise PolicyError(
                 Policy.SEQUENCE_USED, f"sequence {transfer.sequence}, the account's next is {account.sequence}"
             )
-        if place >= MAX_PENDING_PER_ACCOUNT:
+        if index >= MAX_PENDING_PER_ACCOUNT:
             raise PolicyError(
                 Policy.TOO_MANY_PENDING, f"an account may have {MAX_PENDING_PER_ACCOUNT} pending transfers"
             )
         self._check_funds(transfer, account, queue, coming)
         growth = size
         # The queue has a transfer with this sequence, so the new one must replace it by fee.
-        if place < len(queue):
-            growth -= len(queue[place].transfer.raw)
-            self.check_replacement(queue[place].transfer, transfer)
+        if index < len(queue):
+            growth -= len(queue[index].transfer.raw)
+            self.check_replacement(queue[index].transfer, transfer)
         if self.bytes + growth > self.limits.max_bytes:
             self._check_room(transfer, self.bytes + growth - self.limits.max_bytes)
-        return place
+        return index
 
-    def is_check_current(self, transfer: Transfer, place: int, losses: int) -> bool:
+    def is_check_current(self, transfer: Transfer, index: int, losses: int) -> bool:
         """Whether an earlier result of `check` certainly still holds, so that the check need not be repeated.
 
-        place: what `check` returned, when called without `coming`.
+        index: what `check` returned, when called without `coming`.
         losses: the value of `self.losses` at that time.
         """
         return (
             losses == self.losses
-            and place == len(self.queue(transfer.sender))
+            and index == len(self.queue(transfer.sender))
             and self.bytes + len(transfer.raw) <= self.limits.max_bytes
         )
 
@@ -335,7 +337,7 @@ class Mempool:
             total = cost + cost_of(queue)
         else:
             # Costs are keyed by sequence, so that a replacement counts instead of the transfer that it replaces.
-            costs = {account.sequence + place: pending.cost for place, pending in enumerate(queue)}
+            costs = {account.sequence + index: pending.cost for index, pending in enumerate(queue)}
             for sequence, other in coming.items():
                 if sequence >= account.sequence:
                     costs[sequence] = other.amount + other.fee
@@ -376,11 +378,11 @@ class Mempool:
     def add(self, transfer: Transfer, wall_s: int) -> None:
         """Add a transfer that passed `check` and has a valid signature. This may replace or evict other transfers."""
         queue = self._queues.get(transfer.sender, ())
-        place = transfer.sequence - queue[0].transfer.sequence if queue else 0
+        index = transfer.sequence - queue[0].transfer.sequence if queue else 0
         pending = Pending(transfer, wall_s)
-        if place < len(queue):
-            self._unregister(queue[place], Policy.REPLACED)
-            queue = (*queue[:place], pending, *queue[place + 1 :])
+        if index < len(queue):
+            self._unregister(queue[index], Policy.REPLACED)
+            queue = (*queue[:index], pending, *queue[index + 1 :])
         else:
             queue += (pending,)
         self._register(pending)
@@ -433,10 +435,12 @@ class Mempool:
         mined: the txids of connected blocks.
         """
         self.losses += 1
+        # With an empty mempool there is no need to iterate over `touched`, which is large during a sync.
         for sender in touched if self._queues else ():
             if sender in self._queues:
                 self._stale.setdefault(sender, {})
         for transfer in returned:
+            # The transfer's block has left the chain, so the transfer no longer counts as mined.
             self._mined.pop(transfer.txid, None)
             returning = self._stale.setdefault(transfer.sender, {})
             if transfer.txid not in self._by_txid:
@@ -484,6 +488,8 @@ class Mempool:
         if is_plain and (used := account.sequence - before[0].transfer.sequence) >= 0:
             rest = before[used:]
             if cost_of(rest) <= account.balance:
+                # Their sequences are used. `_unregister` reports a conflict only for those that were not mined
+                # themselves.
                 for pending in before[:used]:
                     self._unregister(pending, Policy.CONFLICT)
                 self._set_queue(sender, rest)
@@ -505,9 +511,9 @@ class Mempool:
         self._set_queue(sender, tuple(queue))
 
     def _queue_candidates(self, sender: bytes, returning: dict[int, Pending]) -> dict[int, Pending]:
-        """Returns the candidates for an account's new queue, by sequence.
+        """Returns an account's pending transfers merged with `returning`, by sequence.
 
-        A returned transfer wins over a pending one.
+        returning: the account's transfers from disconnected blocks. Each replaces a pending transfer with its sequence.
         """
         return {pending.transfer.sequence: pending for pending in self.queue(sender)} | returning
 
@@ -542,6 +548,7 @@ class Mempool:
         self._packed.add(transfer.txid)
         if self._is_indexed:
             self._recipients.add(pending)
+        # The mempool has become too large to build the indexes within one turn later, so start maintaining them now.
         elif len(self._by_txid) > UNINDEXED:
             self._build_indexes()
 
@@ -577,6 +584,7 @@ class Mempool:
             self._changes.append(Change(pending.transfer, why))
 
     def _set_queue(self, sender: bytes, queue: Queue) -> None:
+        """Store an account's new queue and update the eviction index. An empty queue removes the account."""
         if not queue:
             self._queues.pop(sender, None)
             return
@@ -597,15 +605,17 @@ class Mempool:
                 self._drop_last(victim.pending, Policy.FULL)
 
 
-def _exclusion_reason(place: int, length: int, obstacle: Policy) -> Policy:
+def _exclusion_reason(index: int, length: int, obstacle: Policy) -> Policy:
     """Returns the reason why a transfer is not in its account's rebuilt queue.
 
-    place: the transfer's sequence minus the account's next sequence.
+    index: the transfer's sequence minus the account's next sequence.
     length: the length of the rebuilt queue.
     obstacle: the reason why the queue ends there.
     """
-    if place < length:
+    # The chain or the rebuilt queue has another transfer with this sequence.
+    if index < length:
         return Policy.CONFLICT
-    if place >= MAX_PENDING_PER_ACCOUNT:
+    if index >= MAX_PENDING_PER_ACCOUNT:
         return Policy.TOO_MANY_PENDING
-    return obstacle if place == length else Policy.SEQUENCE_GAP
+    # Only the first transfer after the queue's end hit the obstacle. The later ones lack their predecessor.
+    return obstacle if index == length else Policy.SEQUENCE_GAP

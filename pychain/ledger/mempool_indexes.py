@@ -52,6 +52,7 @@ class Recipients:
             self._to_sweep = list(self._lists)
         number = self._to_sweep.pop()
         before = self._lists.pop(number)
+        # A transfer that left and came back is listed twice. Going backwards keeps its newest position.
         newest_first = dict.fromkeys(filter(self._by_txid.__contains__, reversed(before)))
         if newest_first:
             self._lists[number] = list(reversed(newest_first))

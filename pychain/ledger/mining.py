@@ -165,6 +165,8 @@ class Mining:
                 self._drop_invalid_transfers(invalid, now)
         if self.recipient is None:
             return
+        # `_mining_on` is (tip, mempool revision). A missing revision means a temporary empty block, which is replaced
+        # as soon as possible.
         on = self._mining_on
         if on is None or on[0] is not self._tree.tip or on[1] is None or outcomes.headers:
             self._wake(0)
@@ -203,6 +205,7 @@ class Mining:
         if selection is not None:
             self._is_selecting = False
             template = self._template(selection, now)
+            # `early_s` is not 0 if our clock is so far behind the chain that no block would be valid yet.
             answer = _refusal_for_clock(template) if template.early_s else template
             for request_id in self._template_requests:
                 self._outbox.emit(Reply(request_id, answer))
@@ -210,9 +213,8 @@ class Mining:
         if outdated and selection is not None:
             self._start_search(selection, self._selected[1], now)
         elif outdated and (self._mining_on is None or self._mining_on[0] is not self._tree.tip):
-            self._start_search(
-                self._new_selection(()), None, now
-            )  # better an empty block meanwhile than one on an old tip
+            # The selection needs more turns. Mine an empty block meanwhile, rather than a block on an old tip.
+            self._start_search(self._new_selection(()), revision=None, now=now)
 
     def _is_outdated(self, now: Now) -> bool:
         """Whether the template being mined is missing, on an old tip, or due for a refresh of its transfers."""
@@ -252,6 +254,7 @@ class Mining:
             return None
         if self._now_ns < self._pace.due_ns:
             return self._pace.due_ns
+        # Mining is paused, for example during a sync or for the clock, so check regularly whether it can resume.
         if self._mining_on is None:
             return self._now_ns + REFRESH_NS
         return (

@@ -76,6 +76,7 @@ class WaitingTransfers:
         self._by_sender.setdefault(transfer.sender, {}).setdefault(transfer.sequence, []).append(waiting)
         crowded = self._by_peer.setdefault(peer, {})
         crowded[transfer.txid] = self.by_txid[transfer.txid] = waiting
+        # A peer over its own limit loses its oldest transfer. Transfers without a peer have only the overall limit.
         if peer is None or len(crowded) <= MAX_WAITING_PER_PEER:
             if len(self.by_txid) <= MAX_WAITING_TRANSFERS:
                 return None
@@ -103,6 +104,7 @@ class WaitingTransfers:
             self.remove(waiting)
 
     def remove(self, waiting: Waiting) -> None:
+        """Remove a waiting transfer from all indexes. Raises KeyError if it is not in the pool."""
         transfer, peer = waiting.transfer, waiting.peer
         del self.by_txid[transfer.txid]
         del self._by_peer[peer][transfer.txid]
@@ -145,6 +147,7 @@ class EarlyBlocks:
         if early.header.hash not in self._blocks and len(self._blocks) >= MAX_EARLY_BLOCKS:
             return False
         known = self._blocks.get(early.header.hash)
+        # A header that arrives again must not replace an entry that also has the block's body.
         if known is None or known.raw is None:
             self._blocks[early.header.hash] = early
         return True

@@ -104,7 +104,7 @@ class Candidate(Struct):
 
     is_own: whether it was submitted to this node, now or earlier.
     waiting_since: the wall second at which it began to wait outside the mempool, None if it has not.
-    place, losses: arguments of `Mempool.is_check_current`.
+    queue_index, losses: arguments of `Mempool.is_check_current`.
     """
 
     transfer: Transfer

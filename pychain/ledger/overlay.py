@@ -81,9 +81,11 @@ class Overlay:
         return native.look_up(keys, [layer.table for layer in self._layers], partial(read_rows, self._store))
 
     def undo(self, block_hash: bytes) -> bytes | None:
+        """Returns a block's undo record from the uncommitted changes or the store, or None if there is none."""
         return self._undo.get(block_hash) or self._under_way.undo.get(block_hash) or self._store.undo(block_hash)
 
     def reward(self, block_hash: bytes) -> Reward | None:
+        """Returns a block's coinbase reward from the uncommitted changes or the store, or None if there is none."""
         return (
             self._rewards.get(block_hash) or self._under_way.rewards.get(block_hash) or self._store.reward(block_hash)
         )
@@ -108,10 +110,13 @@ class Overlay:
             self.body_bytes += len(raw)
 
     def put_accounts(self, changes: Mapping[bytes, Account]) -> None:
+        """Add changed accounts to the working changes, where reads see them at once."""
         if not changes:
             return
         if self._accounts is None:
             self._accounts = AccountTable()
+            # Reads search the layers in order, so the working changes must come before the batch that is being
+            # committed.
             self._layers.insert(0, self._accounts)
         self._accounts.update(changes)
 
@@ -136,6 +141,7 @@ class Overlay:
         waiting = self._connected.pop(block_hash, None)
         if waiting is not None:
             self.connected_transactions -= waiting.count
+        # The block is listed even if it was only just connected, because the store may have it from an earlier batch.
         self._disconnected[block_hash] = None
         self._tip = parent_hash
 
@@ -143,6 +149,7 @@ class Overlay:
 
     @property
     def empty(self) -> bool:
+        """Whether there are no working changes to commit. A batch that is being committed does not count."""
         return not (self._index or self._bodies or self._tables or self._tip or self._forgotten)
 
     @property
@@ -169,6 +176,8 @@ class Overlay:
 
     def on_committed(self) -> None:
         """Drop the sealed batch, because the store now shows its changes."""
+        # The store has finished with the blocks' unpacked transfers, which take several times the memory of the raw
+        # blocks.
         for block in self._under_way.connected.values():
             block.forget_moves()
         self._under_way = Batch()

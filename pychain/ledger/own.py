@@ -78,7 +78,7 @@ class OwnTransfers:
         self.deferred.setdefault(transfer.sender, {})[transfer.txid] = self.unmined[transfer.txid]
 
     def undefer(self, transfer: Transfer) -> None:
-        """Record that a transfer is not deferred (any more)."""
+        """Remove a transfer from the deferred ones, if it is among them. It is still tracked as unmined."""
         deferred = self.deferred.get(transfer.sender)
         if deferred is not None:
             deferred.pop(transfer.txid, None)
@@ -118,7 +118,10 @@ class OwnTransfers:
     # --- following the chain
 
     def on_tip_change(self, change: TipChange, wall_s: int) -> None:
-        """Defer the own transfers of disconnected blocks, and record those of connected blocks as mined."""
+        """Defer the own transfers of disconnected blocks, and record those of connected blocks as mined.
+
+        Transfers that are `KEPT_BLOCKS` deep in the chain are no longer tracked.
+        """
         for block in reversed(change.disconnected):
             self.defer_disconnected(block, wall_s)
         height = 0

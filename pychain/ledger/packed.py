@@ -90,6 +90,7 @@ class PackedHeaders:
         rows = range(len(self._state), len(self._state) + len(headers))
         first, height = rows[0], self.height(parent) + 1
         work = self.work(parent)
+        # A child in the row right after its parent is found by position, so only other children are recorded.
         if parent != first - 1:
             self._branches.setdefault(parent, []).append(first)
         # The base grows only while all rows form one chain.
@@ -134,6 +135,8 @@ class PackedHeaders:
         self._base = count
         with memoryview(own) as view:
             bits = view.cast("I")[_BITS_AT // _U32.size :: OWN_BYTES // _U32.size].tobytes()
+        # Store the cumulative work at every `_MARK_EVERY`th height. `done` is the number of bytes of `bits` summed so
+        # far.
         work = done = 0
         for height in range(0, count, _MARK_EVERY):
             end = _U32.size * (height + 1)
@@ -146,6 +149,7 @@ class PackedHeaders:
 
     def truncate(self, count: int) -> None:
         """Remove all rows from number `count` on. `count` must be at least 1."""
+        # These rows stay but lose children, so they may become leaves again.
         orphaned = {parent: None for parent in map(self.parent, range(count, len(self))) if parent < count}
         beyond = max(0, count - self._base)
         for column in (self._parents, self._heights, self._skips):
@@ -259,6 +263,7 @@ class PackedHeaders:
         return row in self._leaves
 
     def _is_parent_of_next(self, row: int) -> bool:
+        """Whether the row after this one exists and is its child."""
         following = row + 1
         if following < self._base:
             return True
@@ -296,12 +301,14 @@ class PackedHeaders:
                 state[row] |= LINKED
                 self._arrivals[row] = self._last_arrival = self._last_arrival + 1
                 linked.append(row)
+                # This test only avoids calling `children` in the usual case that no child has a body yet.
                 if row in self._branches or (row + 1 < len(state) and state[row + 1] & _BODY):
                     waiting += [child for child in reversed(self.children(row)) if state[child] & _BODY]
         return linked
 
     def rows_with(self, bits: int) -> list[int]:
         """All rows where all of these bits are set."""
+        # Translating each state byte to 0 or 1 lets `find` do the scan without a Python loop over all rows.
         marks = self._state.translate(bytes(state & bits == bits for state in range(256)))
         rows, row = [], -1
         while (row := marks.find(1, row + 1)) >= 0:
@@ -322,6 +329,7 @@ class PackedHeaders:
             if own == height:
                 return row
             row = self._step(row, own, height)
+        # The walk has reached the base, where a row's number is its height.
         return height
 
     def _step(self, row: int, own: int, height: int) -> int:
@@ -337,12 +345,14 @@ class PackedHeaders:
 
     def fork_point(self, one: int, other: int) -> int:
         """Returns the row of the last common ancestor of two rows."""
+        # The base is one chain, so the lower of two rows in it is an ancestor of the higher.
         if one == other or (one < self._base and other < self._base):
             return one if one < other else other
         height = min(self.height(one), self.height(other))
         one, other = self.ancestor(one, height), self.ancestor(other, height)
         while one != other:
             one_skip, other_skip = self._skip(one), self._skip(other)
+            # Different skip targets mean that the fork point is below both, so the jump cannot pass it.
             if one_skip != other_skip:
                 one, other = one_skip, other_skip
             else:
@@ -355,6 +365,7 @@ class PackedHeaders:
         while last != fork and last >= base:
             rows.append(last)
             last = self._parents[last - base]
+        # The rest of the path is in the base, where the parent of each row is the row before it.
         rows.extend(range(last, fork, -1))
         rows.reverse()
         return rows
@@ -442,6 +453,7 @@ class HashTable:
             some = hashes[start : start + _ADDED_TOGETHER]
             if self._smaller is None and 2 * self._used >= len(self._slots):
                 self._smaller, self._moved, self._to_move, self._used = self._slots, 0, self._rows, 0
+                # If most used slots belong to removed rows, a new table of the same size is enough.
                 self._slots = _empty(len(self._slots) * (2 if 4 * self._rows >= len(self._slots) else 1))
             if self._smaller is not None:
                 self._migrate_rows(_MOVED_PER_ROW * len(some))
@@ -472,6 +484,7 @@ class HashTable:
         """Look up a hash in one slot array by linear probing. Returns its row, or None."""
         mask = len(slots) - 1
         slot = hash(block_hash) & mask
+        # A slot holds the row number plus 1, so that 0 can mean a free slot.
         while following := slots[slot]:
             if self._hashes.startswith(block_hash, HASH_BYTES * (following - 1)):
                 return following - 1

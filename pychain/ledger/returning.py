@@ -20,7 +20,7 @@ class Returning:
 
     def __init__(self) -> None:
         self._moves: deque[tuple[Block, bool]] = deque()
-        """Blocks that were disconnected (True) or connected (False), and are not yet in `_undone` or `_mined`."""
+        """Blocks that were disconnected (True) or connected (False), and are not yet in `_disconnected` or `_mined`."""
         self._undone: dict[bytes, Block] = {}
         """Disconnected blocks whose transfers may return, those of one reorganisation lowest first."""
         self._position = 1
@@ -33,6 +33,7 @@ class Returning:
 
     def on_tip_change(self, disconnected: Sequence[Block], connected: Sequence[Block]) -> None:
         """Queue the blocks of a tip change. `disconnected` has the old tip first."""
+        # Connected blocks matter only while there are disconnected transfers to compare them with.
         if not self and not disconnected:
             return
         self._moves.extend([(block, True) for block in reversed(disconnected)])
@@ -65,10 +66,12 @@ class Returning:
         """Yields the raw transfers of disconnected blocks that have not been processed yet."""
         undone = [*self._undone.values(), *[block for block, has_left in self._moves if has_left]]
         for number, block in enumerate(undone):
+            # Only the first block can be partly processed. The others start at position 1, after the coinbase.
             for position in range(self._position if number == 0 and self._undone else 1, block.count):
                 yield block.raw[block.offsets[position] : block.offsets[position + 1]]
 
     def _forget_mined(self, block: Block) -> None:
+        """Remove a disconnected block's txids from `_mined`, so that its transfers can return to the mempool."""
         if self._mined:
             for txid in block.txid_list():
                 self._mined.pop(txid, None)
@@ -76,10 +79,17 @@ class Returning:
     def _scan_block(
         self, block: Block, budget: int, accounts: BulkAccountReader, returned: list[Transfer], lost: list[Transfer]
     ) -> int:
-        """Sort up to `budget` transfers of a disconnected block into `returned` and `lost`. Returns the cost."""
+        """Sort up to `budget` transfers of a disconnected block into two lists. Returns the cost.
+
+        returned: receives the transfers whose sequence is still unused, which may return to the mempool.
+        lost: receives the transfers whose sequence another transfer has used.
+
+        Transfers that were mined again are skipped. The next call continues where this one stopped.
+        """
         start = self._position
+        # `block.moves` leaves out the coinbase, so the transfer at position p has index p - 1.
         moves = list(islice(block.moves, start - 1, start - 1 + budget))
-        senders = list({move[0]: None for move in moves})
+        senders = list({sender: None for sender, _, _, _, _ in moves})
         due = {
             sender: account.sequence
             for sender, account in zip(

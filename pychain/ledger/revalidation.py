@@ -44,7 +44,7 @@ class _Record(msgspec.Struct, array_like=True):
 
     version: int = _VERSION
     lines: list[tuple[int, bytes]] = []
-    """`Upgrades.judging` of the spec under which the stored blocks were validated."""
+    """`Upgrades.validation_digests` of the spec under which the stored blocks were validated."""
     refused: list[bytes] = []
     """Blocks that were stored as valid and that this spec refuses."""
     invalidated: list[bytes] = []
@@ -136,7 +136,10 @@ class StoredRules:
         return self._active_height(self._record.unmarked) is not None
 
     def _record_unmarked(self, before: Sequence[UpgradeDigest]) -> None:
-        """Record whether the active block at the optional mark's height has the mark, which older versions did not."""
+        """Record whether the active block at the height of the optional upgrade mark lacks that mark.
+
+        This is done at each start, because older versions of pychain did not record it.
+        """
         entry = self._active_at(self._upgrades.optional_mark)
         if entry is not None:
             self._record.unmarked = None if self._has_mark(entry, before) else entry.hash
@@ -171,6 +174,7 @@ class StoredRules:
     def _require_not_passed(self, line: UpgradeDigest, before: Sequence[UpgradeDigest]) -> None:
         """Raise ConfigError if the active chain has followed an upgrade that the spec no longer has."""
         entry = self._active_at(line.height)
+        # An upgrade at block 1 has no mark, so any chain that has a block 1 has followed it.
         if entry is not None and (line.height == 1 or self._has_mark(entry, before, line.digest)):
             raise ConfigError(
                 f"the chain in this data directory changed its rules at block {line.height}, and this chain spec of "
@@ -210,6 +214,8 @@ class StoredRules:
             is_at_mark = entry.height > 1 and entry.height in (*changed, optional)
             if entry.hash in kept or not (entry in refused or (is_at_mark and self._may_be_for_mark(entry, before))):
                 continue
+            # Restoring a block that was once active could move the tip away from the blocks mined since.
+            # The operator gets a warning instead.
             if entry.height == optional and Status.CONNECTED in entry.status and self._active_at(optional) is not None:
                 record.cut.append(entry.hash)
             else:
@@ -218,7 +224,13 @@ class StoredRules:
         record.refused = []
 
     def _may_be_for_mark(self, entry: Entry, before: Sequence[UpgradeDigest]) -> bool:
-        """Whether a block may be invalid only for its mark. Version 0.3 did not record the operator's marks."""
+        """Whether a missing upgrade mark could be the reason why a block is stored as invalid.
+
+        The reason must be inferred, because version 0.3 did not record which blocks the operator had invalidated. The
+        result is True if the body cannot be read.
+
+        before: the upgrades under which the block was stored.
+        """
         block = self._block(entry)
         digest = dict(before).get(entry.height)
         return block is None or (digest is not None and not _begins_with(block, digest))
@@ -230,7 +242,11 @@ class StoredRules:
                 self._refuse(entry)
 
     def _has_mark(self, entry: Entry, before: Sequence[UpgradeDigest], digest: bytes | None = None) -> bool:
-        """Whether a block that was stored as valid has a mark, by default the one that the spec has at its height."""
+        """Whether the coinbase of a block that was stored as valid has an upgrade mark.
+
+        before: the upgrades under which the block was stored.
+        digest: the mark to look for. The default is the spec's mark at the block's height.
+        """
         digest = digest or self._upgrades.marks[entry.height]
         block = self._block(entry)
         if block is not None:
@@ -244,6 +260,8 @@ class StoredRules:
         refused = {entry.row: None for entry in self._entries(self._record.refused)}
         is_valid: dict[int, bool] = {}
         for row in index.leaves():
+            # Walk down from the leaf to a header that is already decided or below `lowest`, and then check upwards. So
+            # headers that several branches share are checked once.
             unchecked = []
             while index.height(row) >= lowest and row not in is_valid:
                 unchecked.append(row)
@@ -267,6 +285,7 @@ class StoredRules:
     def _refuse_too_large(self, lowest: int, before: Sequence[UpgradeDigest]) -> None:
         """Check the sizes of stored blocks under a limit from block 1 on, which no mark protects."""
         was_changed = any(line.height == 1 and line != SHARED_FROM_THE_START for line in before)
+        # The blocks were validated under the spec's base limit, and the new limit is no lower, so they all fit.
         if not was_changed and rules_at(self._spec, 1).max_block_bytes >= self._spec.max_block_bytes:
             return
         for entry in map(self._tree.entry, self._tree.headers.rows_with(int(Status.BODY))):

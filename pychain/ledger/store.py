@@ -210,7 +210,10 @@ class Store(Protocol):
         ...
 
     def body(self, block_hash: bytes) -> bytes | None:
-        """See `BodyStore.body`. A node calls it only when it starts, to check stored blocks against its spec."""
+        """Returns a serialised block, or None if it is not stored. Raises DamagedBlockError if it is damaged.
+
+        A node calls this only when it starts, to check stored blocks against its spec.
+        """
         ...
 
     @property
@@ -290,13 +293,17 @@ class WritableStore(Store, BodyStore, Protocol):
         ...
 
     def prune(self, below: int, keep_bytes: int) -> int:
-        """Remove the oldest bodies and their undo records until all bodies fit in `keep_bytes`, but none of a block at
-        height `below` or above. Any thread.
+        """Remove the oldest bodies and their undo records until all bodies fit in `keep_bytes`. Any thread may call
+        this.
 
-        The oldest are those stored first. A store may remove units of several bodies, and keep the unit that it writes
-        to. Bodies are removed at once, undo records at the next `advance`; headers, accounts, places of transactions
-        and rewards stay. Returns the number of units removed, 0 after a failure. StoreError if the disk fails; commits
-        may still succeed after that.
+        below: blocks at this height or above are never removed.
+
+        The oldest bodies are those stored first. A store may remove units of several bodies, and keep the unit that it
+        writes to. Bodies are removed at once, and undo records at the next `advance`. Headers, accounts, transaction
+        locations and rewards stay.
+
+        Returns the number of units removed, which is 0 after a failed commit. Raises StoreError if the disk fails,
+        after which commits may still succeed.
         """
         ...
 

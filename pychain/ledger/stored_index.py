@@ -43,6 +43,8 @@ class StoredIndex:
     def _append_slice(self, part: IndexSlice) -> None:
         """Append a slice of the index, and record where new runs start in it."""
         parents = parent_hashes(part.raw)
+        # `before` has the hash of the header that precedes each header. If it equals `parents`, the whole slice
+        # continues one run.
         before = (self.hashes[-HASH_BYTES:] or ZERO_HASH) + part.hashes[:-HASH_BYTES]
         if parents != before:
             pairs = zip(split_hashes(parents), split_hashes(bytes(before)), strict=True)
@@ -73,6 +75,7 @@ class StoredIndex:
         """
         pieces = []
         at = self._position(tip_hash, len(self))
+        # Walk from the tip towards genesis, one run at a time.
         while True:
             run = bisect_right(self._starts, at) - 1
             start = self._starts[run]
@@ -83,7 +86,8 @@ class StoredIndex:
             at = self._position(self._parents[run], start)
 
     def chain(self, pieces: list[range]) -> tuple[bytearray, bytearray, bytearray]:
-        """Returns the columns `own`, `hashes` and `statuses` for the positions in `pieces`."""
+        """Returns the stripped headers, the hashes and the statuses for the positions in `pieces`."""
+        # Without side branches the chain is the whole index, so the columns need not be copied.
         if len(pieces) == 1 and len(pieces[0]) == len(self):
             return self.own, self.hashes, self.statuses
         return (

@@ -71,6 +71,8 @@ class BlockTemplate:
     @cached_property
     def merkle_branch(self) -> tuple[bytes, ...]:
         """The coinbase's merkle branch: the root is `fold_branch(coinbase txid, merkle_branch)`."""
+        # The empty first item stands for the node on the coinbase's path, which is not known yet. Its sibling,
+        # `level[1]`, joins the branch at each level.
         level = [b"", *[transfer.txid for transfer in self.transfers]]
         branch = []
         while len(level) > 1:
@@ -89,6 +91,7 @@ class BlockTemplate:
         extra: 32 to 100 bytes of the miner's choice. They are the last bytes of the coinbase.
         """
         if self.mark:
+            # The padding makes the extra longer than `MAX_EXTRA_BYTES`, which is how a marked coinbase is recognised.
             extra = self.mark + extra.rjust(MAX_EXTRA_BYTES + 1 - len(self.mark), b"\0")
         return new_coinbase(self.height, recipient, self.coinbase_amount, extra)
 
@@ -159,6 +162,7 @@ class Selection:
         """Put a queue on the heap, ranked by the fee rate of its next chunk. `order` breaks ties."""
         if chunks:
             _, _, fees, size = chunks[-1]
+            # The rate is negated because `heapq` pops the smallest item.
             heapq.heappush(self._ranked, (-((fees << _RATE_BITS) // size), order, chunks, queue))
 
     def _add_best_chunk(self) -> int:
@@ -176,6 +180,8 @@ class Selection:
             self._rank(order, chunks, queue)
             return 1 + end - start
         self._misses += 1
+        # Find how many transfers of the chunk still fit. The loop ends inside the chunk, because the whole chunk does
+        # not fit.
         fitting, size = start, len(queue[start].transfer.raw)
         while size <= self._room:
             fitting += 1
@@ -190,13 +196,15 @@ def chunks_of(queue: Queue, start: int = 0) -> list[Chunk]:
     A transfer is merged with the chunks before it that pay no higher rate, because it cannot be mined without them.
     """
     chunks: list[Chunk] = []
-    for place in range(start, len(queue)):
-        transfer = queue[place].transfer
-        first, fees, size = place, transfer.fee, len(transfer.raw)
+    for index in range(start, len(queue)):
+        transfer = queue[index].transfer
+        first, fees, size = index, transfer.fee, len(transfer.raw)
+        # Compare the previous chunk's rate (fees at index 2, bytes at index 3) with this one's. Cross-multiplying
+        # avoids rounding.
         while chunks and chunks[-1][2] * size <= fees * chunks[-1][3]:
             first, _, fees_before, size_before = chunks.pop()
             fees += fees_before
             size += size_before
-        chunks.append((first, place + 1, fees, size))
+        chunks.append((first, index + 1, fees, size))
     chunks.reverse()
     return chunks

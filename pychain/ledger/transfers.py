@@ -254,10 +254,10 @@ class TransferIntake:
         """Run all checks except the signature's. Returns the transfer's index in its queue, or raises PolicyError."""
         if transfer.txid in self._checking:
             raise PolicyError(Policy.KNOWN, "its signature is being checked")
-        place = self.mempool.check(transfer, self._by_sender.get(transfer.sender, _NOTHING))
+        index = self.mempool.check(transfer, self._by_sender.get(transfer.sender, _NOTHING))
         if is_own:
             self._holding.check_submission(transfer)
-        return place
+        return index
 
     def _begin_check(self, transfer: Transfer) -> None:
         """Count a transfer's signatures as waiting for verification."""
@@ -266,6 +266,7 @@ class TransferIntake:
         self._unchecked += count
 
     def _end_check(self, transfer: Transfer) -> None:
+        """Stop counting a transfer's signatures as waiting for verification."""
         self._unchecked -= self._checking.pop(transfer.txid)
 
     def _start_admission(self, candidate: Candidate, now: Now) -> None:
@@ -359,6 +360,7 @@ class TransferIntake:
     def _start_checks(self) -> None:
         """Emit verification jobs for the queued transfers, keeping at most `MAX_JOBS` in progress."""
         while len(self._batch) >= (WORTH_A_SECOND_JOB if self._jobs else 1) and len(self._jobs) < MAX_JOBS:
+            # A job is limited by its signatures, not its transfers, because a multisig transfer has several.
             candidates, signatures = [self._batch.popleft()], 0
             while self._batch and (signatures := signatures + self._checking[candidates[-1].transfer.txid]) < BATCH:
                 candidates.append(self._batch.popleft())
@@ -472,6 +474,7 @@ class TransferIntake:
                 self.mempool.check(transfer)
             except PolicyError as error:
                 if error.policy.is_temporary or error.policy is Policy.FULL:
+                    # The later transfers of the account need this one, so they stay deferred too.
                     self.own.obstacles[sender] = error.policy
                     return tried
                 self._resolve_deferred(transfer, error.policy, now)
@@ -480,19 +483,23 @@ class TransferIntake:
         return len(deferred)
 
     def _resolve_deferred(self, transfer: Transfer, refusal: Policy, now: Now) -> None:
-        """Handle a deferred transfer that the mempool refuses permanently. It is already pending, mined, or dropped."""
+        """Handle a deferred transfer that the mempool refuses for a permanent reason, `refusal`.
+
+        If the transfer is in the mempool already, it is no longer deferred. If it is in the active chain, it is
+        recorded as mined. Otherwise it is dropped.
+        """
         if refusal is Policy.KNOWN:
             self.own.undefer(transfer)
         elif refusal is Policy.REPLACEMENT_FEE:
             self._holding.drop(transfer, Policy.REPLACED, now.wall_s)
         elif refusal is not Policy.SEQUENCE_USED:
             self._holding.drop(transfer, refusal, now.wall_s)
-        elif (place := self._store.transaction(transfer.txid)) is None:
+        elif (location := self._store.transaction(transfer.txid)) is None:
             self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)
         else:  # the log of own transfers does not say which were mined, so this is usual after a crash
-            entry = self._tree.get(place.block_hash)
+            entry = self._tree.get(location.block_hash)
             assert entry is not None
-            self.own.mark_mined(transfer.txid, entry.hash, entry.height, place.position)
+            self.own.mark_mined(transfer.txid, entry.hash, entry.height, location.position)
 
     def _mined_of_interest(self, connected: Sequence[Block]) -> list[bytes]:
         """Returns the txids of the connected blocks, or an empty list if the mempool has nothing to match them with."""
@@ -557,6 +564,7 @@ class TransferIntake:
         if now.mono_ns >= self._next_expiry_ns:
             is_done = self.mempool.expire(now.wall_s, EXPIRY_A_TURN)
             self._handle_changes(now)
+            # If expired transfers remain, the deadline stays in the past, so the next turn continues at once.
             if is_done and self._holding.expire(now.wall_s):
                 self._next_expiry_ns = now.mono_ns + EXPIRY_INTERVAL_NS
         self._handle_changes(now)
@@ -583,6 +591,7 @@ class TransferIntake:
     def _return_disconnected(self, now: Now) -> None:
         """Return some transfers of disconnected blocks to the mempool, and drop those whose sequence is now used."""
         returned, lost = self._returning.pop_transfers(REBUILT_A_TURN, self._accounts)
+        # A dropped own transfer must not return, because its sender may have paid in another way since.
         self.mempool.rebase((), [each for each in returned if each.txid not in self.own.dropped], (), now.wall_s)
         for transfer in lost:
             self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)

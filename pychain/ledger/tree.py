@@ -89,6 +89,7 @@ class BlockTree:
         """
         if not self._tip_is_invalid:
             return self.tip
+        # Invalid blocks are a suffix of the active chain, so a binary search finds the first of them.
         return self.entry(self._active[bisect_left(self._active, True, key=self._is_invalid) - 1])
 
     @property
@@ -186,6 +187,8 @@ class BlockTree:
         if not self._is_invalid(last):
             weight = self._weight(last)
             if weight > self._best_weight:
+                # A child of the best header needs no finality check, because the best header's branch has the final
+                # block.
                 if parent == self._best or self._has_final(last):
                     self._best, self._best_weight = last, weight
                 else:
@@ -265,6 +268,7 @@ class BlockTree:
         """Make `entry`, which has been connected, the tip."""
         path, active = [], self._active
         row, height = entry.row, entry.height
+        # Walk back to the last block that the new branch shares with the active chain, and replace everything after it.
         while height >= len(active) or active[height] != row:
             path.append(row)
             row, height = self.headers.parent(row), height - 1
@@ -284,7 +288,10 @@ class BlockTree:
         return height < len(self._active) and self._active[height] == row
 
     def _rank(self, row: int) -> Rank:
-        """Returns a block's rank. As in Core, the tip may not rank highest after `invalidate` or `reconsider`."""
+        """Returns a block's fork-choice rank: (weight, negated arrival number). The higher rank wins.
+
+        A block that was passed to `prefer` counts as having arrived before all others.
+        """
         return (self._weight(row), -self._precious.get(row, self.headers.arrival(row)))
 
     def _weight(self, row: int) -> int:
@@ -400,6 +407,7 @@ class BlockTree:
                 continue  # its ancestors are lighter still
             if self.headers.has(leaf, NEWER_BRANCH):
                 self._record_needs_newer(leaf)
+            # The best header needs only valid headers. The candidate below also needs all bodies up to it.
             valid = self._last_before(leaf, self._is_invalid)
             weight = self._weight(valid)
             if not self._has_final(leaf):
@@ -417,6 +425,7 @@ class BlockTree:
         headers = self.headers
         is_permanent = headers.has(row, _INVALID)
         for descendant in headers.descendants(row):
+            # A stored INVALID mark overrides "needs a newer version", because no update would make this branch valid.
             if is_permanent:
                 headers.clear(descendant, NEWER_BRANCH)
                 headers.set(descendant, INVALID_BRANCH)

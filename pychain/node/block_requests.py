@@ -103,7 +103,7 @@ class BlockRequests:
             else:
                 if request_id is not None:
                     self._submitted.setdefault(header.hash, []).append(request_id)
-                self._ledger.headers.submit(HeaderList(None, (header,), raws=(raw,)))
+                self._ledger.headers.submit(HeaderList(peer=None, headers=(header,), raws=(raw,)))
                 return
         if request_id is not None:
             self._reply(request_id, answer)
@@ -159,6 +159,7 @@ class BlockRequests:
         is_idle: bool | None = None
         for block_hash in list(self._submitted):
             entry = self._tree.get(block_hash)
+            # Keep waiting until the header is in the tree and the body has been verified and stored.
             if entry is None or not self._ledger.bodies.is_stored_or_verifying(entry) or not entry.has_body:
                 continue
             if self._ledger.commits.durable.descends_from(entry):
@@ -227,7 +228,7 @@ class BlockRequests:
     def submit_header(self, request_id: int, request: SubmitHeader, now: Now) -> None:
         """Handle `SubmitHeader`: queue the header, and answer once it is checked."""
         self._headers_only.setdefault(request.header.hash, []).append(request_id)
-        self._ledger.headers.submit(HeaderList(None, (request.header,)))
+        self._ledger.headers.submit(HeaderList(peer=None, headers=(request.header,)))
 
     def load(self, request_id: int, request: LoadBlocks, now: Now) -> None:
         """Handle `LoadBlocks`: queue a chain of blocks, and answer with the result for the last one."""
@@ -237,11 +238,12 @@ class BlockRequests:
             self._reply(request_id, Refused(Rule.BLOCK_ENCODING.code, str(error)))
             return
         last = self._tree.get(headers[-1].hash)
+        # The chain is already durable, so loading it again is a success with nothing to do.
         if last is not None and self._ledger.commits.durable.descends_from(last):
             self._reply(request_id, None)
             return
         self._submitted.setdefault(headers[-1].hash, []).append(request_id)
-        self._ledger.headers.submit(HeaderList(None, headers, raws=request.raws))
+        self._ledger.headers.submit(HeaderList(peer=None, headers=headers, raws=request.raws))
 
     def invalidate(self, request_id: int, request: InvalidateBlock, now: Now) -> None:
         """Handle `InvalidateBlock`. Refuses a block that is unknown, is genesis, or can no longer be disconnected."""
@@ -250,6 +252,7 @@ class BlockRequests:
             text = "no such block" if entry is None else "genesis cannot be invalidated"
             self._reply(request_id, Refused("not-found" if entry is None else "genesis", text))
             return
+        # Invalidating an active block moves the tip back to its parent, which needs the block's undo record.
         if self._tree.tip.descends_from(entry) and not self._ledger.finality.allows(entry.ancestor(entry.height - 1)):
             self._reply(request_id, _refusal_for_final(entry))
             return
@@ -289,7 +292,12 @@ class BlockRequests:
         self._awaiting_chain[request_id] = None
 
     def _validity_changed(self, request_id: int, invalidated: Entry | None = None) -> None:
-        """Choose the tip again, and answer once it is durable."""
+        """Choose the tip again after blocks were invalidated or reconsidered, and answer the request once it is
+        durable.
+
+        invalidated: the block that the request invalidated, if any. The request is refused if that block turns out to
+            be final.
+        """
         self._ledger.activation.abandon()
         self._ledger.finality.check_best_header()
         self._sync.replan()

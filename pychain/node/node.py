@@ -104,7 +104,7 @@ class Node:
             BodyDamaged: self._on_body_damaged,
             CommitDone: self._on_commit_done,
             CommitFailed: lambda i, now: self._fail(i.reason),
-            BlockMined: lambda i, now: parts.blocks.process_block(i.raw, None),
+            BlockMined: lambda i, now: parts.blocks.process_block(i.raw, request_id=None),
             Asked: self._on_asked,
             AskedTogether: self._on_asked_together,
         }
@@ -139,7 +139,7 @@ class Node:
                 self._handlers[type(incoming)](incoming, now)
                 needs_turn = True
             if needs_turn or self._stopping or self._deadlines.next <= mono_ns:
-                self._turn(now, type(incoming) in MOVING)
+                self._turn(now, moving=type(incoming) in MOVING)
             elif self._talk_deadlines.next <= mono_ns:
                 self._talk_deadlines.poll(now)
         except OSError as error:  # the disk could not read something that the node needs
@@ -154,6 +154,7 @@ class Node:
         if self._stopping:
             return None
         if self._turn_ns is not None:
+            # The last turn left work, so its time, which is in the past, asks for a `Tick` at once.
             return self._turn_ns
         next_ns, talk_ns = self._deadlines.next, self._talk_deadlines.next
         if talk_ns < next_ns:
@@ -198,7 +199,7 @@ class Node:
             parts.blocks.on_outcomes(outcomes, now)
         elif ledger.commits.idle:
             # A clean stop waits for the last commit, which has the saved tables.
-            self._finish_stop(None)
+            self._finish_stop(fault=None)
         self._turn_ns = now.mono_ns if ledger.wants_turn else None
 
     # --- start and stop

@@ -111,6 +111,7 @@ class OwnTable:
     def begin_checkpoint(self) -> None:
         """Start a new segment. The caller puts `dump` into the next commit."""
         self.write_log()
+        # If nothing was logged since the last checkpoint, the current segment can stay in use.
         if self._log_bytes:
             self._segment += 1
             self._log_bytes = 0
@@ -137,9 +138,11 @@ class OwnTable:
         warnings: list[str] = []
         for number, segment in self._log.segments().items():
             self._log_bytes += len(segment) or 1  # so that the next checkpoint removes even an empty one
+            # Segments with lower numbers are already included in the checkpoint.
             if number >= self._segment:
                 self._segment = number + 1  # never append behind an entry that may be cut off
                 warnings += self._replay(segment)
+        # Loading recorded these changes as new, but they are on disk already.
         self._own.unlogged.clear()
         self._find_mined_among_dropped()
         self._read_back_disconnected(now)
@@ -147,13 +150,16 @@ class OwnTable:
         return warnings
 
     def _find_mined_among_dropped(self) -> None:
-        """A dropped transfer may have been mined after all, which the log does not record. It must then be kept like
-        any mined transfer, because later transfers of its account depend on it after a reorganisation."""
+        """Record each dropped transfer that is in the active chain as mined.
+
+        Peers may mine a transfer that this node has dropped, and the log does not record that. The transfer must be
+        tracked like any mined one, because later transfers of its account depend on it after a reorganisation.
+        """
         for txid in list(self._own.dropped):
-            place = self._ledger.store.transaction(txid)
-            entry = None if place is None else self._ledger.tree.get(place.block_hash)
-            if place is not None and entry is not None:
-                self._own.mark_mined(txid, entry.hash, entry.height, place.position)
+            location = self._ledger.store.transaction(txid)
+            entry = None if location is None else self._ledger.tree.get(location.block_hash)
+            if location is not None and entry is not None:
+                self._own.mark_mined(txid, entry.hash, entry.height, location.position)
 
     def _read_back_disconnected(self, now: Now) -> None:
         """Defer the own transfers that the checkpoint lists as mined in blocks that are no longer on the active chain.

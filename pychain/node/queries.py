@@ -191,6 +191,7 @@ class Queries:
         """
         for entry in self._tree.highest_leaves(min_height):
             fork = self._tree.fork_point(entry, self.tip)
+            # A leaf that is its own fork point is on the active chain, so it is not a side branch.
             if fork is not entry:
                 yield ChainTip(entry, entry.height - fork.height, _status(entry))
 
@@ -229,6 +230,7 @@ class Queries:
     def immature(self, key: bytes | None = None) -> int:
         """Returns the sum of the coinbase rewards that are not yet spendable, for one account or (None) for all."""
         total = 0
+        # The rewards of the last `maturity` blocks are not credited yet. Genesis has no reward.
         first = max(1, self.tip.height - self.spec.maturity + 1)
         entry = self.tip
         while entry.height >= first:
@@ -311,6 +313,7 @@ class Queries:
         return list(self._addresses.known())
 
     def bans(self, now: Now) -> list[Ban]:
+        """Returns the bans that are in force."""
         return self._misbehaviour.bans(now)
 
     @property

@@ -139,6 +139,10 @@ class RequestHandlers:
         self._outbox.emit(Reply(request_id, answer))
 
     def _forget_blocks(self, request_id: int, request: ForgetBlocks, now: Now) -> None:
+        """Handle `ForgetBlocks`.
+
+        It is refused while peers are connected, because their state could refer to the blocks.
+        """
         if len(self._peers):
             self._reply(request_id, Refused("busy", "peers are still connected"))
         else:
@@ -179,6 +183,7 @@ class RequestHandlers:
         self._reply(request_id, None)
 
     def _add_peer(self, request_id: int, request: AddPeer, now: Now) -> None:
+        """Handle `AddPeer`. It is refused if the peer was added already, needs a proxy, or would exceed the limit."""
         if self._slots.is_manual(request.endpoint.address):
             self._reply(request_id, Refused("already-added", f"{request.endpoint.address} is already kept connected"))
             return
@@ -196,6 +201,7 @@ class RequestHandlers:
         endpoint, relays = request.endpoint, self._relays
         if relays is None:
             self._reply(request_id, Refused("no-libp2p", "relays need libp2p, which is switched off on this node"))
+        # The request would change nothing: it adds a peer that is already wanted, or removes one that is not.
         elif request.wanted == (endpoint in relays.wanted):
             code, text = (
                 ("already-added", "is already kept connected") if request.wanted else ("not-found", "was not added")
@@ -220,6 +226,7 @@ class RequestHandlers:
         return False
 
     def _try_peer(self, request_id: int, request: TryPeer, now: Now) -> None:
+        """Handle `TryPeer`: dial an endpoint once, and answer without waiting for the connection."""
         if not self._check_dialable(request_id, request.endpoint):
             return
         self._slots.dial_once(request.endpoint)

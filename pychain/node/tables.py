@@ -35,7 +35,9 @@ _TRANSFERS = msgspec.msgpack.Decoder(list[bytes])
 class Table(Protocol):
     """A small table of the node."""
 
-    def dump(self) -> bytes: ...
+    def dump(self) -> bytes:
+        """Serialise the table in the form that `load` reads."""
+        ...
 
     def load(self, data: bytes) -> None:
         """Merge data from `dump` into the table. Existing entries win.
@@ -56,7 +58,7 @@ class PendingTable:
         return saved.dump(_MEMPOOL_MAGIC, [*pending, *self._transfers.raws_in_transit()])
 
     def load(self, data: bytes) -> None:
-        self._transfers.submit(saved.load(_MEMPOOL_MAGIC, data, _TRANSFERS), None)
+        self._transfers.submit(saved.load(_MEMPOOL_MAGIC, data, _TRANSFERS), peer=None)
 
 
 class Tables:
@@ -104,16 +106,20 @@ class Tables:
         Yields a warning for each that is unreadable.
         """
         moved = self._moved[name] = {}
+        # The table's own output shows which format version this program writes. Backups of later versions are left
+        # alone.
         version = saved.version(table.dump())
         for row in (name, *[_backup_name(name, each) for each in range(1, version + 1)]):
             content = self._ledger.store.table(row)
             if not content:
                 continue
+            # A backup is merged into the table, so it is cleared when the table is next written.
             if row != name:
                 moved[row] = b""
             try:
                 table.load(content)
             except NewerFormatError as error:
+                # Keep the newer version's data under a backup name, because the next save overwrites this row.
                 moved[_backup_name(name, error.version)] = content
                 yield f"the table '{name}' is kept and starts empty here: {error}"
             except DecodeError as error:
@@ -168,6 +174,8 @@ class Tables:
             content = table.dump()
             if self._last.get(name) != content:
                 self._last[name] = content
+                # Backup rows go into the same commit as the table, so a crash cannot overwrite a table without its
+                # backup.
                 for row, other in {**self._moved.pop(name, {}), name: content}.items():
                     self._ledger.overlay.put_table(row, other)
 

@@ -36,6 +36,7 @@ def check_locks(branch: Branch, block: Block) -> None:
     """Check that the timelock of every shared-account transfer has expired for a block on top of `branch`."""
     for transfer in block.transfers:
         if isinstance(transfer, SharedTransfer):
+            # `lock` selects what `until` is compared with: nothing (0), the block's height (1) or the median time (2).
             now = (0, len(branch), median_time(branch))[transfer.way.lock]
             require(transfer.way.lock == 0 or transfer.way.until <= now, "bad-txns-nonfinal")
 

@@ -24,6 +24,7 @@ class Header(NamedTuple):
 
     @property
     def raw(self) -> bytes:
+        # The first field is the hash, which is not serialised.
         return HEADER.pack(*self[1:])
 
 

@@ -64,6 +64,7 @@ class Network:
         until = [upgrade for upgrade in self.upgrades if upgrade["height"] <= height]
         sizes = [upgrade["max_block_bytes"] for upgrade in until if "max_block_bytes" in upgrade]
         rules = [upgrade["retarget"]["rule"] for upgrade in until if "retarget" in upgrade]
+        # Shared accounts that are active from block 1 are not part of any mark.
         marked = [upgrade for upgrade in until if upgrade != {"height": 1, "shared_accounts": True}]
         is_new = height > 1 and bool(until) and until[-1]["height"] == height
         return HeightRules(

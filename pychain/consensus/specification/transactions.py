@@ -107,7 +107,7 @@ Transaction = Payment | Coinbase | OpaqueTransaction
 
 
 def read_transaction(reader: Reader) -> Transaction:
-    """Read one transaction. Types above 1 are returned undecoded, as `Later`. Raises EncodingError."""
+    """Read one transaction. Types above 1 are returned undecoded, as `OpaqueTransaction`. Raises EncodingError."""
     start = reader.position
     kind = reader.unsigned(1)
     if kind == 0:
@@ -133,6 +133,7 @@ def read_shared(later: OpaqueTransaction) -> SharedTransfer:
     Raises BrokenRuleError. The transaction's length is already known, so a fault inside it makes the block invalid and
     is not an encoding error. Signatures are not verified.
     """
+    # The first 3 bytes are the type and the length field.
     reader = Reader(later.raw[3:])
     sequence, recipient, amount, fee, size = reader.fields(SHARED)
     require(size <= MAX_MEMO_BYTES, "bad-tx-memo-length")
@@ -146,6 +147,7 @@ def read_shared(later: OpaqueTransaction) -> SharedTransfer:
     try:
         way = ways[reader.unsigned(1)]
         body = later.raw[: 3 + reader.position]
+        # `signers` is a bit mask with one bit for each key of the spending path.
         signers = reader.unsigned(2)
         keys = [key for number, key in enumerate(way.keys) if signers >> number & 1]
         signed = tuple([(key, reader.read_bytes(SIGNATURE_BYTES)) for key in keys])

@@ -104,11 +104,13 @@ class DhtMember(Manager):
         self._dht.remember(self._nodes, contact, network_of(peer), now.mono_ns)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
+        """Remove a closed connection from the routing table, and close its DHT link."""
         if peer.identity is not None:
             self._dht.disconnected(peer.identity, by=peer)
         known = self._links.pop(peer.peer_id, None)
         if known is not None:
-            known[1].closed()
+            _, link = known
+            link.closed()
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
         """Pass a connection's libp2p events to the DHT, or disconnect the peer if it is on another pychain network."""
@@ -128,6 +130,7 @@ class DhtMember(Manager):
         took_part = [link.take(event, now.mono_ns) for event in events]
         if any(took_part):
             self._guests.admit(peer, now)
+        # These queries were waiting for this peer to be dialled.
         for question in self._waiting.pop(peer.identity, ()):
             link.ask(question)
         self._send_queries(now)
@@ -139,6 +142,9 @@ class DhtMember(Manager):
     # --- our queries
 
     def deadline(self) -> int | None:
+        """Returns when the next search or DHT timer is due, or None if there is none or this node only answers
+        queries.
+        """
         return earliest(self._dht.deadline(), self._search_ns if len(self._dht.table) else None) if self._asks else None
 
     def poll(self, now: Now) -> None:

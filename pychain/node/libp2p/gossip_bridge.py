@@ -111,13 +111,13 @@ class GossipBridge(Manager):
         if peer.peer_id not in self._links:
             link = GossipLink(channel.connection, self._router, peer.address.host, outbound=not peer.inbound)
             self._links[peer.peer_id] = _Linked(peer, link)
-            self._router.subscribe(self._blocks, now.mono_ns)  # the topics are joined with the first program
+            self._router.subscribe(self._blocks, now.mono_ns)  # done late, when the first libp2p peer connects
             self._router.subscribe(self._txs, now.mono_ns)
         link = self._links[peer.peer_id].link
         for event in events:
-            for told in link.take(event, now.mono_ns) or ():
-                if isinstance(told, Arrived):
-                    self._validate_message(peer, told, now)
+            for gossip_event in link.take(event, now.mono_ns) or ():
+                if isinstance(gossip_event, Arrived):
+                    self._validate_message(peer, gossip_event, now)
         if link.is_joined:
             link.relieve()
             self.wake(self._router.deadline() or now.mono_ns)
@@ -132,11 +132,12 @@ class GossipBridge(Manager):
 
     def _flush(self) -> None:
         """Send the router's pending output to its peers."""
-        told = dict(self._router.output())
-        for name, data in told.items():
+        output = dict(self._router.output())
+        for name, data in output.items():
+            # A peer may have several connections, and only the last of its links is used.
             self._router.links[name][-1].send(data)
-        for peer, _ in list(self._links.values()) if told else ():
-            if peer.identity in told and peer.is_open:
+        for peer, _ in list(self._links.values()) if output else ():
+            if peer.identity in output and peer.is_open:
                 self._peers.send_channel_output(peer)
 
     # --- from gossip
@@ -200,7 +201,7 @@ class GossipBridge(Manager):
             return Verdict.IGNORE
         self._awaiting_verdict[txid] = arrived.identifier
         # No peer is blamed for it, because gossip also passes through programs that validate nothing.
-        self._ledger.transfers.submit((arrived.data,), None)
+        self._ledger.transfers.submit((arrived.data,), peer=None)
         return None
 
     # --- to gossip
@@ -223,6 +224,7 @@ class GossipBridge(Manager):
         if not self._ledger.is_behind():
             for change in outcomes.tips:
                 if change.connected:
+                    # Only the new tip is published, not the blocks before it.
                     self._publish_later(self._blocks, block_message(change.connected[-1]), BLOCK_DELAY_NS, now)
         self._flush()
 
@@ -230,6 +232,7 @@ class GossipBridge(Manager):
         """Schedule a message to be published after a random delay, unless it was seen or too many are waiting."""
         identifier = sha256(sha256(data).digest()).digest()
         if len(self._waiting) < MAX_WAITING and not self._router.has_seen(identifier):
+            # The delay is uniform between 0 and twice the mean.
             at_ns = now.mono_ns + self._random.below(2 * mean_ns)
             self._waiting[identifier] = topic, data
             self._timers.set(identifier, at_ns)

@@ -46,7 +46,7 @@ MAX_NETWORKS: Final = 1024
 
 
 class _Server(Struct, eq=False):
-    """A connected libp2p peer, with its links for AutoNAT version 1 (`first`) and version 2 (`second`)."""
+    """A connected libp2p peer, with its links for AutoNAT version 1 and version 2."""
 
     peer: Peer
     channel: Libp2pChannel
@@ -124,6 +124,7 @@ class ReachabilityProbe(Manager):
         server = self._servers.pop(peer.peer_id, None)
         if server is not None:
             server.second.on_closed()
+        # An outbound connection that closes may be a dial-back that never completed its handshake.
         if not peer.inbound:
             self._on_failure(peer.address, now)
 
@@ -149,10 +150,12 @@ class ReachabilityProbe(Manager):
         is_open = self.witnesses.verdict is Reachability.UNKNOWN
         server.next_ns = now.mono_ns + (ASK_NS if is_open else ASK_AGAIN_NS)
         seen = server.channel.connection.about.observed
+        # `parts[0]` is the (protocol, host) pair that begins the observed multiaddress.
         if seen is None or seen.parts[0][0] not in ("ip4", "ip6"):
             return
         port = self._ours.port_towards(NetAddress(seen.parts[0][1], 0))
         addresses = [Multiaddr((seen.parts[0], ("tcp", str(port))))]
+        # Prefer AutoNAT version 2 if the peer supports it.
         if REQUEST in server.channel.protocols:
             server.second.ask(addresses, self._entropy.bytes(NONCE_BYTES))
         else:
@@ -161,6 +164,7 @@ class ReachabilityProbe(Manager):
 
     def _on_dial_back_result(self, server: _Server, reached: bool, now: Now) -> None:
         """Record the result of a peer's dial-back, and report if it changes the verdict on our reachability."""
+        # Peers are counted by network group, so that many peers in one network have only one vote.
         others = {each.peer.address.source_group for each in self._servers.values() if each.next_ns is not None}
         if self.witnesses.add(server.peer.address.source_group, reached, len(others)):
             self._on_verdict(reached, now)
@@ -191,12 +195,12 @@ class ReachabilityProbe(Manager):
         if not addresses or not self._allow_request(peer, now):
             server.first.answer(asked.stream, Status.DIAL_REFUSED)
             return
-        trial = _DialBack(server, asked.stream, {})
+        dial_back = _DialBack(server, asked.stream, {})
         for address in addresses[:MAX_DIALLED_BACK]:
             if address not in self._trials and self._guests.dial(Endpoint(address, peer.identity)):
-                trial.left[address] = None
-                self._trials[address] = trial
-        if not trial.left:
+                dial_back.left[address] = None
+                self._trials[address] = dial_back
+        if not dial_back.left:
             server.first.answer(asked.stream, Status.DIAL_REFUSED)
 
     def _allow_request(self, peer: Peer, now: Now) -> bool:
@@ -211,24 +215,24 @@ class ReachabilityProbe(Manager):
         """If a new connection is a dial-back, close it, and report success if it has reached the requester."""
         if peer.inbound or peer.address not in self._trials:
             return
-        trial = self._trials[peer.address]
-        if peer.identity == trial.server.peer.identity:
-            self._finish_dial_back(trial, Status.OK, Multiaddr.parse(str(peer.address)))
+        dial_back = self._trials[peer.address]
+        if peer.identity == dial_back.server.peer.identity:
+            self._finish_dial_back(dial_back, Status.OK, Multiaddr.parse(str(peer.address)))
         self._peers.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "this was a test whether the address answers")
 
     def _on_failure(self, address: NetAddress, now: Now) -> None:
         """Record that a dial has failed or ended, and report failure if it was a dial-back's last address."""
-        trial = self._trials.pop(address, None)
-        if trial is not None:
-            trial.left.pop(address, None)
-            if not trial.left:
-                self._finish_dial_back(trial, Status.DIAL_ERROR)
+        dial_back = self._trials.pop(address, None)
+        if dial_back is not None:
+            dial_back.left.pop(address, None)
+            if not dial_back.left:
+                self._finish_dial_back(dial_back, Status.DIAL_ERROR)
 
-    def _finish_dial_back(self, trial: _DialBack, status: Status, address: Multiaddr | None = None) -> None:
+    def _finish_dial_back(self, dial_back: _DialBack, status: Status, address: Multiaddr | None = None) -> None:
         """End a dial-back, and send its result to the requester if that is still connected."""
-        for each in trial.left:
+        for each in dial_back.left:
             del self._trials[each]
-        trial.left.clear()
-        if trial.server.peer.is_open:
-            trial.server.first.answer(trial.stream, status, address)
-            self._peers.send_channel_output(trial.server.peer)
+        dial_back.left.clear()
+        if dial_back.server.peer.is_open:
+            dial_back.server.first.answer(dial_back.stream, status, address)
+            self._peers.send_channel_output(dial_back.server.peer)

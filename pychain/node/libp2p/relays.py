@@ -102,6 +102,7 @@ class Relays(Manager):
         """Set whether bootstrap peers should be used as relays, and schedule reservations accordingly."""
         self._needs_relay = needed
         for relay in self._relays.values():
+            # Poll at once each bootstrap relay that has a reservation which is not needed, or lacks one which is.
             if relay.peer.address in self._others and needed is not bool(relay.addresses):
                 relay.next_ns = 0
         self.wake(0)
@@ -132,6 +133,7 @@ class Relays(Manager):
         return self._wanted.pop(endpoint.peer_id, None) is not None
 
     def _is_connected(self, peer: PeerId) -> bool:
+        """Whether a connection to this peer has received its hello in the peer protocol."""
         return any(each.identity == peer and each.hello is not None for each in self._peers.all())
 
     def _ensure_connected(self, name: PeerId, now: Now) -> None:
@@ -170,9 +172,11 @@ class Relays(Manager):
         self._wake_in_time()
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Treat a peer as a manual peer if the operator asked to reach it through a relay."""
         peer.manual = peer.manual or peer.identity in self._wanted
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
+        """If the peer was a relay, forget its circuits and stop advertising the addresses through it."""
         relay = self._relays.pop(peer.peer_id, None)
         if relay is not None:
             for circuit in relay.client.circuits.values():
@@ -204,7 +208,7 @@ class Relays(Manager):
                 self._connect(relay, target)
 
     def _new_connection(self, dialled: bool) -> Connection:
-        """Create our end of a relayed connection."""
+        """Create our end of a relayed connection. `dialled` is True if this node opened the circuit."""
         ours = About(agent=self._agent, protocols=(DCUTR,), addresses=self._announcer.whereabouts.direct)
         return Connection(self._config.identity, dialled, self._entropy, ours)
 
@@ -213,6 +217,7 @@ class Relays(Manager):
         match relay_event:
             case Reserved(reservation):
                 self._on_reserved(relay, reservation, now)
+            # A refusal without a target is about our reservation. One with a target is about a circuit to that peer.
             case Refused(None, reason):
                 relay.next_ns = now.mono_ns + RETRY_NS
                 self._notice(f"{relay.peer.multiaddr} does not relay for this node: {printable(reason)}")
@@ -242,6 +247,7 @@ class Relays(Manager):
         relay.expires_s = reservation.expires_s
         assert relay.peer.identity is not None
         itself = Multiaddr.parse(str(relay.peer.address)).with_peer(relay.peer.identity)
+        # Of the addresses that the relay reports, only those that end in its own peer id are used.
         named = [address for address in reservation.addresses if address.peer_id == relay.peer.identity]
         chosen = dict.fromkeys([itself, *filter(scope_filter(relay.peer), named)][:MAX_ADDRESSES_OF_RELAY])
         relay.addresses = tuple([Multiaddr((*address.parts, ("p2p-circuit", ""))) for address in chosen])
@@ -336,6 +342,7 @@ class HolePunching:
 
         Forgets the address.
         """
+        # The stored values are None, so the result is None only if the address was present.
         return self._called_back.pop(address, address) is None
 
     def _is_connected(self, peer: PeerId) -> bool:
@@ -358,19 +365,20 @@ class HolePunching:
         ours: the addresses at which this node may be reachable.
         """
         circuit = relay_event.circuit
-        meeting = self._states.get(circuit)
-        if meeting is None:
+        state = self._states.get(circuit)
+        if state is None:
             until_ns = now.mono_ns + seconds(CIRCUIT_S)
             puncher = HolePuncher(circuit.connection, ours)
-            meeting = self._states[circuit] = _PunchState(client, circuit, relay, puncher, until_ns)
+            state = self._states[circuit] = _PunchState(client, circuit, relay, puncher, until_ns)
         for event in relay_event.events:
             if isinstance(event, Identified):
-                if circuit.inbound and meeting.next_ns is None and not meeting.attempts:
-                    self._begin(meeting, event.about.addresses, now)
+                # The side that received the circuit starts the upgrade, and only once.
+                if circuit.inbound and state.next_ns is None and not state.attempts:
+                    self._begin(state, event.about.addresses, now)
                 continue
-            punch = meeting.puncher.take(event, now.mono_ns)
+            punch = state.puncher.take(event, now.mono_ns)
             if punch is not None:
-                meeting.punch = punch
+                state.punch = punch
         client.flush()
         self.poll(now)
 
@@ -389,49 +397,53 @@ class HolePunching:
     def poll(self, now: Now) -> None:
         """Make the dials and new attempts that are due, and close relayed connections that have expired."""
         self._dialled = {address: each for address, each in self._dialled.items() if each[1] >= now.mono_ns}
-        for meeting in list(self._states.values()):
-            if meeting.punch is not None and meeting.punch.at_ns <= now.mono_ns:
-                self._dial(meeting, meeting.punch, now)
-            if meeting.next_ns is not None and meeting.next_ns <= now.mono_ns:
-                self._start_exchange(meeting, now)
-            if meeting.until_ns <= now.mono_ns:
-                self.on_circuit_closed(meeting.circuit)
-                meeting.client.part(meeting.circuit)
+        for state in list(self._states.values()):
+            if state.punch is not None and state.punch.at_ns <= now.mono_ns:
+                self._dial(state, state.punch, now)
+            if state.next_ns is not None and state.next_ns <= now.mono_ns:
+                self._start_exchange(state, now)
+            if state.until_ns <= now.mono_ns:
+                self.on_circuit_closed(state.circuit)
+                state.client.part(state.circuit)
 
-    def _begin(self, meeting: _PunchState, addresses: Iterable[Multiaddr], now: Now) -> None:
-        """Dial a peer directly if it has a public address and the rate limit allows it.
+    def _begin(self, state: _PunchState, addresses: Iterable[Multiaddr], now: Now) -> None:
+        """Start upgrading an inbound relayed connection to a direct one.
 
-        Otherwise start hole punching.
+        If the peer has a public address and the rate limit allows it, dial the first such address. Hole punching then
+        follows after `ATTEMPT_NS`, unless the dial has succeeded. Otherwise hole punching starts at once.
+
+        addresses: the addresses that the peer reported in identify.
         """
         public = [address for address in dialable_addresses(addresses) if not address.is_local]
         if not public or not self._rate.take(1, now.mono_ns):
-            self._start_exchange(meeting, now)
+            self._start_exchange(state, now)
             return
-        meeting.next_ns = now.mono_ns + ATTEMPT_NS
+        state.next_ns = now.mono_ns + ATTEMPT_NS
         self._called_back[public[0]] = None
-        self._peers.dial(Endpoint(public[0], meeting.circuit.peer), as_listener=True)
+        self._peers.dial(Endpoint(public[0], state.circuit.peer), as_listener=True)
 
-    def _start_exchange(self, meeting: _PunchState, now: Now) -> None:
+    def _start_exchange(self, state: _PunchState, now: Now) -> None:
         """Start a DCUtR exchange, if the peer supports it, is not yet connected directly, and attempts remain."""
-        meeting.next_ns = None
-        speaks = PROTOCOL in meeting.circuit.connection.about.protocols
-        if speaks and meeting.attempts < ATTEMPTS and not self._is_connected(meeting.circuit.peer):
-            meeting.attempts += 1
-            meeting.next_ns = now.mono_ns + ATTEMPT_NS
-            meeting.puncher.begin(now.mono_ns)
-            meeting.client.flush()
+        state.next_ns = None
+        speaks = PROTOCOL in state.circuit.connection.about.protocols
+        if speaks and state.attempts < ATTEMPTS and not self._is_connected(state.circuit.peer):
+            state.attempts += 1
+            state.next_ns = now.mono_ns + ATTEMPT_NS
+            state.puncher.begin(now.mono_ns)
+            state.client.flush()
 
-    def _dial(self, meeting: _PunchState, punch: Punch, now: Now) -> None:
+    def _dial(self, state: _PunchState, punch: Punch, now: Now) -> None:
         """Dial the peer's addresses from our listening port, as agreed in the DCUtR exchange."""
-        meeting.punch = None
-        circuit = meeting.circuit
+        state.punch = None
+        circuit = state.circuit
+        # Only dials for inbound circuits are rate-limited, because there a stranger chooses the addresses.
         if self._is_connected(circuit.peer) or (circuit.inbound and not self._rate.take(1, now.mono_ns)):
             return
-        addresses = [
-            address for address in dialable_addresses(punch.addresses) if address.is_in_scope_of(meeting.relay)
-        ]
+        addresses = [address for address in dialable_addresses(punch.addresses) if address.is_in_scope_of(state.relay)]
         for address in addresses[:MAX_PUNCHED_ADDRESSES]:
             endpoint = Endpoint(address, circuit.peer)
+            # Both ends dial at once, so the connection may appear as inbound. `punched_endpoint` uses this record to
+            # recognise it.
             if not circuit.inbound:
                 self._dialled[address] = circuit.peer, now.mono_ns + ATTEMPT_NS
             self._peers.dial(endpoint, from_listener=True, as_listener=circuit.inbound)
