@@ -22,6 +22,7 @@ def begin() -> NoReturn:
         for number in unignored_signals([signal.SIGTERM, signal.SIGHUP]):
             restore_default(number)
     gc.set_threshold(NEW_OBJECTS)
+    # During the imports, Ctrl-C kills the process directly, because nothing can catch KeyboardInterrupt yet.
     has_default_handler = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if has_default_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)

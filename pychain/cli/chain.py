@@ -99,6 +99,7 @@ def block(context: Context, which: int | str, transactions: bool, raw: bool) -> 
             block_hash = await node.call("getbestblockhash")
         elif isinstance(which, int):
             block_hash = await node.call("getblockhash", which)
+        # Verbosity 0 returns hex, 1 lists the txids, and 2 includes the decoded transactions.
         return await node.call("getblock", block_hash, 0 if raw else 2 if transactions else 1)
 
     found = context.query_node(ask)

@@ -64,6 +64,7 @@ class Node:
         return list(self._methods)
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
+        """Returns a function that calls the RPC method `name` and waits for its result."""
         if name not in self._methods:
             raise AttributeError(f"the node has no method '{name}'{did_you_mean(name, self._methods)}")
         method = self._methods[name]
@@ -71,6 +72,7 @@ class Node:
         def call(*arguments: Any, **named: Any) -> Any:
             if not named:
                 return self._runner.run(self._client.call(name, *arguments, timeout_s=None))
+            # JSON-RPC cannot mix positional and named parameters, so the positional ones get their names.
             first = dict(zip([each.name for each in method.parameters], arguments, strict=False))
             return self._runner.run(self._client.call_named(name, first | named, timeout_s=None))
 
@@ -84,6 +86,7 @@ class _Prompt(code.InteractiveConsole):
     failed = False
 
     def raw_input(self, prompt: str = "") -> str:
+        """Read one line. Piped input shows no prompt, and ends after the first error."""
         if sys.stdin.isatty():
             return super().raw_input(prompt)
         if self.failed or not (line := sys.stdin.readline()):
@@ -91,6 +94,7 @@ class _Prompt(code.InteractiveConsole):
         return line.rstrip("\n")
 
     def showtraceback(self) -> None:
+        """Record the failure and print it: one line for a pychain error, and the usual traceback for any other."""
         self.failed = True
         error = sys.exc_info()[1]
         if isinstance(error, PychainError):
@@ -100,7 +104,10 @@ class _Prompt(code.InteractiveConsole):
 
 
 def _run_console(names: dict[str, Any], greeting: str, show: Callable[[Any], None]) -> None:
-    """Run the console with the variables `names` until the input ends. Exits with code 1 if piped input fails."""
+    """Run the console with the variables `names` until the input ends. Exits with code 1 if piped input fails.
+
+    show: prints the value of each expression.
+    """
 
     def display(value: Any) -> None:
         if value is not None:

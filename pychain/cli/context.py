@@ -93,8 +93,9 @@ class Context:
         return self.settings.datadir
 
     def require_dev(self, what: str, instead: str) -> None:
-        """Raise ConfigError unless this is a development network. Selects `dev` if the user named no network or
-        directory.
+        """Raise ConfigError unless this is a development network.
+
+        If the user named no network, data directory or configuration file, this first selects the network `dev`.
 
         what: the start of the error message, such as "the faucet is".
         instead: advice for users of other networks.
@@ -141,9 +142,10 @@ class Context:
             ) from None
 
     async def _require_node(self, node: Client) -> None:
-        """Raise UnreachableError if the node has died and left its endpoint behind.
+        """Raise UnreachableError if the node has died and left its endpoint file behind.
 
-        Another program may have its port now.
+        Another program may have its port now. The node counts as running if it holds the data directory's lock, or if
+        it answers a probe, even with an error.
         """
         from pychain.client import ClientError, RefusedError, UnreachableError
         from pychain.daemon.datadir import is_in_use
@@ -179,6 +181,7 @@ class Context:
         try:
             return replace(endpoint_of(self.datadir), operator=True)
         except UnreachableError:
+            # The user may have forgotten --network, so check the default directories of the other networks.
             others = [name for name in PACKAGED_NETWORKS if network_of(self.datadir.parent / name) == name]
             if self.options.keys() & _NODE_OPTIONS or not others:
                 raise

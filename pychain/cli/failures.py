@@ -74,9 +74,11 @@ def _json_error_code(error: Expected, exit_code: int) -> int:
 def _format_click_error(error: click.ClickException) -> str:
     """Rewrite click's message in our style: one line, starting in lower case, without a final period."""
     name = error.option_name if isinstance(error, click.NoSuchOption) else ""
+    # Click takes a negative number such as -5 for an option.
     if name[1:].isdecimal():
         return f"'{name}' is not an option, and negative numbers are not allowed here"
     close = getattr(error, "possibilities", None)
+    # `format_message` would append click's own wording of the suggestions, so it is avoided if there are any.
     text = " ".join((error.message if close else error.format_message()).split()).rstrip(".")
     text = _EXTRA.sub(r"\1, which may be a secret and is not shown", text)
     text = _TYPE_NAMES.sub(lambda found: "not a whole number" if found[1] == "integer" else "not a number", text)

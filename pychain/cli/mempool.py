@@ -56,6 +56,7 @@ def command(context: Context, limit: int) -> None:
 async def fetch_top_transfers(node: Client, count: int) -> MempoolPage:
     """Fetch up to `count` transfers with the highest fee rates, page by page, and return them as one page."""
     page = await node.mempool_page(0, min(count, PAGE))
+    # A first page that is not full means that the mempool has no more transfers.
     while PAGE <= len(page.transactions) < min(count, MOST):
         more = await node.mempool_page(len(page.transactions), min(count - len(page.transactions), PAGE))
         if not more.transactions:

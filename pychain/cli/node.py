@@ -125,6 +125,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
     from pychain.daemon.daemon import run
 
     for name in ("connect", "bootstrap", "relay", "listen", "external", "watch"):
+        # An option that was not given becomes None, so that it does not override the configuration file.
         flags[name] = list(flags[name]) or None
     if flags["mine"] == _OWN_WALLET:
         flags["mine"] = default_mining_address(context.spec, context.keystore)
@@ -137,10 +138,9 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
 
 
 def default_mining_address(spec: ChainSpec, keystore: Keystore) -> str:
-    """Returns the default mining address: the first account of the wallet `default`, or else dev key 0 on a dev
-    network.
+    """Returns the address of the first account of the wallet `default`, for mining without a given address.
 
-    Raises ConfigError if neither exists.
+    Without that wallet, a dev network uses dev key 0, and any other network raises ConfigError.
     """
     from pychain.chain.address import encode_address
     from pychain.wallet.keys import dev_key

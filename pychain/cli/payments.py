@@ -173,7 +173,8 @@ def signer_for(context: Context, name: str, account: AccountInfo, password_file:
     keystore = context.keystore
     if unlocked_until(keystore.directory, name, account.public_key) is not None:
         return AgentKey(keystore.directory, name, account.public_key)
-    keys = decrypt_wallet(keystore.load(name), password_file)[0].keys()
+    wallet, _password = decrypt_wallet(keystore.load(name), password_file)
+    keys = wallet.keys()
     if account.label not in keys:
         raise KeystoreError(f"wallet '{name}' was changed by another process, and has no account '{account.label}'")
     return keys[account.label]
@@ -229,9 +230,11 @@ async def submit(node: Client, transfer: Transfer) -> str:
 
     If the node's response is lost, a warning names the txid, so that the user does not pay twice.
     """
+    # The fee rate per 1,000 bytes is compared with the default limit. `any_fee` is set only above it.
     is_high = transfer.fee * 1000 > DEFAULT_MAX_FEE * len(transfer.raw)  # older nodes do not know the argument
     try:
         return await node.send(transfer.raw, any_fee=is_high)
+    # These errors prove that the node did not accept the transfer, so no warning is needed.
     except (RefusedError, UnauthorizedError):
         raise
     except BaseException:  # also Ctrl-C, and an answer that is late or unreadable

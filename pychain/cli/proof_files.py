@@ -26,8 +26,9 @@ _OLD_PROOF = re.compile(r"\.[0-9a-f]{8}\.proof\Z")
 
 
 def without_proofs(spec: ChainSpec, files: Sequence[Path]) -> list[Path]:
-    """Returns `files` without the proofs and headers of the other files, which a pattern such as `folder/*` matches
-    too.
+    """Returns `files` without the proofs and headers files that belong to other files in the list.
+
+    A pattern such as `folder/*` matches those too when a folder is stamped again. Prints a note if any were left out.
     """
     named = {str(file.absolute()) for file in files}
     written = {name + PROOF_SUFFIX for name in named}
@@ -46,7 +47,8 @@ def without_proofs(spec: ChainSpec, files: Sequence[Path]) -> list[Path]:
 def earlier_proofs(context: Context, subjects: Sequence[Subject], new: Anchor | None = None) -> dict[Subject, Stamped]:
     """Returns the stamps of those files whose existing proof is valid in the node's chain, and should be kept.
 
-    new: the stamp that would replace them. It renews its own proofs, and replaces those of later blocks.
+    new: the stamp whose proofs are about to be written, if it is known. An existing proof is then not kept if it is for
+        the same transaction, or if its block is higher and so proves a later date.
     """
     found: dict[Subject, Stamped] = {}
     for subject in subjects:
@@ -72,6 +74,7 @@ def replace_proof(subject: Subject, proof: Proof) -> None:
     if irreplaceable_content(path) is not None:
         old = _read_proof(path)
         if old is None or old.transaction != proof.transaction or old.digest != proof.digest:
+            # The backup is named after its own hash, so that different earlier proofs get different names.
             backup = path.with_name(f"{subject.file.name}.{hash_file(path).hex()[:8]}{PROOF_SUFFIX}")
             write_whole(backup.absolute(), path.read_bytes(), private=False, update=True)
             note(f"The earlier {path} is kept as {backup}.")

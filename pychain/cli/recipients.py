@@ -61,6 +61,7 @@ def names_by_address(context: Context) -> dict[str, str]:
     addresses: dict[str, set[str]] = {}
     for each in named:
         addresses.setdefault(each.name, set()).add(each.address)
+    # The list is reversed so that the first name of an address wins, and contacts come first in it.
     return {
         each.address: each.name if len(addresses[each.name]) == 1 else each.qualified_name for each in reversed(named)
     }
@@ -74,6 +75,7 @@ def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> 
     text = text.strip()
     if not looks_like_address(context, text):
         wanted = normalise_name(text)
+        # Keyed by address, so that two names of the same account are not an ambiguity.
         named = {
             each.address: each
             for each in named_accounts(context)

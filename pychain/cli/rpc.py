@@ -76,6 +76,10 @@ ParameterKey = int | str
 
 
 async def _call(node: Client, method: str, values: dict[ParameterKey, Any]) -> Any:
+    """Call `method` without a timeout.
+
+    The arguments are sent by name if their keys are names, otherwise by position.
+    """
     named = {key: value for key, value in values.items() if isinstance(key, str)}
     if named:
         return await node.call_named(method, named, timeout_s=None)
@@ -85,7 +89,13 @@ async def _call(node: Client, method: str, values: dict[ParameterKey, Any]) -> A
 def _match_declared_types(
     method: str, given: dict[ParameterKey, str], values: dict[ParameterKey, Any]
 ) -> dict[ParameterKey, Any]:
-    """Returns `values`, using the original text for each value that does not match its parameter's declared type."""
+    """Returns the arguments of a call, with each one that has the wrong type for its parameter sent as a string.
+
+    For example, a label `123` is parsed as a number, but a method that declares a string needs "123".
+
+    given: each argument's text as the user typed it, by position or name.
+    values: the same arguments after parsing as JSON.
+    """
     known = methods().get(method)
     types: dict[ParameterKey, Any] = {}
     for position, parameter in enumerate(known.parameters if known else ()):

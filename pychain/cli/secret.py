@@ -99,8 +99,10 @@ def password_for_update(wallet: SealedWallet, file: str | None) -> str:
         return ""
     text = _read_supplied_password(file)
     if text is None:
+        # This prompts for the password. The second item of the result is the password that worked.
         return decrypt_wallet(wallet, file)[1]
     candidates = _password_candidates(text)
+    # With several candidates, only decrypting the wallet shows which one is the password.
     return candidates[0] if len(candidates) == 1 else _try_candidates(wallet, text)[1]
 
 
@@ -206,6 +208,7 @@ def _try_candidates(wallet: SealedWallet, text: str) -> tuple[OpenWallet, str]:
 
 
 def _require_terminal(otherwise: str) -> None:
+    """Raise ConfigError with the message `otherwise` if standard input is not a terminal."""
     if not is_terminal():
         raise ConfigError(otherwise)
 

@@ -43,6 +43,7 @@ def page() -> str:
 
 def field_texts(cls: type) -> dict[str, str]:
     """Returns the docstring of each field of a class by field name, joined into one line."""
+    # Python does not keep the docstrings of fields at run time, so they are read from the source.
     (tree,) = ast.parse(textwrap.dedent(inspect.getsource(cls))).body
     assert isinstance(tree, ast.ClassDef)
     texts = {}

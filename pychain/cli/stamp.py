@@ -152,6 +152,7 @@ def command(
     _verify_proofs(context, anchor, subjects)
     if anchor.headers is None and not no_headers:
         note(f"The chain has over {MAX_HEADERS:,} blocks: these proofs need a node to check.")
+    # Now that the stamp's block is known, check for earlier proofs again. With --txid this is the first check.
     kept |= earlier_proofs(context, [each for each in subjects if each not in kept], anchor)
     _write_proofs(context, anchor, [each for each in subjects if each not in kept], shared_headers=shared_headers)
     _print_stamp(context, txid, stamp, (decode_header(anchor.header).hash, anchor.height), subjects, kept)
@@ -178,7 +179,13 @@ def _refuse_existing(subjects: Sequence[Subject]) -> None:
 
 
 def _would_be_too_large(context: Context, proofs: int, coming_blocks: int) -> bool:
-    """Returns True, and prints a note, if self-contained proofs would take too much space together."""
+    """Returns True, and prints a note, if proofs that each embed all headers would take too much space together.
+
+    Returns False for a chain of more than `MAX_HEADERS` blocks, because its proofs get no headers anyway.
+
+    proofs: the number of proofs to write.
+    coming_blocks: the blocks that will be mined before they are written.
+    """
     height = context.query_node(lambda node: node.call("getblockcount", result=int)) + coming_blocks
     size = size_with_headers(proofs, height)
     if size <= MAX_REPEATED_BYTES or height > MAX_HEADERS:
@@ -207,10 +214,15 @@ def _send_stamp(
     *,
     yes: bool,
 ) -> str:
-    """Confirm and send a transfer from the account to itself, with the stamp as its memo. Returns the txid."""
+    """Confirm and send a transfer from an account to itself, with the stamp as its memo. Returns the txid.
+
+    name: the wallet's name.
+    label: the account's label, or None for the wallet's default account.
+    yes: do not ask for confirmation.
+    """
     sender = context.keystore.load(name).account(label)
     require_key(sender)
-    draft = Payment(sender.public_key, 0, 0, encode_memo(stamp))
+    draft = Payment(sender.public_key, amount=0, memo=encode_memo(stamp))
     payment, available = context.query_node(lambda node: quote(node, context.spec, sender, draft, fee))
     facts = [
         ("digest", stamp.digest.hex()),
@@ -266,10 +278,16 @@ def _print_stamp(
     subjects: Sequence[Subject] = (),
     kept: Mapping[Subject, Stamped] | None = None,
 ) -> None:
-    """Prints the result. `block` has the hash and height of the stamp's block, once it is mined."""
+    """Prints a stamp and the paths of its proofs.
+
+    block: the hash and height of the stamp's block, once it is mined.
+    subjects: the stamped files.
+    kept: the earlier stamps of the files whose proofs were not replaced.
+    """
     facts: dict[str, object] = {"txid": txid, "kind": stamp.kind.name.lower(), "digest": stamp.digest.hex()}
     if block is not None:
-        facts |= {"blockhash": hash_hex(block[0]), "height": block[1]}
+        block_hash, height = block
+        facts |= {"blockhash": hash_hex(block_hash), "height": height}
     proofs: list[dict[str, object]] = []
     for subject in subjects:
         proofs.append({"file": str(subject.file), "proof": str(subject.proof_file)})

@@ -22,6 +22,7 @@ def collect_files(names: Sequence[str], list_file: str | None) -> list[Path]:
         raise click.UsageError("missing argument 'FILE...'")
     if list_file is not None:
         lines = read_bytes(list_file, MAX_LIST_BYTES).removeprefix(BOM_UTF8).splitlines()
+        # No file name has a zero byte, but a list that was saved as UTF-16 has many.
         if any(0 in line for line in lines):
             raise click.UsageError(f"{list_file} is not a list of names: save it as UTF-8, with one name on each line")
         names = [*names, *[os.fsdecode(line) for line in lines if line.strip()]]

@@ -105,16 +105,19 @@ def wrap(text: str, width: int) -> list[str]:
             from rich.cells import chop_cells
 
             lines += chop_cells(word, width)
+    # If the first word had to be split, the initial empty line is still there and is dropped.
     return lines if lines[0] or len(lines) == 1 else lines[1:]
 
 
 def _wrap(column: Column, text: str, width: int) -> list[str]:
+    """Returns the lines of one cell. An id is shortened to one line, and other text is wrapped."""
     if column.is_id:
         return [shorten(text, width)]
     return [text] if cell_len(text) <= width else wrap(text, width)  # blanks at the beginning of a cell indent it
 
 
 def _format_line(texts: dict[Column, str], widths: Widths) -> str:
+    """Join one line's cells, each padded to its column's width. Numbers are aligned to the right."""
     cells = []
     for column, text in texts.items():
         blanks = " " * (widths[column] - cell_len(text))
@@ -128,6 +131,7 @@ def _fit_columns(columns: Sequence[Column], width: int) -> Widths | None:
     for shown in _column_sets(columns):
         widths = {column: column.width for column in shown}
         ids = [column for column in shown if column.is_id and column.width > LEAST_ID]
+        # Shorten the longest id by one character at a time, so that the id columns shrink evenly.
         while _excess(widths, width) > 0 and ids:
             longest = max(ids, key=lambda column: widths[column])
             if widths[longest] == LEAST_ID:
@@ -135,6 +139,7 @@ def _fit_columns(columns: Sequence[Column], width: int) -> Widths | None:
             widths[longest] -= 1
         if _excess(widths, width) <= 0:
             return widths
+    # Even the smallest set of columns is too wide, so wrap its widest text column.
     texts = [column for column in widths if not (column.is_id or column.is_number)]
     if not texts:
         return None

@@ -23,7 +23,11 @@ class Tail:
         self._rest = b""
 
     def read(self) -> list[str]:
-        """Returns the complete lines added since the last call. The first call returns the last `count` lines."""
+        """Returns the complete lines added since the last call, or [] if the file does not exist.
+
+        The first call returns the last `count` lines. So does a call that finds the file shorter than before, as after
+        log rotation.
+        """
         if not self._path.exists():
             return []
         with self._path.open("rb") as file:
@@ -33,6 +37,7 @@ class Tail:
             file.seek(start or 0)
             lines = ((b"" if is_first else self._rest) + file.read()).split(b"\n")
             self._offset = file.tell()
+        # The text after the last newline is an unfinished line, which the next call completes.
         self._rest = lines.pop()
         if is_first:
             # If the read began in the middle of the file, its first line may be incomplete and is dropped.

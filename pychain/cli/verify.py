@@ -113,6 +113,7 @@ def _verify_against_node(context: Context, proof: Proof, digest: bytes) -> _Verd
             raise StampError(f"the proof's block {block_hash} is not in the node's chain")
         if header.height != stamped.height:
             raise StampError(f"the proof's block is at height {header.height}, not {stamped.height}")
+        # The work on top includes the block's own work, so subtract only the chain's work before the block.
         below = int(header.chainwork, 16) - work_from_bits(stamped.header.bits)
         tip = await node.chain_info()
         return _Verdict(stamped, header.mediantime, header.confirmations, int(tip.chainwork, 16) - below)

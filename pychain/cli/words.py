@@ -55,6 +55,7 @@ def suggest_command(ctx: click.Context, word: str) -> str:
     """Returns a suggestion for an unknown command, such as " (did you mean `pychain stop`?)", or ""."""
     root = ctx.find_root().command
     assert isinstance(root, click.Group)
+    # Map each known word to the commands that it could mean. Top-level commands are added last, so they win.
     known = {name: [name] for name in METHODS} | {name: [command] for name, command in EQUIVALENT_COMMANDS.items()}
     for name in root.list_commands(ctx):
         group = root.get_command(ctx, name)

@@ -26,8 +26,10 @@ def branch_of(txids: Sequence[bytes], index: int) -> tuple[bytes, ...]:
     branch = []
     level = list(txids)
     while len(level) > 1:
+        # As in Bitcoin, an odd last node is paired with itself.
         if len(level) % 2:
             level.append(level[-1])
+        # Flipping the lowest bit of an index gives the index of its sibling.
         branch.append(level[index ^ 1])
         hashed = native.sha256d_records(b"".join(level), 64)
         level = [hashed[at : at + 32] for at in range(0, len(hashed), 32)]
@@ -53,5 +55,7 @@ def fold_branch(txid: bytes, index: int, branch: Sequence[bytes]) -> bytes:
 
 def max_depth(spec: ChainSpec) -> int:
     """Return the greatest merkle tree depth that a block of this network can have."""
+    # The fullest block has a header, a count of at least one byte, a coinbase, and only the smallest transfers.
     transfers = (spec.largest_block_bytes - HEADER_BYTES - 1 - MIN_TRANSACTION_BYTES) // TRANSFER_BYTES
+    # With the coinbase the tree has `transfers + 1` leaves, so this is the logarithm of that number, rounded up.
     return transfers.bit_length()

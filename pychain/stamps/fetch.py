@@ -119,9 +119,11 @@ async def fetch_anchor(node: Client, found: Located, *, headers: bool) -> Anchor
     """
     if found.blockhash is None or found.blockheight is None:
         raise StampError(f"the node does not say in which block transfer {found.txid} is")
+    # Verbosity 1 lists the block's txids.
     block = await node.call("getblock", found.blockhash, 1)
     txids = [parse_hash_hex(txid) for txid in block["tx"]]
     index = block["tx"].index(found.txid)
+    # False asks for the raw header in hex instead of its fields.
     header = bytes.fromhex(await node.call("getblockheader", found.blockhash, False, result=str))
     chain = await _download_headers(node, found.blockheight, header) if headers else None
     return Anchor(bytes.fromhex(found.hex), index, branch_of(txids, index), found.blockheight, header, chain)
@@ -143,6 +145,7 @@ async def _download_headers(node: Client, height: int, header: bytes) -> bytes |
             if len(raw) > MAX_HEADERS * HEADER_BYTES:
                 return None
             if await node.call("getblockcount", result=int) <= len(raw) // HEADER_BYTES:
+                # The stamp's block may have left the active chain before or during the download.
                 if raw[(height - 1) * HEADER_BYTES : height * HEADER_BYTES] == header:
                     return bytes(raw)
                 break

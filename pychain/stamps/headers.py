@@ -55,10 +55,12 @@ class _Chain:
         return self._recent[-1]
 
     def add(self, header: Header) -> None:
+        """Append a header that has been checked."""
         self.height += 1
         self._recent.append(header)
 
     def header(self, height: int) -> Header:
+        """Return the header at `height`. A header that is no longer among the recent ones is decoded again."""
         back = self.height - height
         if back < len(self._recent):
             return self._recent[-1 - back]
@@ -68,6 +70,7 @@ class _Chain:
 
     @property
     def last_times(self) -> Sequence[int]:
+        """The timestamps of the last blocks, from which the median time past is computed."""
         return read_last_times(self)
 
 
@@ -89,7 +92,7 @@ def verify_header_chain(
         raise StampError(f"the proof's {count} headers do not reach block {height}")
     chain = _Chain(rulebook.spec.genesis.header, raw)
     work = work_from_bits(chain.tip.bits)
-    below = median_time = 0
+    work_below = median_time = 0
     block = chain.tip
     for start in range(0, len(raw), _CHUNK * HEADER_BYTES):
         progress(chain.height)
@@ -98,7 +101,7 @@ def verify_header_chain(
             _check_header(rulebook, chain, header, wall_s)
             chain.add(header)
             if chain.height == height:
-                block, below, median_time = header, work, median_time_past(chain)
+                block, work_below, median_time = header, work, median_time_past(chain)
             work += work_from_bits(header.bits)
     progress(count)
     # Anyone can mine valid headers at a low difficulty, so validity alone does not identify the real chain.
@@ -106,7 +109,7 @@ def verify_header_chain(
         raise StampError(
             f"the proof's chain has less work than the network '{rulebook.spec.name}' is known to have: it is another"
         )
-    return Placed(block, height, median_time, count - height + 1, work, work - below)
+    return Placed(block, height, median_time, count - height + 1, work, work - work_below)
 
 
 def _check_header(rulebook: Rulebook, chain: _Chain, header: Header, wall_s: int) -> None:

@@ -65,6 +65,7 @@ def _build_subtree(leaves: Sequence[bytes], paths: Sequence[list[Step]], start: 
     """Return the hash of the subtree over `leaves[start:end]`, and append its steps to those leaves' `paths`."""
     if end - start == 1:
         return leaves[start]
+    # RFC 9162 gives the left subtree the largest power of two that is less than the number of leaves.
     middle = start + (1 << (end - start - 1).bit_length() - 1)
     left, right = _build_subtree(leaves, paths, start, middle), _build_subtree(leaves, paths, middle, end)
     for index in range(start, end):

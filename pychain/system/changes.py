@@ -34,6 +34,7 @@ def uninterruptible() -> Iterator[None]:
     try:
         yield
     except OSError as error:
+        # An error with a file name concerns a file. An error without one is taken to come from printing the result.
         if not changed or error.filename is not None:
             raise
         raise PychainError(f"{changed[-1]} is written, but the result cannot be shown: {error.strerror}") from error

@@ -64,13 +64,18 @@ def open_output(path: Path, *, private: bool = False, update: bool = False) -> I
         with _open_destination(path, private, update) as out:
             yield out
     except OSError as error:
+        # Name the path as the user wrote it, instead of no path or the target of its symlinks.
         if error.strerror and error.filename in (None, os.path.realpath(path)):
             error.filename = str(path)
         raise
 
 
 def _open_destination(path: Path, private: bool, update: bool) -> AbstractContextManager[BinaryIO]:
-    """Choose how to write `path`: through an open descriptor, by atomic replacement, or directly."""
+    """Choose how to write `path`: through an open descriptor, by atomic replacement, or directly.
+
+    private: only the owner may read a file that is replaced atomically.
+    update: skip the check that refuses to overwrite an irreplaceable file, such as a wallet.
+    """
     descriptor = _named_descriptor(path, standard=1)
     if descriptor is not None:
         return os.fdopen(os.dup(descriptor), "wb")
@@ -78,6 +83,7 @@ def _open_destination(path: Path, private: bool, update: bool) -> AbstractContex
     before = _stat_or_none(target)
     if not update:
         refuse_irreplaceable(target)
+    # A rename needs a writable directory, and would put a regular file in the place of a device or a pipe.
     if before is None or (stat.S_ISREG(before.st_mode) and os.access(target.parent, os.W_OK)):
         return atomic_replace(target, private=private, mode=None if before is None else stat.S_IMODE(before.st_mode))
     return target.open("wb")
@@ -142,6 +148,7 @@ def open_internal(path: Path, flags: int) -> int:
     """
     try:
         with _explain_errors(path, path):
+            # O_NONBLOCK keeps the call from hanging if the path is a named pipe, which is refused below.
             descriptor = os.open(path, flags | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, 0o600)
     except OSError as error:
         if error.errno != errno.ELOOP:
@@ -199,8 +206,9 @@ def sync_directory(path: Path) -> None:
 
 @contextmanager
 def _explain_errors(opened: Path, path: Path, outcome: str = "") -> Iterator[None]:
-    """Rewrite an OSError about the file `opened`, so that it names `path` and adds `outcome` and advice if there is
-    any.
+    """Rewrite an OSError about the file `opened` that is raised in the block, so that it names `path` instead.
+
+    outcome: text such as "; nothing was changed". It is appended, with advice, if `_REMEDIES` has advice for the errno.
     """
     try:
         yield

@@ -37,6 +37,7 @@ def irreplaceable_content(path: Path) -> str | None:
         content = content.removeprefix(mark)
     text = content.replace(b"\0", b"").strip()  # without its zeros, UTF-16 reads as ASCII
     if text.startswith(b"{") and (found := _FORMAT.search(text)):
+        # A transfer file can be made again, unless it holds signatures that were collected from multisig members.
         if found[1] == b"pychain-transfer" and _MEMBER_SIGNATURE.search(text):
             return "a payment with the signatures of members"
         return _DOCUMENTS.get(found[1])

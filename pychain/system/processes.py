@@ -30,6 +30,7 @@ def isolated_python(module: str) -> list[str]:
     Isolated mode ignores the working directory and variables such as PYTHONPATH, so that no stray or malicious file is
     imported.
     """
+    # -I would also hide the user's site directory. -E and -P isolate in the same way, but keep that directory.
     return [sys.executable, *(["-E", "-P"] if _is_in_user_site() else ["-I"]), "-m", module]
 
 
@@ -96,6 +97,7 @@ os.register_at_fork(after_in_child=_close_inherited_pipes)
 
 def open_parent_pipe(path: Path) -> int:
     """Open the read end of a `ParentPipe`, and return its descriptor. Raises FileNotFoundError if there is none."""
+    # Without O_NONBLOCK, opening would wait for a writer. Reads must block, so the flag is cleared afterwards.
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW | os.O_CLOEXEC)
     os.set_blocking(descriptor, True)
     return descriptor

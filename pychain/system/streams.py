@@ -78,6 +78,7 @@ class NonBlockingWriter(io.TextIOBase):
             self._thread = thread
 
     def write(self, text: str) -> int:
+        """Queue `text` and return its length. The text is dropped silently if the queue is full or the write fails."""
         if self._thread is not None:
             with suppress(Full):
                 self._texts.put_nowait(text)

@@ -88,12 +88,14 @@ class _Parser:
             ways = _combine_paths(ways, self._parse_part())
         locks = self._at
         while self._peek() in ("after", "with"):
+            # An added lock is held in a path without keys, so that it can be merged into each real path.
             added = (
                 self._parse_timelock()
                 if self._pop("") == "after"
                 else Way(0, (), digest=_parse_digest(self._pop("a hash")))
             )
             ways = [_merge_paths(way, added) for way in ways]
+        # The alternative counts as bracketed only if the brackets enclose all of it.
         is_bracketed = is_bracketed and len(parts) == 1 and locks == self._at
         return _Alternative(ways, parts[0], self._at, parts, locks, is_bracketed)
 
@@ -106,6 +108,7 @@ class _Parser:
         if not self._is_list(0):
             return [Way(1, (self._parse_key(),))]
         start, needed = self._at, int(self._pop(""))
+        # Skip the word `of`.
         self._pop("")
         is_bracketed = self._accept("(")
         keys = self._parse_members(start)
@@ -136,9 +139,11 @@ class _Parser:
             end = self._at
             if self._peek() in ("and", ","):
                 raise WalletError("'and' ends a list of members: write 2 of alice, bob, carol")
+        # The `or` is unambiguous if a bracketed group or another list follows it. One name in brackets is no group.
         is_grouped = (self._peek(1) == "(" and self._peek(3) != ")") or self._is_list(1)
         if self._peek() == "or" and self._peek(1) and not is_grouped:
             before, listed, rest = self._words[:start], self._words[start:end], self._words[self._at + 1 :]
+            # For `2 of a, b or c`, suggest `2 of a, b, c` and `(2 of a, b) or c`. `1 of a` is shortened to `a`.
             one_list = ["," if word.lower() == "and" else word for word in listed]
             apart = listed if len(keys) > 1 or listed[0] != "1" else listed[2:]
             raise _ambiguity_error([*before, *one_list, ",", *rest], [*before, "(", *apart, ")", "or", *rest])
@@ -146,8 +151,10 @@ class _Parser:
 
     def _require_one_reading(self, left: _Alternative, right: _Alternative) -> None:
         """Raises WalletError if an `and`, `after` or `with` on one side of an `or` might also cover the other side."""
+        # Brackets settle the grouping. So does a lock on the left side, because a lock ends its alternative.
         if left.is_bracketed or right.is_bracketed or left.locks < left.end:
             return
+        # Each reading is the range of words that it would put in brackets.
         if len(left.parts) > 1 and len(right.parts) == 1:  # a and b or c
             readings = (left.start, left.end), (left.parts[-1], right.end)
         elif len(left.parts) == 1 and len(right.parts) > 1:  # a or b and c
@@ -230,6 +237,7 @@ def read_condition(text: str, key_of: Callable[[str], bytes]) -> Condition:
 
 def _ambiguity_error(*readings: Sequence[str]) -> WalletError:
     """Returns the error for an ambiguous condition, which suggests both readings."""
+    # Remove the spaces that joining put after an opening bracket, and before a comma or a closing bracket.
     first, second = (re.sub(r"(?<=\() | (?=[,)])", "", " ".join(words)) for words in readings)
     return WalletError(f"the condition is ambiguous. Write either '{first}' or '{second}'")
 
@@ -246,6 +254,7 @@ def _combine_paths(left: Sequence[Way], right: Sequence[Way]) -> list[Way]:
 
     def expand_thresholds(ways: Sequence[Way]) -> list[Way]:
         all_sign = (way._replace(keys=keys) for way in ways for keys in combinations(way.keys, way.needed))
+        # The number of combinations can be huge, and one more than the limit is enough to refuse the condition.
         return list(islice(all_sign, MAX_WAYS + 1))
 
     pairs = list(product(expand_thresholds(left), expand_thresholds(right)))
@@ -255,7 +264,10 @@ def _combine_paths(left: Sequence[Way], right: Sequence[Way]) -> list[Way]:
 
 
 def _merge_paths(one: Way, other: Way) -> Way:
-    """Returns the path that needs the signatures and the locks of both."""
+    """Returns the path that needs the signatures and the locks of both paths.
+
+    Raises WalletError if both have a timelock, or both have a hash lock.
+    """
     if (one.lock and other.lock) or (one.digest and other.digest):
         raise WalletError("a spending path can have only one timelock ('after') and one hash lock ('with')")
     timed = one if one.lock else other
@@ -268,6 +280,7 @@ def _parse_time(text: str) -> int:
         moment = datetime.fromisoformat(text)
     except ValueError:
         moment = None
+    # `fromisoformat` accepts more forms than we want, such as week dates, and a date followed directly by an offset.
     if moment is None or not re.match(r"\d{4}-\d\d-\d\d(?![+-])|\d{8}(T|$)", text):
         raise WalletError(f"'{text}' is not a date: write 2027-06-01, 2027-06-01T12:00, or 'block 5000'")
     seconds = int((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp())

@@ -24,7 +24,12 @@ _PATH = re.compile(r"m(/(0|[1-9][0-9]{0,9})')*", re.ASCII)
 
 
 class ExtendedKey:
-    """An extended private key: an Ed25519 seed and a chain code. Both are secret, so `repr` shows neither."""
+    """An extended private key, which is a node of the derivation tree. `repr` shows neither of its secret fields.
+
+    private_bytes: this node's own 32-byte Ed25519 private key. The constructor takes it as `seed`, Ed25519's word for
+        it, but it is not the wallet's BIP 39 seed.
+    chain_code: 32 further secret bytes, which are needed to derive children.
+    """
 
     __slots__ = ("chain_code", "seed")
 
@@ -34,12 +39,14 @@ class ExtendedKey:
 
     @property
     def private_key(self) -> PrivateKey:
+        """The Ed25519 key pair of this node of the tree."""
         return PrivateKey(self.seed)
 
     def child(self, index: int) -> ExtendedKey:
         """Derive the hardened child at `index`. Raises WalletError unless it is from 0 to 2^31 - 1."""
         if not 0 <= index <= MAX_INDEX:
             raise WalletError(f"a derivation index must be from 0 to {MAX_INDEX}, not {index}")
+        # SLIP-0010: HMAC-SHA512(chain code, 0x00 | parent's private key | hardened index).
         return _hmac_key(self.chain_code, b"\0" + self.seed + (index + _HARDENED).to_bytes(4, "big"))
 
     def __repr__(self) -> str:
@@ -66,6 +73,7 @@ def parse_path(path: str) -> tuple[int, ...]:
     """
     if not _PATH.fullmatch(path):
         raise WalletError("a derivation path must look like m/44'/7371107'/0', with every step hardened")
+    # Skip the leading `m`, and cut the apostrophe from each step.
     indices = tuple(int(step[:-1]) for step in path.split("/")[1:])
     if len(indices) > _MAX_DEPTH or any(index > MAX_INDEX for index in indices):
         raise WalletError(f"a derivation path has at most {_MAX_DEPTH} steps, none over {MAX_INDEX}")
@@ -87,6 +95,6 @@ def account_key(seed: bytes, index: int) -> PrivateKey:
 
 
 def _hmac_key(key: bytes, data: bytes) -> ExtendedKey:
-    """Compute HMAC-SHA512, and split the result into a key seed and a chain code."""
+    """Compute HMAC-SHA512, and split the result into a private key (the first half) and a chain code."""
     digest = hmac.digest(key, data, "sha512")
     return ExtendedKey(digest[:32], digest[32:])

@@ -101,6 +101,7 @@ class Spend:
 
     @property
     def way(self) -> Way:
+        """The chosen spending path."""
         return self.condition.ways[self.number]
 
     @property
@@ -135,8 +136,11 @@ class Draft:
         return self.signature is not None if self.spend is None else self.spend.missing_signatures <= 0
 
     def is_copy_of(self, other: Draft) -> bool:
-        """Whether both are the same transfer, apart from their signatures."""
+        """Returns True if both drafts are the same transfer with the same spending path, apart from their
+        signatures.
+        """
         ways = [None if each.spend is None else each.spend.number for each in (self, other)]
+        # `frame_bytes` is left out of the comparison, because it only serves to compute the fee and is not signed.
         fields = [(each.sender, each.sequence, replace(each.payment, frame_bytes=0)) for each in (self, other)]
         return ways[0] == ways[1] and fields[0] == fields[1]
 
@@ -233,7 +237,7 @@ def sign_shared_transfer(
 
     Raises WalletError if the signers or the secret do not satisfy the path. Timelocks are not checked here.
     """
-    draft = Draft(condition.account, sequence, payment, None, Spend(condition, way, {}, secret))
+    draft = Draft(condition.account, sequence, payment, spend=Spend(condition, way, preimage=secret))
     for signer in signers:
         draft = draft.with_signature(signer, genesis_hash)
     return draft.transfer(genesis_hash)
@@ -248,6 +252,7 @@ def encode_draft(spec: ChainSpec, draft: Draft) -> bytes:
         signature = None if draft.signature is None else draft.signature.hex()
         return encode_document(_Document("pychain-transfer", 1, *head, signature))
     signatures = {key.hex(): signature.hex() for key, signature in spend.signatures.items()}
+    # The file counts spending paths from 1, and `Spend` counts them from 0.
     way = spend.condition.raw.hex(), spend.number + 1, signatures, spend.preimage.hex()
     return encode_document(_SharedDocument("pychain-transfer", 2, *head, *way))
 
@@ -274,7 +279,7 @@ def decode_draft(spec: ChainSpec, data: bytes) -> Draft:
     check_sequence(document.sequence)
     if isinstance(document, _SharedDocument):
         assert spend is not None
-        return Draft(sender, document.sequence, replace(payment, frame_bytes=spend.frame_bytes), None, spend)
+        return Draft(sender, document.sequence, replace(payment, frame_bytes=spend.frame_bytes), spend=spend)
     signature = None if document.signature is None else bytes.fromhex(document.signature)
     return Draft(sender, document.sequence, payment, signature)
 

@@ -36,6 +36,7 @@ def new_mnemonic(entropy: Entropy, words: int = DEFAULT_WORDS) -> str:
     """
     if words not in WORD_COUNTS:
         raise WalletError(f"a mnemonic has {', '.join(map(str, WORD_COUNTS))} words, not {words}")
+    # Three words encode 33 bits, which are 4 bytes of entropy and one bit of checksum.
     return mnemonic_of(entropy.bytes(words // 3 * 4))
 
 
@@ -83,6 +84,7 @@ def _has_other_readings(text: str, words: list[str], is_mnemonic: Callable[[list
     if re.search(r"\d", text):
         return False
     left = iter(words)
+    # `words` has the abbreviations expanded, so it is cut into rows by the number of words on each line.
     rows = [[*islice(left, len(_PART.findall(line)))] for line in text.splitlines() if line.strip()]
     down = [word for column in zip_longest(*rows) for word in column if word is not None]
     by_columns = _COLUMNS.search(text) is not None and down != words and is_mnemonic(down)
@@ -97,11 +99,14 @@ def _order_words(parts: Sequence[str]) -> list[str]:
     """
     words = [part for part in parts if not part.isdecimal()]
     numbers = [int(part) for part in parts if part.isdecimal()]
+    # Words and numbers alternate, with each number either before or after its word.
     if [part.isdecimal() for part in parts] in ([True, False] * len(words), [False, True] * len(words)):
         found = sorted(zip(numbers, words, strict=True))
+        # The numbering may start at 0 or at 1.
         if [number for number, _ in found] in (list(range(len(words))), list(range(1, len(words) + 1))):
             return [word for _, word in found]
     elif numbers == sorted(set(numbers)) and min(numbers, default=0) <= 1:
+        # There are no numbers, or they are ascending row labels such as 1, 5, 9.
         return words
     raise WalletError("the numbers of the words have gaps or are out of order: write all words, without numbers")
 

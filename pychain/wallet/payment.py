@@ -105,10 +105,12 @@ def is_transfer_message(message: bytes, signer: bytes) -> bool:
 
     That is a transfer from its own account, or from a multisig path that includes it, on any chain.
     """
+    # A signing message is a domain tag, the genesis hash and the transfer's body. Empty arguments give the bare tags.
     shared, own = shared_signing_message(b"", b""), signing_message(b"", b"")
     try:
         if message.startswith(shared):
             return signer in read_spending_path(message[len(shared) + HASH_BYTES :]).keys
+        # A signature of zeros completes the body, so that the transfer parser can check its form.
         transfer = new_transfer(message[len(own) + HASH_BYTES :], bytes(SIGNATURE_BYTES))
     except DecodeError:
         return False

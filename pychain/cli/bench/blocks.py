@@ -58,6 +58,7 @@ class Sample:
         return decode_transfer(body + payer.sign(signing_message(self.spec.genesis_hash, body)))
 
     def _mine_block(self, transfers: list[Transfer]) -> Block:
+        """Returns a mined block at height 1 that holds a coinbase and `transfers`."""
         spec, parent = self.spec, self.spec.genesis.header
         coinbase = new_coinbase(1, bytes(32), subsidy(spec, 1) + FEE * len(transfers), bytes(32))
         transactions: list[Transaction] = [coinbase, *transfers]
@@ -95,11 +96,13 @@ def one_by_one(verify: Callable[[bytes, bytes, bytes], bool]) -> Signatures:
 def verify_as_batch(spec: ChainSpec, block: Block) -> bool:
     """Verify all signatures of a block in one native call, without copying them out of its bytes."""
     prefix = signing_message(spec.genesis_hash, b"")
+    # The transfers' start and end offsets. Transaction 0 is the coinbase, which has no signature.
     valid = native.verify_transfers(block.raw, block.offsets[1:-1], block.offsets[2:], prefix, threads=1)
     return valid == b"\1" * (block.count - 1)
 
 
 def _transfers(block: Block) -> Iterator[Transfer]:
+    """Yields a block's transfers, which are all its transactions after the coinbase."""
     for position in range(1, block.count):
         transfer = block.transaction(position)
         assert isinstance(transfer, Transfer)

@@ -109,7 +109,8 @@ def _print_report(report: Report) -> None:
 
 
 def _format_row(row: Row) -> list[str]:
-    against = (
+    """Returns the table cells of one result, in the order of COLUMNS. A value that does not apply is left empty."""
+    library, ratio = (
         ("hashlib", row.ratio_to_hashlib)
         if row.ratio_to_hashlib is not UNSET
         else ("libsodium", row.ratio_to_libsodium)
@@ -118,7 +119,7 @@ def _format_row(row: Row) -> list[str]:
         f"  {row.name}",
         f"{format_si(row.median)} {row.unit}",
         f"{(row.max - row.min) / row.median:.1%}",
-        "" if against[1] is UNSET else f"{format_si(against[1])} x {against[0]}",
+        "" if ratio is UNSET else f"{format_si(ratio)} x {library}",
         "" if row.ratio_to_python is UNSET else f"{format_si(row.ratio_to_python)} x",
         "" if row.cycles is UNSET else f"{row.cycles:,.0f}",
         "" if row.share_of_bound is UNSET else f"{row.share_of_bound:.0%}",

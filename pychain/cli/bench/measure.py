@@ -43,6 +43,7 @@ def load() -> float | None:
 
 
 def _cpu_seconds(work: Callable[[int], object], amount: int) -> float:
+    """Returns the CPU time in seconds that this thread spends in `work(amount)`."""
     begin = time.thread_time_ns()
     work(amount)
     return (time.thread_time_ns() - begin) / NS

@@ -42,6 +42,7 @@ def _draw_panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
     rows = {position: line for position, line in enumerate(lines) if isinstance(line, Row)}
     rates = [row.median for row in rows.values()]
     errors = [[row.median - row.min for row in rows.values()], [row.max - row.median for row in rows.values()]]
+    # Native kernels have names such as `sha256:avx2`. Baselines have no colon.
     colours = [KERNEL if ":" in row.name else BASELINE for row in rows.values()]
     axes.barh(list(rows), rates, height=0.74, color=colours, xerr=errors, error_kw={"ecolor": INK, "elinewidth": 1})
     axes.set_yticks(list(rows), [row.name for row in rows.values()])
@@ -66,6 +67,7 @@ def _draw_panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
 
 
 def _label(row: Row) -> str:
+    """Returns the text after a bar: its rate, and its speedup over the library unless it is that library."""
     ratios = [(row.ratio_to_hashlib, "hashlib"), (row.ratio_to_libsodium, "libsodium")]
     comparisons = [f"{format_si(ratio)} x {name}" for ratio, name in ratios if ratio is not UNSET and ratio != 1]
     return ", ".join([format_si(row.median), *comparisons])

@@ -23,6 +23,7 @@ IV = [isqrt(prime << 64) & MASK for prime in PRIMES[:8]]
 
 
 def _compress(state: list[int], block: bytes) -> list[int]:
+    """Returns the eight state words after SHA-256's compression function has processed one 64-byte block."""
     w = list(unpack(">16I", block))
     for t in range(16, 64):
         x, y = w[t - 15] * (1 << 32 | 1), w[t - 2] * (1 << 32 | 1)  # a word twice: rotations become shifts
@@ -39,7 +40,7 @@ def _compress(state: list[int], block: bytes) -> list[int]:
 
 
 def sha256(message: bytes) -> bytes:
-    """The digest, 32 bytes."""
+    """Returns the 32-byte SHA-256 digest of `message`."""
     padded = message + b"\x80" + bytes(-(len(message) + 9) % 64) + pack(">Q", 8 * len(message))
     state = IV
     for at in range(0, len(padded), 64):

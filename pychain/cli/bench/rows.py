@@ -67,8 +67,10 @@ def _build_row(
 ) -> Row:
     """Build the result row of a case, with its ratios to the suite's baselines.
 
-    If the case's benchmark has no baseline, the baseline of the suite's `first` benchmark is used, provided that the
-    units match.
+    first: the suite's first case. If the benchmark of `case` has no baseline, that of `first` is used, provided that
+        the units match.
+    rates: the suite's measured rates, by (benchmark, implementation name).
+    limits: the CPU's theoretical bound for each mining kernel, by the same keys.
     """
 
     def ratio(baseline: str) -> float | UnsetType:

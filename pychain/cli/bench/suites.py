@@ -80,6 +80,8 @@ def _mining() -> Iterator[Case]:
     def search_workload(search: Callable[[bytes, int, int, int], object]) -> Work:
         def work(count: int) -> None:
             for start in range(0, count, SLICE):
+                # The arguments are header, target, first nonce and count. No hash meets a target of 0, so all are
+                # tried.
                 search(HEADER, 0, 0, min(SLICE, count - start))
 
         return work
@@ -149,6 +151,7 @@ def _signatures() -> Iterator[Case]:
     messages = [i.to_bytes(4, "little") * (MESSAGE_BYTES // 4) for i in range(BLOCK)]
     signed = [key.sign(message) for key, message in zip(keys, messages, strict=True)]
     public = [key.public_key for key in keys]
+    # The last signature is replaced by that of another message, so exactly one is invalid.
     damaged = [*signed[:-1], signed[0]]
 
     def one_by_one(verify: Callable[[bytes, bytes, bytes], bool]) -> Work:
@@ -164,6 +167,7 @@ def _signatures() -> Iterator[Case]:
         def work(calls: int) -> None:
             for _ in range(calls):
                 valid = native.verify_batch(public[:size], messages[:size], signatures[:size], threads=1)
+                # Exactly one signature must fail in the damaged batch, and none in the others.
                 if valid.count(False) != (signatures is damaged):
                     raise AssertionError("a batch of signatures was misjudged")
 

@@ -82,9 +82,11 @@ def run_interruptible(main: Coroutine[Any, Any, T]) -> T:
 
 
 def run_on_devnet(context: Context, chosen: str | None, action: Callable[[Devnet], Awaitable[T]]) -> T:
-    """Attach to the running devnet, run `action` on it, and return the result.
+    """Attach to the running devnet, run `action` on it, and return the result. The nodes keep running afterwards.
 
-    Raises DevnetError if none is running.
+    chosen: the value of --dir, or None for the default directory.
+
+    Also sets the network in `context` to the devnet's. Raises DevnetError if no devnet is running.
     """
     directory = directory_of(chosen)
     if not is_up(directory):

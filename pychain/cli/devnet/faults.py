@@ -183,7 +183,12 @@ def _apply_to_nodes(
     action: Callable[[Devnet], Callable[[int], Awaitable[None]]],
     done: str,
 ) -> None:
-    """Apply `action` to each node, and print `done`. If any index does not exist, no node is affected."""
+    """Apply an operation to each node, and print the result. If any index does not exist, no node is affected.
+
+    chosen: the value of --dir, or None for the default directory.
+    action: given the devnet, returns its method that takes a node's index, such as `devnet.kill`.
+    done: the verb for the output, such as "killed". It is also the JSON key.
+    """
     distinct = list(dict.fromkeys(nodes))
 
     async def act(devnet: Devnet) -> None:

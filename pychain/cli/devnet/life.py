@@ -152,7 +152,7 @@ def _interval_options(spec: ChainSpec, interval_s: float | None, count: int) -> 
 
 
 def _hints(spec: ChainSpec, directory: Path, chosen: str | None) -> Hints:
-    """Returns suggested commands to try in another terminal, each with a description."""
+    """Returns (description, command) pairs to try in another terminal. `chosen` is the value of --dir, if given."""
     here, datadir = dir_option_text(chosen), shlex.quote(str(directory / "node0"))
     funded = ("use funded coins", f"pychain wallet import faucet --dev-key 0 --datadir {datadir}")
     return [
@@ -164,6 +164,7 @@ def _hints(spec: ChainSpec, directory: Path, chosen: str | None) -> Hints:
 
 
 def _print_nodes(context: Context, devnet: Devnet) -> None:
+    """Print each node's process id and addresses, as a table or as JSON."""
     rows = [
         {
             "node": f"node{node.index}",

@@ -36,9 +36,7 @@ def check_files(directory: Path) -> Iterator[Finding]:
 
 
 def _check_permissions(directory: Path) -> Finding:
-    """Check that this user can write to the data directory and its files, and that others cannot write to the
-    directory.
-    """
+    """Check that this user can write to the data directory and its files, and that others cannot write there."""
     mode = directory.stat().st_mode
     if not directory.is_dir():
         return failed_finding(

@@ -35,6 +35,7 @@ def check_machine(spec: ChainSpec) -> Iterator[Finding]:
 
 
 def _check_clock(spec: ChainSpec) -> Finding:
+    """Check that the clock is not before the chain's genesis, and fits the 32-bit time of a block header."""
     now = int(time.time())
     shown = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(now))
     if spec.genesis_time <= now <= U32_MAX:
@@ -43,6 +44,7 @@ def _check_clock(spec: ChainSpec) -> Finding:
 
 
 def _check_descriptor_limit() -> Finding:
+    """Check that the hard limit on open files is high enough for a node's peers and clients."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard == resource.RLIM_INFINITY or hard >= FEW_DESCRIPTORS:
         return ok_finding("descriptors", "no limit" if hard == resource.RLIM_INFINITY else f"up to {hard:,}")

@@ -61,5 +61,6 @@ def _inodes(port: int) -> Iterator[str]:
             continue
         for row in rows:
             fields = row.split()
+            # Field 1 is the local ADDRESS:PORT in hex, field 3 is the state, and field 9 is the inode.
             if fields[3] == _LISTENING and int(fields[1].rpartition(":")[2], 16) == port:
                 yield fields[9]

@@ -169,6 +169,7 @@ def run(
 
 
 def _draw(path: Path, choice: Choice, report: Report, series: Series, panels: Sequence[str]) -> None:
+    """Plot a single run to `path`, by treating it as a sweep with one seed."""
     from pychain.cli.sim.plot import Drawing, draw
 
     result = summarise_sweep(choice, range(report.seed, report.seed + 1), [report])
@@ -183,7 +184,11 @@ def _run_scenario(
     recording: Recording | None,
     detailed: bool = False,
 ) -> tuple[Choice, Run, Series | None]:
-    """Run a scenario once. Returns the chosen scenario, the run, and its time series if `detailed` is set."""
+    """Run a scenario once. Returns the chosen scenario, the run, and its time series if `detailed` is set.
+
+    given: the text of each parameter that the user set, by name.
+    recording: receives the run's events for the network view, if it is not None.
+    """
     choice = choose(scenario, {name: [value] for name, value in given.items()}, context.plugins)
     chosen = choice.scenario
     recorders: list[SeriesRecorder] = []
@@ -241,7 +246,7 @@ def record(
     if scenario.endswith(SUFFIX):
         if given:
             raise click.UsageError("a fault schedule takes parameters only from its file")
-        run_file(context, Path(scenario), "virtual", seed, None, recording)
+        run_file(context, Path(scenario), "virtual", seed, reports=None, recording=recording)
     else:
         choice, done, _ = _run_scenario(context, scenario, seed, given, recording)
         _report_outcome(context, choice.scenario, done.report)

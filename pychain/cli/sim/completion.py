@@ -44,5 +44,6 @@ def _scenario(ctx: click.Context) -> Scenario[Any] | None:
 
 
 def _names(scenario: Scenario[Any], parameter: str) -> list[str]:
+    """Returns the registered names that a scenario's parameter accepts, or [] if it does not take a name."""
     registry = scenario.registries().get(parameter)
     return [] if registry is None else registry.names()

@@ -58,6 +58,7 @@ def draw(path: Path, drawing: Drawing, panels: Sequence[str]) -> None:
             _plot_metric(axes, name, rows)
         _style(axes)
     source = _describe_source(drawing)
+    # The last word of the source text is the digest of all runs.
     figure.supxlabel(f"pychain {drawing.reports[0].version}, runs {source.rpartition(' ')[2][:16]}", fontsize=TINY)
     save(figure, path, f"{sweep.scenario}: {seeds}", source)
 
@@ -84,10 +85,11 @@ def _plot_metric(axes: Axes, name: str, rows: Sequence[Row]) -> None:
     for label, line in lines.items():
         drawn = [row for row in line if name in row.figures]
         measures: list[Measure] = [row.figures[name] for row in drawn]
-        places = [_x_value(row) for row in drawn]
-        joined = "none" if any(isinstance(place, str) for place in places) else "-"
+        x_values = [_x_value(row) for row in drawn]
+        # Names have no order, so their points are not joined by a line.
+        joined = "none" if any(isinstance(value, str) for value in x_values) else "-"
         means, bars = [each.mean for each in measures], [each.margin or 0 for each in measures]
-        axes.errorbar(places, means, yerr=bars, label=label, marker="o", ms=4, ls=joined, lw=1, capsize=2)
+        axes.errorbar(x_values, means, yerr=bars, label=label, marker="o", ms=4, ls=joined, lw=1, capsize=2)
     axes.set_xlabel(next(iter(rows[0].parameters), ""))
     axes.set_ylabel(name.replace("_", " "))
     if len(lines) > 1:

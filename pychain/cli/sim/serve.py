@@ -119,6 +119,7 @@ def _plain_network(nodes: int, topology: str, seed: int, interval_s: float | Non
     net = Network(runtime)
     if interval_s is not None:
         for node in net:
+            # Each node mines `nodes` times more slowly, so that together they find one block per interval.
             node.call("dev_automine", interval_s * nodes)
             net.sleep(interval_s)  # staggered, so that the nodes do not find blocks at the same moment
     return World(net, runtime, net.sleep)
@@ -168,6 +169,7 @@ async def _serve(context: Context, world: World, speed: float, port: int) -> Non
     net, runtime = world.net, world.runtime
     ended = asyncio.Event()
     on_first_signal(ended.set)
+    # With port 0 the nodes get no fixed ports. Otherwise they use the ports after the control port.
     for index in range(len(net) if port else 0):
         runtime.serve(index, port + 1 + index)
     control = ControlSite(net, runtime, speed, world.move)

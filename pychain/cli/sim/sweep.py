@@ -141,11 +141,14 @@ def _run_in_rounds(
 ) -> tuple[list[list[Outcome]], Sweep]:
     """Run the sweep, and return the outcomes of each row together with their summary.
 
-    With `until`, seeds are added in rounds until the first metric's confidence margin is at most `until`, or the seeds
-    run out.
+    A row is one combination of parameter values, and a cell is one run of a row with one seed.
 
     compared: the parameter of --against.
     numbers: the seeds.
+    until: if given, seeds are added in rounds until the first metric's confidence margin is at most this. If the seeds
+        run out first, a note says how many would be needed.
+    cells: all runs that the sweep may make, row by row.
+    run: runs some cells, and returns their outcomes in the same order.
     """
     figure = choice.scenario.headline[0]
     rows: list[list[Outcome]] = [[] for _ in cells[:: len(numbers)]]

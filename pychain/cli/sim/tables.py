@@ -77,6 +77,7 @@ def _identity(report: Report) -> dict[str, object]:
 
 
 def _write(path: Path, lines: Sequence[Line]) -> None:
+    """Write rows as Parquet or CSV, depending on the file's extension. The columns are the keys of all rows."""
     columns = list(dict.fromkeys([name for line in lines for name in line]))
     content = (_encode_parquet if path.suffix == PARQUET else _encode_csv)(columns, lines)
     write_whole(path, content, private=False)

@@ -22,6 +22,7 @@ class _OrderedGroup(click.Group):
         return list(self.commands)
 
     def invoke(self, ctx: click.Context) -> Any:
+        """Run the subcommand so that signals cannot interrupt it once it has replaced a file."""
         with uninterruptible():
             return super().invoke(ctx)
 

@@ -41,6 +41,7 @@ class Found:
 
     @property
     def is_complete(self) -> bool:
+        """True if a node was running and its whole chain could be searched."""
         return self.has_node and not self.gaps
 
 
@@ -61,7 +62,12 @@ def search_accounts(context: Context, keys: Sequence[bytes]) -> Found:
 
 
 async def _search(node: Client, context: Context, keys: Sequence[bytes], found: Found) -> None:
-    """Fills `found` step by step, so that it keeps what was found before an error."""
+    """Search for the used accounts among `keys` and for their published shared accounts, and store them in `found`.
+
+    `found` is filled step by step, so that it keeps the results from before an error.
+
+    keys: the public keys of the recovery phrase's accounts, in the order of derivation.
+    """
     spec, info = context.spec, await node.chain_info()
     if info.genesis != hash_hex(spec.genesis_hash):
         found.gaps.append(f"the node is on another chain than '{spec.name}'")
@@ -73,6 +79,7 @@ async def _search(node: Client, context: Context, keys: Sequence[bytes], found: 
     addresses = [encode_address(spec.hrp, key) for key in keys]
     accounts = await _call_in_batches(node, [Call("getaccount", [address]) for address in addresses])
     # An account that only received a published condition has no coins, so its history is the only sign of use.
+    # The arguments ask for the newest entry only (limit 1, no `before`), including pending ones.
     newest = await _call_in_batches(
         node, [Call("getaccounthistory", [address, 1, None, True]) for address in addresses]
     )
@@ -82,6 +89,7 @@ async def _search(node: Client, context: Context, keys: Sequence[bytes], found: 
             found.used = number
         if entries:
             found.shared += await _find_published_conditions(node, address, members)
+    # A condition is found once for each of our members that received it, so remove duplicates.
     found.shared = list({condition.account: condition for condition in found.shared}.values())
     states = await _call_in_batches(
         node, [Call("getaccount", [encode_address(spec.hrp, each.account)]) for each in found.shared]
@@ -102,7 +110,11 @@ async def _call_in_batches(node: Client, calls: Sequence[Call]) -> list[Any]:
 
 
 async def _find_published_conditions(node: Client, address: str, members: frozenset[bytes]) -> list[Condition]:
-    """Returns the conditions in the memos of an account's history that include one of `members`, oldest first."""
+    """Returns the conditions in the memos of an account's history that include one of `members`, oldest first.
+
+    If the node refuses a page, as after a reorganisation, the history is read again from its start. Raises ClientError
+    if that happens `_TRIES` times.
+    """
     for _ in range(_TRIES):
         conditions: list[Condition] = []
         before = None
@@ -112,6 +124,7 @@ async def _find_published_conditions(node: Client, address: str, members: frozen
                 for memo in [entry.memo for entry in entries if entry.memo]:
                     with suppress(DecodeError):
                         conditions.append(decode_condition(bytes.fromhex(memo)))
+                # Pending entries come in addition to the page's limit, so only mined entries show whether it was full.
                 if sum(entry.confirmations > 0 for entry in entries) < PAGE:
                     return [each for each in reversed(conditions) if members.intersection(each.keys)]
                 before = entries[-1].txid

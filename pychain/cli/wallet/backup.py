@@ -189,7 +189,8 @@ def unlock(context: Context, name: str, timeout_s: int, password_file: str | Non
     wallet = _load_named_wallet(keystore, name)
     if wallet.box is None:
         raise WalletError(f"wallet '{name}' is watch-only, so it has no keys to unlock")
-    keys = decrypt_wallet(wallet, password_file)[0].keys()
+    decrypted, _password = decrypt_wallet(wallet, password_file)
+    keys = decrypted.keys()
     with keystore.locked(name):
         until = start_agent(keystore.directory, name, keys.values(), timeout_s)
     if context.json:

@@ -99,7 +99,7 @@ def bump(
     if new.is_signed:
         show_sent(context, sender.public_key, query_with_sequence_lock(context, sender, send), replaces=txid)
     else:
-        TransferOutput(context, wallet, None, sender.label).write_for_cosigners(new)
+        TransferOutput(context, wallet, file=None, name=sender.label).write_for_cosigners(new)
     if is_sweep and not context.json:
         amount = coins(new.payment.amount)
         note(f"The payment was of `all`, so the higher fee comes out of it. The new amount is {amount} coins.")
@@ -113,12 +113,11 @@ async def _pending_draft(node: Client, txid: str) -> Draft:
     old = decode_transaction(bytes.fromhex(found.hex))
     if not isinstance(old, Transfer):
         raise WalletError("this transaction is not a payment")
-    payment = Payment(old.recipient, old.amount, old.fee, old.memo, len(old.raw) - len(old.memo))
+    payment = Payment(old.recipient, old.amount, old.fee, old.memo, frame_bytes=len(old.raw) - len(old.memo))
     if not isinstance(old, SharedTransfer):
         return Draft(old.sender, old.sequence, payment)
-    return Draft(
-        old.sender, old.sequence, payment, None, Spend(decode_condition(old.condition), old.way, {}, old.preimage)
-    )
+    spend = Spend(decode_condition(old.condition), old.way, preimage=old.preimage)
+    return Draft(old.sender, old.sequence, payment, spend=spend)
 
 
 async def _with_higher_fee(node: Client, old: Payment, fee: int | None, *, is_sweep: bool) -> Payment:
@@ -128,7 +127,7 @@ async def _with_higher_fee(node: Client, old: Payment, fee: int | None, *, is_sw
     """
     least = replacement_fee(old.fee, old.size, (await node.mempool_info()).minrelaytxfee)
     if fee is None:
-        fee = max(least, (await FeeChoice(None, 1).apply(node, old)).fee)
+        fee = max(least, (await FeeChoice(fee=None, target=1).apply(node, old)).fee)
     elif fee < least:
         raise WalletError(f"a replacement must pay at least {coins(least)} coins")
     total = old.amount + old.fee
@@ -140,7 +139,10 @@ async def _with_higher_fee(node: Client, old: Payment, fee: int | None, *, is_sw
 async def _require_replaceable(
     node: Client, context: Context, sender: AccountInfo, txid: str, old: Draft, new: Draft
 ) -> None:
-    """Raises WalletError if the account cannot afford the replacement, or another payment has the sequence by now."""
+    """Raises WalletError unless the draft `new` can still replace the pending payment `old`, whose id is `txid`.
+
+    It cannot if `old` was mined or replaced in the meantime, or if the account cannot afford the extra cost.
+    """
     await require_same_chain(node, context.spec)
     pending = await pending_payment(node, context.spec, old.sender, old.sequence)
     if pending is not None and pending.txid != txid:
@@ -148,4 +150,5 @@ async def _require_replaceable(
     account = await node.account(encode_address(context.spec.hrp, sender.public_key))
     if old.sequence < account.next_sequence:
         raise WalletError("the payment is mined already, or another one with its sequence")
+    # The available balance already has the old payment subtracted, so only the difference is needed.
     require_funds(sender, account, new.payment.amount + new.payment.fee - old.payment.amount - old.payment.fee)

@@ -84,6 +84,7 @@ def change_accounts(
 
     changed = context.keystore.change(name, password, change)
     with suppress(KeystoreError, OSError):  # the account is there; at worst a payment asks for the password
+        # The lambda delays the slow decryption, which is needed only if an agent runs.
         renew(context.keystore.directory, name, lambda: changed.unlock(password).keys().values())
     return changed
 

@@ -126,6 +126,7 @@ def import_(
     """
     if key_file is not None and dev_number is not None:
         raise click.UsageError("give --key-file or --dev-key, not both")
+    # A label that parses as a private key was given by mistake, and would be stored unencrypted.
     with suppress(WalletError):
         KEY.parse(label)
         raise click.UsageError("a private key was given as LABEL; type the key at the prompt, or use --key-file")
@@ -139,6 +140,7 @@ def import_(
         made = keystore.create(name, get_password(password_file), OpenWallet().with_imported(label, key))
         show_account(context, name, made.accounts[0])
         return
+    # A watch-only wallet has no password yet, so its first key needs a new one.
     password = get_password(password_file) if wallet.box is None else password_for_update(wallet, password_file)
     added = add_account(context, name, password, lambda opened: opened.with_imported(label, key))
     show_account(context, name, added)
@@ -208,6 +210,7 @@ def _confirm_phrase_backup(mnemonic: str) -> None:
 
 def _random_positions(count: int) -> list[int]:
     """Returns CONFIRMED_WORDS distinct random positions from 1 to `count`, in ascending order."""
+    # An endless stream of draws, because a draw is never the sentinel 0.
     draws = iter(lambda: SystemEntropy().bytes(1)[0] % count + 1, 0)
     chosen: dict[int, None] = {}
     while len(chosen) < CONFIRMED_WORDS:

@@ -88,11 +88,17 @@ def mnemonic_kind(*, has_passphrase: bool) -> Kind[Phrase]:
         phrase.facts = facts
         return phrase
 
+    # Only a bare phrase of 24 words is certainly complete. More words or more fields could follow any other.
     return Kind("recovery phrase", parse, lambda words: not words.facts and len(words.split()) == WORD_COUNTS[-1])
 
 
 def read_passphrase_file(file: str | None) -> str:
-    """Returns the BIP 39 passphrase in a file, which is its first line or the passphrase field of a `wallet export`."""
+    """Returns the BIP 39 passphrase in a file, or "" if `file` is None.
+
+    If the file is the output of `wallet export`, this is its passphrase field, and WalletError is raised if it has
+    none. Otherwise it is the file's first non-empty line.
+    """
+    # Standard input and pipes can be read only once, so they are not inspected for the export format.
     if file is None or file in STANDARD_INPUT or not Path(file).is_file():
         return get_passphrase(file)
     with secret_input(file, "passphrase") as source:
@@ -100,6 +106,7 @@ def read_passphrase_file(file: str | None) -> str:
     if facts := _parse_export(text):
         if "passphrase" not in facts:
             raise WalletError("the passphrase file holds a recovery phrase or a key, and no passphrase")
+        # With an address in the file, a wrong passphrase is detected later, so the warning is not needed.
         return warn_about_whitespace(facts["passphrase"]) if "address" not in facts else facts["passphrase"]
     passphrase = get_passphrase(file)
     if sum(bool(line.strip()) for line in text.split("\n")) > 1:
@@ -115,6 +122,7 @@ def stated_key(facts: Mapping[str, str]) -> bytes | None:
         return None
     address = clean_pasted(facts["address"])
     try:
+        # The text before the last `1` of a bech32 address is its network prefix.
         return decode_address(address.lower().rpartition("1")[0], address)
     except DecodeError as error:
         raise WalletError(f"the address in the file is invalid ({error}): correct or remove that line") from None
@@ -157,6 +165,8 @@ def _parse_export(text: str) -> dict[str, str]:
         if found:
             name = found[1].lower().replace(" ", "_")
             repeated = name if name in facts else repeated
+            # A passphrase is taken from the line as written, and other values from the cleaned line. Group 2 is the
+            # value.
             facts[name] = ((name == "passphrase" and _FACT.fullmatch(written)) or found)[2]
         elif facts and line.strip() and line[0].isspace():  # a long value on a narrow terminal
             facts[list(facts)[-1]] += f" {line.strip()}"
@@ -215,6 +225,7 @@ def _read_piped(kind: Kind[T], others: int) -> T:
     with secret_input("-", kind.name) as source:
         lines = [first, *_read_text(kind, source).rstrip().splitlines()]
     end = max(1, len(lines) - others)
+    # Standard input has been read to its end, so put the reserved lines back as a new stream.
     sys.stdin = TextIOWrapper(BytesIO("\n".join(lines[end:]).encode()))  # for the later secrets
     return kind.parse("\n".join(lines[:end]))
 
@@ -255,6 +266,7 @@ def _is_typing() -> bool:
     terminal = sys.stdin.fileno()
     usual = termios.tcgetattr(terminal)
     # In canonical mode, select() reports only complete lines, so turn it off to see the first keystroke.
+    # Item 3 of the terminal's attributes holds the local mode flags.
     flags = usual[3] & ~termios.ICANON
     termios.tcsetattr(terminal, termios.TCSANOW, [*usual[:3], flags, *usual[4:]])
     try:
@@ -270,6 +282,7 @@ def _is_retyped(text: str, before: str) -> bool:
 
 
 def _try_parse(kind: Kind[T], text: str) -> T | None:
+    """Returns the parsed secret, or None if `text` is not valid."""
     try:
         return kind.parse(text)
     except WalletError:

@@ -51,6 +51,7 @@ def directory_locked(file: Path) -> Iterator[None]:
 
 
 def _try_lock(descriptor: int) -> bool:
+    """Try to take an exclusive `flock` without waiting. Returns False if another process holds it."""
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

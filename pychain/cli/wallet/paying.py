@@ -168,10 +168,12 @@ def send(
 
 @dataclass(frozen=True, slots=True)
 class _Order:
-    """The arguments of `send`.
+    """The arguments of `wallet send`, with one method for each way to make the payment.
 
-    is_all: the amount is all that the account has, less the fee.
-    typed: the recipient as it was given.
+    name: the wallet's name.
+    is_all: the amount is the account's whole available balance, less the fee.
+    typed: the recipient as the user typed it.
+    yes: do not ask for confirmation.
     """
 
     context: Context
@@ -219,7 +221,13 @@ class _Order:
         out.write(draft)
 
     def pay_shared(self, choice: Choice, sequence: int | None, output: str | None, *, offline: bool) -> None:
-        """Pays from a shared account if this wallet's keys are enough. Otherwise it writes a file for the members."""
+        """Pays from a multisig (shared) account, or writes the payment to a file for its other members.
+
+        The payment is sent only if this wallet has enough keys, `offline` is not set, and no `output` file is named.
+
+        choice: the spending path and the hash lock's preimage that the user gave.
+        sequence: the sequence (nonce) for the file, or None to ask the node.
+        """
         context, wallet = self.context, self.context.keystore.load(self.name)
         doubts = sender_warnings(context)
         draft, available = self._shared_draft(choice, sequence)
@@ -229,6 +237,7 @@ class _Order:
         out = TransferOutput(context, wallet, output, self.sender.label)
         out.merge_existing(draft)  # a file that must not be replaced is reported before anything is signed
         doubts += fee_warnings(context, draft) if is_sent else signing_warnings(context, draft)
+        # If this wallet signs nothing, there is nothing to confirm.
         yes = self.yes or not members
         confirm_draft(context, "Sign this payment?", draft, doubts, yes=yes, typed=self.typed, available=available)
         signers = signers_of(context, self.name, members, self.password_file)
@@ -264,11 +273,12 @@ class _Order:
     def _shared_draft(self, choice: Choice, sequence: int | None) -> tuple[Draft, int | None]:
         """Returns the unsigned transfer of a shared account, and its available balance (None without a node query)."""
         context, sender, wallet = self.context, self.sender, self.context.keystore.load(self.name)
+        # With the sequence, the fee and the amount all given, no node is needed. Timelocks are then not checked.
         if sequence is not None and self.fee.fee is not None and not self.is_all:
-            spend = select_spending_path(context, wallet, sender, choice, None)
+            spend = select_spending_path(context, wallet, sender, choice, now=None)
             payment = replace(self.payment, frame_bytes=spend.frame_bytes)
             self.fee.check(payment)
-            return Draft(sender.public_key, sequence, payment, None, spend), None
+            return Draft(sender.public_key, sequence, payment, spend=spend), None
         draft, available = context.query_node(
             lambda node: shared_draft(
                 node, context, wallet, sender, self.payment, self.fee, choice, everything=self.is_all

@@ -80,6 +80,7 @@ def restore(
     copy = _read_backup(names[0]) if names else None
     if len(names) > (1 if copy is None else 2):
         raise click.UsageError(f"'{names[0]}' is not a wallet backup" if len(names) == 2 else "too many arguments")
+    # The wallet's name is the argument after the backup file, if there is one, and defaults to DEFAULT_WALLET.
     name = (*names, DEFAULT_WALLET)[0 if copy is None else 1]
     if copy is not None:
         refuse_unused("with a backup, which has its accounts", "label", "accounts", "mnemonic_file", "passphrase_file")
@@ -115,10 +116,12 @@ def restore(
 
 
 def _derive_and_check_keys(phrase: Phrase, given: str | None) -> tuple[str, list[bytes]]:
-    """Returns the passphrase, and the public keys of all accounts that a wallet of the phrase can have.
+    """Returns the passphrase to use, and the public keys of all accounts that the recovery phrase can have.
 
-    given: the passphrase of --passphrase-file.
-    Raises WalletError if the passphrase or the address in the phrase's own file contradicts them.
+    given: the passphrase from --passphrase-file, or None to use the one in the phrase's own file, if any.
+
+    Raises WalletError if the phrase's file has another passphrase than `given`, or has an address that belongs to none
+    of the derived keys.
     """
     stated = phrase.facts.get("passphrase")
     if given is not None and stated is not None:
@@ -140,7 +143,12 @@ def _derive_and_check_keys(phrase: Phrase, given: str | None) -> tuple[str, list
 def _open_existing_wallet(
     existing: SealedWallet, name: str, first_key: bytes, password_file: str | None
 ) -> tuple[OpenWallet, str]:
-    """Opens an existing wallet that an earlier run restored. Raises WalletError if it is another one."""
+    """Decrypt the wallet that an earlier run restored from the same phrase, and return it with its password.
+
+    first_key: the public key of the phrase's first account.
+
+    Raises WalletError if the wallet did not derive that account, or if the password is wrong.
+    """
     first = existing.account_of(first_key)
     if first is None or first.path is None:
         raise WalletError(
@@ -208,6 +216,7 @@ def _read_backup(word: str) -> bytes | None:
     try:
         decode(data)
     except KeystoreError as error:
+        # A file that only happens to have the wallet's name is not a backup, so the word is taken as a name.
         if is_name:
             return None
         raise KeystoreError(f"{word}: {error}") from None

@@ -183,7 +183,7 @@ def show(context: Context, label: str, name: str, output: str | None) -> None:
     for doubt in Chain.of(context).condition_warnings(condition):
         warn(doubt)
     if output is not None:
-        stored = _write_account_file(stored, output)[0]
+        stored, _path = _write_account_file(stored, output)
         if is_standard_output(Path(output)):
             return
     named = key_name_lookup(context)
@@ -222,12 +222,17 @@ def _join(
 ) -> tuple[SharedAccount, Path, AccountInfo]:
     """Adds a shared account to a wallet, confirms it with the wallet's keys, and writes its file.
 
+    name: the wallet's name.
+    label: the account's label in the wallet. An account that is already there keeps its label.
+    output: the path of the file for the other members, or None for a default name.
+
     Returns the account with all known confirmations, the path of its file, and the account as the wallet has it.
     """
     condition, confirmations, path = account.condition, Confirmations(context.datadir), Path()
 
     def change(wallet: OpenWallet) -> OpenWallet:
         nonlocal account, path
+        # Add the account before writing any file, so that a label that is taken fails first. `agreed` is set below.
         try:
             wallet = wallet.with_shared(label, condition, agreed=False)
         except KeystoreError as error:
@@ -269,6 +274,7 @@ def _would_replace(path: Path, condition: Condition) -> bool:
 
 def _write_account_file(account: SharedAccount, output: str | None) -> tuple[SharedAccount, Path]:
     """Writes an account's file, and keeps the confirmations that are in it. Returns the merged account and the path."""
+    # Only the parent of the path is locked, so any bare name stands for the working directory.
     with directory_locked(Path(output or "file")):
         if output is None:
             path = default_path(account.name, lambda each: _read_matching_copy(each, account.condition) is not None)
@@ -276,6 +282,7 @@ def _write_account_file(account: SharedAccount, output: str | None) -> tuple[Sha
             path = Path(output)
         copy = _read_matching_copy(path, account.condition)
         account = account.with_confirmations_from(copy)
+        # An existing copy is rewritten only if more than its name differs.
         if copy is None or replace(copy, name=account.name) != account:
             write_whole(path, encode_shared_account(account), update=copy is not None)
     return account, path
@@ -293,11 +300,12 @@ def _prepare_publication(context: Context, name: str, condition: Condition) -> t
     sender = next((each for each in wallet.accounts if each.public_key in condition.keys and not each.watched), None)
     if sender is None:
         raise WalletError(f"--publish needs a member's key, and wallet '{name}' has none")
+    # If the sender is the only member, it pays itself, so that the condition is in its own history.
     others = [key for key in condition.keys if key != sender.public_key] or [sender.public_key]
 
     async def ask(node: Client) -> list[Payment]:
-        draft = Payment(others[0], 0, 0, condition.raw)
-        payment = (await quote(node, context.spec, sender, draft, FeeChoice(None))).payment
+        draft = Payment(others[0], amount=0, memo=condition.raw)
+        payment = (await quote(node, context.spec, sender, draft, FeeChoice(fee=None))).payment
         account = await node.account(encode_address(context.spec.hrp, sender.public_key))
         require_funds(sender, account, payment.fee * len(others))
         return [replace(payment, recipient=key) for key in others]
@@ -321,7 +329,12 @@ def _publish(
 def _print_account(
     context: Context, known: AccountInfo, account: SharedAccount, file: Path, *, is_published: bool = False
 ) -> None:
-    """Print a shared account and the members who have not confirmed it, with advice on what to do next."""
+    """Print a shared account and the members who have not confirmed it, with advice on what to do next.
+
+    known: the account as the wallet has it.
+    account: the same account with its members' confirmations.
+    file: where the account's file was written. If that is standard output, nothing more is printed.
+    """
     named = key_name_lookup(context)
     missing = [] if known.agreed else [named(key) for key in account.missing]
     if is_standard_output(file):

@@ -39,7 +39,7 @@ class Chain:
     def of(cls, context: Context) -> Chain:
         """Returns the current chain facts. A running node is preferred, because its spec may differ from the file's."""
         spec = context.spec
-        offline = cls(spec, spec.upgrades.shared_accounts, None, int(time.time()))
+        offline = cls(spec, spec.upgrades.shared_accounts, next_height=None, now_s=int(time.time()))
 
         async def ask(node: Client) -> Chain:
             info, upgrades = await node.chain_info(), (await node.chain_spec()).upgrades
@@ -64,6 +64,7 @@ class Chain:
                 'them, add the line "shared_accounts = HEIGHT" under [upgrades] in its chain spec, with a height '
                 f"{height}, and restart every node with that spec"
             )
+        # Without a node the height is unknown, so the chain is assumed to be at its start.
         if self.activation <= (self.next_height or 1):
             return None
         now = f", and the next block is {self.next_height}" if self.next_height else ""

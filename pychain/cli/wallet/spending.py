@@ -73,14 +73,20 @@ async def shared_draft(
     *,
     everything: bool,
 ) -> tuple[Draft, int]:
-    """Build the unsigned payment of a shared account. Returns it with the account's available balance."""
+    """Build the unsigned transfer of a shared account. Returns it with the account's available balance.
+
+    draft: the recipient, amount and memo. Its fee is set according to `fee`.
+    choice: the spending path and the hash lock's preimage that the user gave.
+    everything: replace the amount with the whole available balance minus the fee.
+    """
     await require_same_chain(node, context.spec)
     info = await node.chain_info()
     spend = select_spending_path(context, wallet, sender, choice, _Now(info.blocks + 1, info.mediantime))
+    # The spending path determines the transfer's size, so it must be chosen before the fee.
     sized = replace(draft, frame_bytes=spend.frame_bytes)
     payment, available = await quote(node, context.spec, sender, sized, fee, everything=everything)
     account = await node.account(encode_address(context.spec.hrp, sender.public_key))
-    return Draft(sender.public_key, account.pending_sequence, payment, None, spend), available
+    return Draft(sender.public_key, account.pending_sequence, payment, spend=spend), available
 
 
 def select_spending_path(
@@ -101,7 +107,7 @@ def select_spending_path(
         way = condition.ways[number]
         why = _unusable_reason(way, choice, now)
         if why is None and (choice.way is not None or not own or own.intersection(way.keys)):
-            return Spend(condition, number, {}, choice.secret)
+            return Spend(condition, number, preimage=choice.secret)
         why = why or f"needs keys that are not in this wallet (--way {number + 1} drafts it for them)"
         refusals.append(f"spending path {number + 1} ({way_text(way, key_name_lookup(context))}) {why}")
     raise WalletError(f"account '{sender.label}' cannot pay now: {'; '.join(refusals)}")
@@ -134,7 +140,7 @@ def spend_facts(context: Context, spend: Spend) -> list[tuple[str, str]]:
 
 
 def members_to_sign(wallet: SealedWallet, spend: Spend) -> list[AccountInfo]:
-    """Returns the accounts of this wallet whose signatures a payment still needs."""
+    """Returns this wallet's accounts that can still sign for the spending path, but no more than are needed."""
     unsigned = own_keys(wallet).intersection(spend.way.keys).difference(spend.signatures)
     return [account for account in wallet.accounts if account.public_key in unsigned][
         : max(0, spend.missing_signatures)
@@ -146,7 +152,8 @@ def signers_of(context: Context, name: str, members: Sequence[AccountInfo], pass
     directory = context.keystore.directory
     if all(unlocked_until(directory, name, each.public_key) is not None for each in members):
         return [AgentKey(directory, name, each.public_key) for each in members]
-    keys = decrypt_wallet(context.keystore.load(name), password_file)[0].keys()
+    wallet, _password = decrypt_wallet(context.keystore.load(name), password_file)
+    keys = wallet.keys()
     return [keys[each.label] for each in members]
 
 
@@ -186,7 +193,7 @@ def fee_warnings(context: Context, draft: Draft) -> list[str]:
     """Returns a warning if a shared account's payment offers a low fee, because raising it needs all signers again."""
     if draft.spend is None:
         return []
-    estimate = query_if_running(context, lambda node: FeeChoice(None).apply(node, draft.payment))
+    estimate = query_if_running(context, lambda node: FeeChoice(fee=None).apply(node, draft.payment))
     if estimate is None or draft.payment.fee >= estimate.fee:
         return []
     return [

@@ -71,6 +71,7 @@ class TransferOutput:
         if self.file is not None and is_standard_output(Path(self.file)):
             click.echo(encode_draft(spec, draft).decode(), nl=False)
             return draft, None
+        # Only the parent of the path is locked, so any bare name stands for the working directory.
         with directory_locked(Path(self.file or "file")):
             if self.file:
                 path = Path(self.file)
@@ -104,18 +105,25 @@ class TransferOutput:
         existing = self._draft_in(path)
         if existing is not None and existing.is_copy_of(draft):
             return draft if draft.spend is None else draft.with_signatures_from(existing)
+        # Another payment may be overwritten, unless it holds other members' signatures that are still needed.
         if existing is None or self._has_needed_signatures(existing):
             refuse_irreplaceable(path)
         return draft
 
     def _draft_in(self, path: Path) -> Draft | None:
+        """Returns the draft in a file, or None if the file is missing or is not a valid transfer file of this chain."""
         try:
             return _read_draft(self.context, str(path)) if path.is_file() else None
         except WalletError:
             return None
 
     def _has_needed_signatures(self, draft: Draft) -> bool:
-        """Returns True if the draft has signatures of other members, and is neither pending nor past its sequence."""
+        """Returns True if overwriting this draft's file would lose signatures that other members would have to make
+        again.
+
+        Their signatures are no longer needed once this payment is pending or its sequence is used up. If no node can be
+        asked, they count as needed.
+        """
         if draft.spend is None or own_keys(self.wallet).issuperset(draft.spend.signatures):
             return False
         spec = self.context.spec

@@ -91,7 +91,7 @@ def sign(
     is_merging = bool(copies) or (output not in (None, file) and out.has_copy_of(draft))
     draft = out.merge_existing(draft)
     members = _signing_accounts(wallet, name, draft, may_be_none=is_merging)
-    FeeChoice(None, most=max_fee).check(draft.payment)
+    FeeChoice(fee=None, most=max_fee).check(draft.payment)
     if members:
         if not yes and not is_interactive():  # somebody else may have written the file
             raise click.UsageError("no terminal to confirm on: --yes signs without asking")
@@ -103,7 +103,11 @@ def sign(
 
 
 def _signing_accounts(wallet: SealedWallet, name: str, draft: Draft, *, may_be_none: bool) -> list[AccountInfo]:
-    """Returns the wallet's accounts that sign a draft. Raises WalletError if there is none, and one is needed."""
+    """Returns the accounts of the wallet `name` that should sign a draft. Raises WalletError if there is none.
+
+    may_be_none: return [] instead of raising for a multisig draft. Set it if the command also merges copies, which is
+        useful without a new signature.
+    """
     if draft.spend is None:
         sender = wallet.account_of(draft.sender)
         if sender is None:
@@ -138,7 +142,7 @@ def broadcast(context: Context, file: str, copies: tuple[str, ...], max_fee: int
     """
     draft = read_copies(context, file, copies)
     draft.transfer(context.spec.genesis_hash)  # a file that is not ready is reported even without a node
-    FeeChoice(None, most=max_fee).check(draft.payment)
+    FeeChoice(fee=None, most=max_fee).check(draft.payment)
     pending = context.query_node(partial(_conflicting_payment, context, draft))
     doubts = [*_replacement_warnings(draft, pending), *fee_warnings(context, draft)]
     confirm_draft(context, "Send this?", draft, doubts, yes=yes)
@@ -163,7 +167,14 @@ def _replacement_warnings(draft: Draft, pending: PendingPayment | None) -> list[
 
 
 async def _submit(context: Context, draft: Draft, known: PendingPayment | None, node: Client) -> str:
-    """Sends a signed draft, and returns its txid. `known`: the pending payment that the user was warned about."""
+    """Sends a signed draft, and returns its txid.
+
+    If the node refuses it because the same payment is already pending with other members' signatures, returns the txid
+    of that payment instead.
+
+    known: the pending payment with this sequence that was found before the user confirmed. If another one has appeared
+        since, a warning is printed.
+    """
     transfer = draft.transfer(context.spec.genesis_hash)
     pending = await _conflicting_payment(context, draft, node)
     if pending is not None and (known is None or known.txid != pending.txid):

@@ -44,7 +44,7 @@ class UserFile:
 
 
 class Source(NamedTuple):
-    """A plug-in file's absolute path (`place`) and contents, which may have been read on another machine."""
+    """A plug-in file's absolute path and contents, which may have been read on another machine."""
 
     place: str
     content: bytes
@@ -71,8 +71,9 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
         raise ConfigError(f"{path}:{error.lineno or 1}: {type(error).__name__}: {error.msg}") from None
     except (ValueError, RecursionError, MemoryError) as error:  # NUL bytes, or thousands of nested brackets
         raise ConfigError(f"{path}:1: {type(error).__name__}: {error}") from None
-    place = hashlib.sha256(os.fsencode(absolute_path) + source).hexdigest()
-    module = ModuleType(_MODULE_PREFIX + place[:16])
+    # The module's name depends on the path and the contents, so an edited file is executed again as a new module.
+    identity = hashlib.sha256(os.fsencode(absolute_path) + source).hexdigest()
+    module = ModuleType(_MODULE_PREFIX + identity[:16])
     if module.__name__ in sys.modules:
         module = sys.modules[module.__name__]
     else:
@@ -82,10 +83,12 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
         try:
             exec(code, module.__dict__)
         except BaseException as error:
+            # Do not leave a half-executed module for the next call to find.
             del sys.modules[module.__name__]
+            # Ctrl-C passes through. A plug-in's `sys.exit()` is reported as its error.
             if not isinstance(error, (Exception, SystemExit)):
                 raise
-            raise _to_config_error(module, path, error, 1) from None
+            raise _to_config_error(module, path, error, otherwise=1) from None
     return UserFile(path, digest, module, dict(_defined_names(tree.body)), source.count(b"\n") + 1)
 
 

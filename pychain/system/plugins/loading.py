@@ -31,9 +31,11 @@ def load_plugins(references: Iterable[str], *registries: Registry[Any]) -> tuple
 
 def merge_plugins(plugins: Iterable[Plugin], *registries: Registry[Any]) -> tuple[Plugin, ...]:
     """Remove duplicates from a list of plug-ins. Raises ConfigError if two different ones have the same name."""
+    # Plug-ins from files are the same if their origins are equal. Others are compared by identity.
     once = tuple({plugin.origin or id(plugin.value): plugin for plugin in plugins}.values())
     if once:  # without any there is no need to search installed packages
         for registry in registries:
+            # Called only for its check, which raises ConfigError if two plug-ins have the same name.
             registry.names(once)
     return once
 
@@ -66,7 +68,11 @@ def source_of(origin: Origin) -> Source:
 
 
 def _load_reference(reference: str, registries: Iterable[Registry[Any]], given: Source | None = None) -> list[Plugin]:
-    """Load the plug-ins of these registries that one reference names. Raises ConfigError if there are none."""
+    """Load the plug-ins of these registries that one reference names. Raises ConfigError if there are none.
+
+    reference: `FILE.py`, `FILE.py:NAME` or `FILE.csv`.
+    given: the file's contents, if they were read on another machine. Otherwise the file is read here.
+    """
     if is_table(reference):
         return [read_table(reference, registries, given)]
     path, _, name = (reference, "", "") if _is_python_file(reference) else reference.rpartition(":")

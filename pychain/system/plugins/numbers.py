@@ -49,6 +49,7 @@ class Numbers:
             mark, digits = plain[1], text.replace(",", ".")
         elif grouped := _GROUPED.fullmatch(text):
             whole, group_mark, mark, fraction = grouped.groups("")
+            # Without a fraction, the thousands separator still shows the decimal mark: 1.200.000 implies a comma.
             mark, digits = mark or _OTHER_MARK.get(group_mark, ""), f"{whole.replace(group_mark, '')}.{fraction}"
         else:
             odd = next((f" (it has {describe_character(each)})" for each in text if not each.isascii()), "")
@@ -62,6 +63,7 @@ class Numbers:
 
         Raises ValueError if it is still ambiguous.
         """
+        # An ambiguous number always ends in its mark and three digits.
         mark = text[-4]
         whole, fraction = float(text.replace(mark, "")), float(text.replace(mark, "."))
         if len(self._marks) == 1:
@@ -69,6 +71,7 @@ class Numbers:
         # Programs write 1.125 between commas all the time. A fraction seldom ends in 0, but round thousands do.
         if not self._marks and mark == self._usual_mark and not text.endswith("0"):
             return fraction
+        # Suggest a spelling of the fraction that does not have exactly three decimals.
         decimal = f"{text}0" if text[-1] != "0" else text.rstrip("0").rstrip(mark)
         raise ValueError(f"'{text}' may mean {whole:g} or {fraction:g}: write {whole:g} or {decimal}")
 

@@ -41,6 +41,7 @@ def builtins_of_plugins() -> dict[str, Any]:
 def _import(name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0) -> ModuleType:
     """Import like `__import__`, but return a restricted copy of a module that has non-deterministic functions."""
     module: ModuleType = builtins.__import__(name, globals, locals, fromlist, level)
+    # `import a.b` returns the package `a`, but `from a.b import c` needs the module `a.b`.
     found = sys.modules.get(name) if fromlist else module
     return module if found is None or found.__name__ not in _PURE else _PURE[found.__name__]()
 
@@ -50,6 +51,7 @@ def _blocked_function(what: str, why: str) -> Callable[..., NoReturn]:
 
     def refused(*_: object, **__: object) -> NoReturn:
         frame = sys._getframe(1)
+        # Skip this module's own frames, so that the error names the plug-in's line.
         while frame.f_code.co_filename == __file__ and frame.f_back is not None:
             frame = frame.f_back
         raise ImpureError(f"{frame.f_code.co_filename}:{frame.f_lineno}: {what} {why}")
@@ -79,6 +81,7 @@ def _pure_random() -> ModuleType:
                 _blocked_function("random.Random without a seed", _RANDOMNESS)()
             return super().__new__(cls, *seed)
 
+    # Functions such as `random.choice` are methods of one hidden generator, which the system has seeded.
     shared = [name for name, value in vars(random).items() if getattr(value, "__self__", None) is random._inst]
     refused = {name: _blocked_function(f"random.{name}", _RANDOMNESS) for name in (*shared, "SystemRandom")}
     return _copy_module(random, {**refused, "Random": Random})

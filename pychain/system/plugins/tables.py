@@ -85,10 +85,10 @@ def _plugin_name(stem: str) -> str:
 
 
 def _find_header(lines: Iterator[str], registries: Iterable[Registry[Any]]) -> _Header:
-    """Consumes lines up to the header, which is the first line with all columns of one registry's table, and returns
-    it.
+    """Consumes lines up to and including the header, and returns the header.
 
-    Raises _LineError if there is no such line, or if it matches several registries.
+    The header is the first line that has all columns of one registry's table, with any of the known separators. Title
+    lines before it are skipped. Raises _LineError if there is no such line, or if it matches several registries.
     """
     known = [(registry, registry.table) for registry in registries if registry.table is not None]
     above: list[tuple[int, str]] = []
@@ -102,6 +102,7 @@ def _find_header(lines: Iterator[str], registries: Iterable[Registry[Any]]) -> _
                 raise _LineError(number, f"these are the columns of a {kinds}: give each table its own file")
             if fitting:
                 return _Header(*fitting[0], number, separator if len(names) > 1 else "", names)
+        # Remember the skipped lines that have text, because the first one is probably a mistyped header.
         if any(map(str.isalnum, line)) and not line.lstrip('"').lower().startswith("sep="):
             above.append((number, line.strip()))
         if re.fullmatch(r'[\s,;|"]*\d[\d\s.,;|"%]*', line):
@@ -123,7 +124,11 @@ def _read_cells(lines: Iterable[str], separator: str, before: int) -> Iterator[t
 
 
 def _column_positions(header: _Header) -> list[int]:
-    """Returns the position of each column that the table needs, in the table's order."""
+    """Returns the position in the file of each column that the table needs, in the table's order.
+
+    A table may also take any number of columns named `table.further` plus 0, 1, 2 and so on, which come last. Raises
+    _LineError if a needed column is repeated, or if that numbering has a gap.
+    """
     table, positions = header.table, dict[str, int]()
     for position, name in enumerate(header.names):
         is_needed = name in table.columns or (table.further and name.startswith(table.further))
@@ -167,6 +172,7 @@ def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]
                 raise _LineError(line, f"column '{name}': {error}") from None
             if number is None:
                 ambiguous.append((line, len(rows), column, text))
+            # An ambiguous number gets the placeholder 0, which is replaced below.
             row.append(number or 0.0)
         rows.append(tuple(row))
     # Only now have all numbers had the chance to show the file's decimal mark.
@@ -175,6 +181,7 @@ def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]
             rows[at] = (*rows[at][:column], numbers.resolve_ambiguous(text), *rows[at][column + 1 :])
         except ValueError as error:
             raise _LineError(line, f"column '{header.names[positions[column]]}': {error}") from None
+    # `table.percent` has the value that 100 % stands for in each column.
     divisors = [100 / header.table.percent[header.names[positions[at]]] if it else 1 for at, it in in_percent.items()]
     if all(divisor == 1 for divisor in divisors):
         return rows
@@ -182,8 +189,14 @@ def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]
 
 
 def _check_other_cells(line: int, cells: Sequence[str], names: Sequence[str], needed: dict[int, None]) -> None:
-    """Refuses a row whose other cells show that its numbers would be misread. Only the first column may have values
-    without a name, because pandas and R write their row numbers there."""
+    """Raises _LineError if a row's unused cells show that its numbers would be misread.
+
+    That is the case for a row of totals, and for a value in a column without a name. Only the first column may lack a
+    name, because pandas and R write their row numbers there.
+
+    names: the names of all columns in the header.
+    needed: the positions of the columns that the table uses.
+    """
     for position, cell in enumerate(cells):
         if not cell or position in needed:
             continue

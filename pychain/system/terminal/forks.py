@@ -50,11 +50,13 @@ def draw_fork_tree(chain: Row, branches: Sequence[Row], columns: int, most: int)
     Branches that are in use are preferred, and then those with the most recent fork point.
     """
     room = max(MIN_BLOCKS, (columns - min(LABEL_COLUMNS, columns // 2)) // CELL)
+    # The heights from `first` to `top` are drawn. They are the newest ones that fit.
     top = max(row.top for row in (chain, *branches))
     first = max(top - room + 1, min(row.height for row in (chain, *branches)))
     visible = [row for row in branches if row.is_used or row.top > first]
+    # Later forks are drawn nearer to the chain, so that the vertical line of an earlier fork crosses no branch.
     shown = sorted(sorted(visible, key=lambda row: (not row.is_used, -row.height))[:most], key=lambda row: -row.height)
-    lines = [_draw_row(chain, first, top, [], "")]
+    lines = [_draw_row(chain, first, top, later=[], joint="")]
     for index, row in enumerate(shown):
         later = [each.height - 1 for each in shown[index + 1 :]]
         lines.append(_draw_row(row, first, top, later, "├" if row.height - 1 in later else "└"))
@@ -69,6 +71,7 @@ def _draw_row(row: Row, first: int, top: int, later: Sequence[int], joint: str) 
     """
     text = Text()
     if row.top < first:
+        # The whole branch is older than the heights in view, so only an ellipsis and its label are drawn.
         text.append("…".ljust(CELL * (top - first + 1)), style="dim")
         first = top + 1
     for height in range(first, top + 1):

@@ -47,11 +47,13 @@ def fit_sections(console: Console, sections: Sequence[Section], rows: int) -> li
     drawn = [(section.rank, _render_section(console, section)) for section in sections]
     drawn = [(rank, each) for rank, each in drawn if each]
     while len(drawn) > 1 and sum(len(each) for _, each in drawn) > rows and max(rank for rank, _ in drawn):
+        # Drop the section with the highest rank, and of several such sections the lowest on the screen.
         last = max(range(len(drawn)), key=lambda index: (drawn[index][0], index))
         del drawn[last]
     spare = rows - sum(len(each) for _, each in drawn)
     found: list[str] = []
     for index, (_, each) in enumerate(drawn):
+        # Blank lines are added only if there is room for one in every gap.
         if index and spare >= len(drawn) - 1:
             found.append("")
         found.extend(each)

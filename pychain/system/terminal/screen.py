@@ -92,12 +92,14 @@ class Screen:
             self._is_shown = False  # the shell has left the alternate screen, or `_suspend` has
             return
         if self._unsent:
+            # Finish the previous frame first, because it may have been cut in the middle of an escape sequence.
             self._send(b"")
             if self._unsent:
                 return
         columns, rows = self._size()
         self._console.width = columns
         lines = fit_sections(self._console, self._picture(columns, rows), rows)
+        # ESC[K erases the rest of a line, ESC[H moves to the top left, and ESC[J erases everything below the frame.
         text = "\x1b[K\r\n".join(lines).encode(self._console.encoding, "replace")
         enter = b"" if self._is_shown else ENTER
         self._is_shown = True  # set early, because Ctrl-C may interrupt the next line
@@ -137,6 +139,7 @@ class Screen:
         if not self._is_shown:
             return
         self._is_shown = False
+        # The rest of an unsent frame is dropped. LEAVE begins by cancelling any unfinished escape sequence.
         self._unsent = b""
         self._send(LEAVE)
         if self._unsent:
@@ -163,6 +166,7 @@ class Screen:
         """Handle Ctrl-Z: restore the terminal, suspend the process, and redraw when it is resumed."""
         self._restore_terminal()
         handler = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+        # The process stops inside this call, and continues here after `fg` or `bg`.
         os.kill(os.getpid(), signal.SIGTSTP)
         signal.signal(signal.SIGTSTP, handler)
         self.draw()

@@ -91,6 +91,7 @@ class OpenWallet:
             path = account_path(index)
             key = derive(seed, path).private_key.public_key
             if key not in keys and len(accounts) < MAX_ACCOUNTS:
+                # Labels count from 1, and derivation indexes from 0.
                 label = free_label("account", labels, index + 1)
                 labels.add(label)
                 accounts.append(AccountInfo(label, key, path))
@@ -114,11 +115,15 @@ class OpenWallet:
     def with_shared(self, label: str, condition: Condition, *, agreed: bool) -> OpenWallet:
         """Return a wallet with a multisig account added.
 
-        If it is there already, its condition and `agreed` are updated.
+        If the wallet already has an account with this address, that account keeps its label and gets the condition.
+
+        agreed: all members have confirmed that they can sign. Once an account is agreed, passing False does not undo
+            it.
         """
         existing = next((each for each in self.accounts if each.public_key == condition.account), None)
         if existing is None:
-            return self._with_account(AccountInfo(label, condition.account, None, True, condition.raw, agreed))
+            account = AccountInfo(label, condition.account, watched=True, condition=condition.raw, agreed=agreed)
+            return self._with_account(account)
         known = replace(existing, condition=condition.raw, agreed=agreed or existing.agreed)
         return replace(self, accounts=tuple(known if each is existing else each for each in self.accounts))
 

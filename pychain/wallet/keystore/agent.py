@@ -141,7 +141,10 @@ class Agent:
 
 
 def main(directory: Path, name: str, timeout_s: float) -> None:
-    """Run the agent of a wallet."""
+    """Run the agent of the wallet `name` for `timeout_s` seconds, or until it is locked.
+
+    Reads the private keys from standard input, listens on a socket in the wallets `directory`, and prints "ready".
+    """
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # no key in a core file
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     # Only the owner may connect to the socket.
@@ -150,6 +153,7 @@ def main(directory: Path, name: str, timeout_s: float) -> None:
     keys = {key.public_key: key for key in (PrivateKey(bytes.fromhex(seed)) for seed in seeds)}
     os.chdir(directory)  # a socket path is limited to about 100 bytes, so use a relative one
     with socket.socket(socket.AF_UNIX) as listener:
+        # A killed agent leaves its socket file behind, which would make `bind` fail.
         with suppress(FileNotFoundError):
             os.unlink(socket_name(name))
         listener.bind(socket_name(name))

@@ -74,6 +74,7 @@ class Contacts:
             alike = _matching_names(name, contacts)
             if not alike:
                 raise KeystoreError(f"there is no contact '{name}'")
+            # If several names differ only in their normal form, the exact spelling is removed.
             gone = name if name in contacts else alike[0]
             return {each: address for each, address in contacts.items() if each != gone}
 
@@ -88,5 +89,5 @@ class Contacts:
 
 
 def _matching_names(name: str, contacts: Iterable[str]) -> list[str]:
-    """Return the contact names that equal `name` after normalisation by `same_name`."""
+    """Return the contact names that equal `name` after both are normalised by `normalise_name`."""
     return [other for other in contacts if normalise_name(other) == normalise_name(name)]

@@ -35,11 +35,13 @@ class Keystore:
 
     def load(self, name: str) -> SealedWallet:
         """Read a wallet without decrypting it. Raises KeystoreError if it is missing or malformed."""
-        return self._read(name)[1]
+        _data, wallet = self._read(name)
+        return wallet
 
     def copy(self, name: str) -> bytes:
         """Return the bytes of a wallet's file as a backup, which `restore` accepts."""
-        return self._read(name)[0]
+        data, _wallet = self._read(name)
+        return data
 
     def _read(self, name: str) -> tuple[bytes, SealedWallet]:
         """Return a wallet file's bytes and its decoded form. Raises KeystoreError if it is missing or malformed."""

@@ -130,7 +130,7 @@ def decode(data: bytes) -> SealedWallet:
 def _box_of_file(file: _AnyVersion) -> Box | None:
     """Return the encrypted box of a file of any version, or None for a watch-only wallet."""
     if isinstance(file, _Version1):
-        return _box(file.kdf, file.box, 1)
+        return _box(file.kdf, file.box, version=1)
     return None if file.box is None else _box(file.box.kdf, file.box.sealed, _BOX_VERSION)
 
 
@@ -139,9 +139,7 @@ def _box(kdf: _Kdf, sealed: str, version: int) -> Box:
 
 
 def _check_accounts(accounts: Sequence[AccountInfo]) -> None:
-    """Validate the labels, derivation paths and conditions of a file's accounts, raising an error for the first bad
-    one.
-    """
+    """Raise an error if an account's label, derivation path or condition is invalid, or if a label is used twice."""
     for account in accounts:
         check_label(account.label)
         if account.path is not None:

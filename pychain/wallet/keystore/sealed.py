@@ -95,6 +95,7 @@ class SealedWallet:
         if label is None:
             return next((account for account in self.accounts if account.label == DEFAULT_LABEL), self.accounts[0])
         alike = [account for account in self.accounts if normalise_name(account.label) == normalise_name(label)]
+        # An exact match always wins. A label that matches only after normalisation must be the only such label.
         for account in alike:
             if account.label == label or len(alike) == 1:
                 return account
@@ -129,7 +130,7 @@ def seal(wallet: OpenWallet, password: str, cost: KdfCost = DEFAULT_COST) -> Sea
     if not wallet.accounts:
         raise KeystoreError("a wallet must have at least one account")
     if not wallet.has_secrets:
-        return SealedWallet(wallet.accounts, None)
+        return SealedWallet(wallet.accounts, box=None)
     if not password:
         raise KeystoreError("the password is empty")
     secrets = _Secrets(

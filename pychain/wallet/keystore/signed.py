@@ -44,6 +44,7 @@ class SignedPayments:
         """Record that the payment `digest` was signed, dropping the oldest record if there are too many."""
         with exclusive_lock(self._path.with_suffix(".lock"), "the list of signed payments"):
             signed = self._load()
+            # Remove the key first, so that the record moves to the end of the dictionary and counts as the newest.
             signed.pop(_record_key(account, sequence), None)
             signed[_record_key(account, sequence)] = digest.hex()
             kept = dict(list(signed.items())[-MAX_SIGNED:])

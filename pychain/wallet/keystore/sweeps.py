@@ -37,11 +37,14 @@ class Sweeps:
         self._path = datadir / "sweeps.json"
 
     def has(self, account: bytes, sequence: int, digest: bytes) -> bool:
-        """Returns True if this payment was made with the amount `all`."""
+        """Returns True if this payment was made with the amount `all`. `digest` is the payment's `payment_digest`."""
         return _entry(account, sequence, digest) in self._load()
 
     def record(self, account: bytes, sequence: int, digest: bytes, *, is_sweep: bool) -> None:
-        """Records how a payment's amount was chosen. If the same payment is made twice, the last time counts."""
+        """Records whether a payment's amount was given as `all` (`is_sweep`).
+
+        Only such payments are stored. So recording the same payment again with `is_sweep` False removes its record.
+        """
         if self.has(account, sequence, digest) == is_sweep:
             return
         entry = _entry(account, sequence, digest)
@@ -51,6 +54,7 @@ class Sweeps:
                 out.write(encode_document(_File("pychain-sweeps", 1, sweeps[-MAX_SWEEPS:])))
 
     def _load(self) -> list[str]:
+        """Returns the stored record keys, oldest first. Raises KeystoreError if the file is malformed."""
         try:
             with self._path.open("rb") as file:
                 return decode_document(file.read(MAX_FILE_BYTES), "pychain-sweeps", "a list of payments", _File).sweeps

@@ -88,9 +88,9 @@ def unlock(directory: Path, name: str, keys: Iterable[PrivateKey], timeout_s: in
 
 
 def renew(directory: Path, name: str, keys: Callable[[], Iterable[PrivateKey]]) -> None:
-    """Restart the wallet's agent, if one is running, with new keys and the same expiry.
+    """Restart the wallet's agent, if one is running, with new keys and the same expiry. Used after adding an account.
 
-    Used after adding an account.
+    keys: returns the private keys. It is called only if an agent runs, because decrypting a wallet is slow.
     """
     if (until := unlocked_until(directory, name)) is not None and (left_s := until - int(time.time())) > 0:
         unlock(directory, name, keys(), left_s)
