@@ -48,6 +48,7 @@ class Buttons:
 
     def _serve_key(self, request: Request) -> Response:
         """Return the key to a same-origin request from a local browser, and 403 to any other request."""
+        # A browser marks a request as same-origin only if our own page made it, and a page cannot forge that mark.
         is_local = not request.remote and LOCAL_HOST.fullmatch(request.headers.get(b"host", b""))
         if not is_local or request.headers.get(b"sec-fetch-site") != b"same-origin":
             return text_response(
@@ -59,6 +60,7 @@ class Buttons:
     def _serve_call(self, request: Request) -> Outcome | Awaitable[Outcome]:
         """Execute a JSON-RPC call if it has the key in its header, and return 403 otherwise."""
         given = request.headers.get(HEADER, b"")
+        # The key is empty until a page has fetched it. Without the first test, a missing header would match it.
         if not self._key or not hmac.compare_digest(given, self._key.encode()):
             return text_response(HTTPStatus.FORBIDDEN, "the explorer's key is missing or wrong. Reload the page")
         return self._rpc.serve(request)

@@ -54,17 +54,20 @@ def with_consistent_state(function: Function) -> Callable[..., Any]:
     """
 
     @wraps(function)
-    async def later(context: ReadContext, *arguments: Any) -> Any:
+    async def wait_then_call(context: ReadContext, *arguments: Any) -> Any:
+        """Wait for a consistent state, and then call the synchronous method."""
         await wait_until_consistent(context)
         return function(context, *arguments)
 
     @wraps(function)
-    async def begin(context: ReadContext, *arguments: Any) -> Any:
+    async def wait_then_await(context: ReadContext, *arguments: Any) -> Any:
+        """Wait for a consistent state, and then await the async method."""
         await wait_until_consistent(context)  # Check here, because a coroutine can start long after its call.
         return await function(context, *arguments)
 
     @wraps(function)
     def call(context: ReadContext, *arguments: Any) -> Any:
-        return later(context, *arguments) if must_wait_for_commit(context) else function(context, *arguments)
+        """Call the synchronous method now if the state is consistent. Otherwise return a coroutine that waits first."""
+        return wait_then_call(context, *arguments) if must_wait_for_commit(context) else function(context, *arguments)
 
-    return begin if iscoroutinefunction(function) else call
+    return wait_then_await if iscoroutinefunction(function) else call

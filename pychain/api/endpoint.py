@@ -126,6 +126,7 @@ class Rest:
         except RpcError as error:
             return error_response(error)
         try:
+            # The path parameter wins over a query field of the same name.
             given = parse_query(query) | given
             method = endpoint.method
             result = method.function(self._context, *method.convert(given, strict=False))
@@ -171,6 +172,7 @@ def _resolve(by_suffix: dict[str, Endpoint], path: str) -> tuple[Endpoint, dict[
     Raises RpcError if no endpoint matches.
     """
     path = path.removesuffix("/")
+    # Longer suffixes come first (see `site._group_by_prefix`), so `{block}/raw` is tried before `{block}`.
     for suffix, endpoint in by_suffix.items():
         if endpoint.in_path is None:
             return endpoint, {}

@@ -80,7 +80,10 @@ def raise_if_refused(answer: Answer, codes: Mapping[str, Code] = MappingProxyTyp
 
 
 def to_rpc_error(what: str, error: Exception) -> RpcError:
-    """Convert an exception from the method `what` into the error for its caller. Logs I/O errors and bugs."""
+    """Convert an exception into the error that the API's caller receives. I/O errors and bugs are also logged.
+
+    what: the name of the method or resource that raised the exception, for the log.
+    """
     if isinstance(error, RpcError):
         return error
     if isinstance(error, PychainError):

@@ -100,6 +100,7 @@ class EventHub:
         return subscription
 
     def forget(self, subscription: Subscription) -> None:
+        """Stop passing events to a subscription."""
         self._subscriptions.pop(subscription, None)
 
     def publish(self, event: Event) -> None:
@@ -107,6 +108,7 @@ class EventHub:
         for listener in self._listeners:
             listener(event)
         if self._subscriptions:
+            # Iterate over a copy, because a subscription removes itself when its queue is full.
             for subscription in list(self._subscriptions):
                 subscription.push(event)
 

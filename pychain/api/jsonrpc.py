@@ -65,6 +65,7 @@ class _Request(msgspec.Struct):
 
     @property
     def is_notification(self) -> bool:
+        """True if the client expects no response. Only JSON-RPC 2.0 has such requests."""
         return self.id is msgspec.UNSET and self.is_2
 
 
@@ -140,6 +141,7 @@ class JsonRpc:
 
     def serve(self, http: HttpRequest) -> Response | Awaitable[Response]:
         """Execute the request or batch in an HTTP body. Returns an awaitable unless the response is ready at once."""
+        # Most bodies are a single call, so try that first. Batches and malformed bodies take the slower path.
         try:
             request = _request_decoder.decode(http.body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -150,6 +152,7 @@ class JsonRpc:
         return _respond(request, outcome) if isinstance(outcome, _CallResult) else self._finish(request, outcome)
 
     async def _finish(self, request: _Request, outcome: Awaitable[_CallResult]) -> Response:
+        """Wait for the result of an async call, and wrap it in an HTTP response."""
         return _respond(request, await outcome)
 
     async def _serve_batch(self, http: HttpRequest) -> Response:
@@ -190,6 +193,7 @@ class JsonRpc:
             if not request.is_notification:
                 answers.append(done.body)
                 room -= len(done.body)
+            # Yield after each time slice, because a long batch of synchronous calls would otherwise stall the node.
             if self._mono_ns() >= turn_ends_ns:
                 await self._sleep(0)
                 turn_ends_ns = self._mono_ns() + _SLICE_NS
@@ -199,6 +203,7 @@ class JsonRpc:
 
     def _start_call(self, request: _Request, caller: Caller) -> _CallResult | Awaitable[_CallResult]:
         """Call a method and encode its result or error. Returns an awaitable if the method is async."""
+        # A client can invent any method name, so only the names of existing methods become metric labels.
         name = UNKNOWN
         began_ns = self._mono_ns()
         try:
@@ -268,7 +273,7 @@ def _encode_success(request: _Request, result: Any) -> _CallResult:
     answer = _encode(_Result2(embedded, request_id) if request.is_2 else _Answer1(embedded, None, request_id))
     if embedded is not result:  # Splice in pre-encoded JSON. It can be megabytes, and the encoder would copy it often.
         answer = b"".join((_BEFORE_RESULT, result, answer[len(_BEFORE_RESULT) :]))
-    return _CallResult(_OK, answer, False)
+    return _CallResult(_OK, answer, failed=False)
 
 
 def _encode_failure(request: _Request, error: RpcError) -> _CallResult:
@@ -276,9 +281,9 @@ def _encode_failure(request: _Request, error: RpcError) -> _CallResult:
     request_id = None if request.id is msgspec.UNSET else request.id
     failure = _Error(error.code, error.message)
     if request.is_2:
-        return _CallResult(HTTPStatus.OK, _encode(_Failure2(failure, request_id)), True)
+        return _CallResult(HTTPStatus.OK, _encode(_Failure2(failure, request_id)), failed=True)
     status = _STATUS_1.get(error.code, HTTPStatus.INTERNAL_SERVER_ERROR)
-    return _CallResult(status, _encode(_Answer1(None, failure, request_id)), True)
+    return _CallResult(status, _encode(_Answer1(None, failure, request_id)), failed=True)
 
 
 def _respond(request: _Request, done: _CallResult) -> Response:

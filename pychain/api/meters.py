@@ -25,6 +25,7 @@ class Distribution:
         self.total = 0
 
     def observe(self, value: int) -> None:
+        """Count a value in the first bucket whose upper bound is at least the value, and add it to the sum."""
         self._counts[bisect_left(self._bounds, value)] += 1
         self.total += value
 
@@ -41,6 +42,7 @@ class Distribution:
 
 
 def _ns(*seconds: float) -> tuple[int, ...]:
+    """Convert durations in seconds to nanoseconds."""
     return tuple(round(each * NS) for each in seconds)
 
 

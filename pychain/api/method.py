@@ -95,6 +95,7 @@ class Method:
         fields = []
         for each in self.parameters:
             given = each.type
+            # A query string cannot express null, so null is removed from the accepted types.
             if self.in_query and get_origin(given) in (Union, UnionType):
                 given = reduce(or_, [option for option in get_args(given) if option is not NoneType])
             fields.append((each.name, given) if each.required else (each.name, given, each.default))
@@ -137,9 +138,12 @@ class Method:
         return first | others
 
     def convert(self, given: dict[str, Any], *, strict: bool = True) -> Sequence[Any]:
-        """Convert named values into positional arguments. Raises RpcError if they are invalid.
+        """Validate a call's values, and return them as the function's positional arguments, with defaults filled in.
 
-        strict: if False, strings are accepted for numbers and booleans.
+        given: the values that the caller sent, by parameter name.
+        strict: if False, strings are accepted for numbers and booleans, as a query string needs.
+
+        Raises RpcError if a parameter is missing, unknown or invalid.
         """
         try:
             return msgspec.structs.astuple(msgspec.convert(given, self.arguments, strict=strict))
@@ -147,8 +151,10 @@ class Method:
             raise self._parameter_error(given, str(error)) from None
 
     def _parameter_error(self, given: dict[str, Any], error: str) -> RpcError:
-        """Translate msgspec's validation error into an RpcError that names the missing, unknown or invalid
-        parameter.
+        """Translate msgspec's validation error into an RpcError that names the missing, unknown or invalid parameter.
+
+        given: the values that the caller sent, by parameter name.
+        error: the message of msgspec's exception.
         """
         names = [parameter.name for parameter in self.parameters]
         for parameter in self.parameters:
@@ -158,6 +164,7 @@ class Method:
             if name not in names:
                 close = did_you_mean(name, names)
                 return RpcError(Code.INVALID_PARAMETER, f"there is no parameter '{name[:64]}': {self.signature}{close}")
+        # Bitcoin Core has separate codes for a wrong type and a wrong value. msgspec shows which only in its text.
         wrong_type = error.startswith(("Expected `", "Invalid type")) and ", got `" in error
         code = Code.TYPE_ERROR if wrong_type else Code.INVALID_PARAMETER
         return RpcError(code, f"{simplify_error(error)}: {self.signature}")

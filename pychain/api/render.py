@@ -31,8 +31,10 @@ async def encode_items_in_thread(backend: Backend, items: Sequence[S], make: Cal
     """
 
     def encoded() -> msgspec.Raw:
+        # Encode at least one slice, because even an empty result needs its brackets.
         starts = range(0, max(1, len(items)), ITEMS_AT_ONCE)
         parts = [msgspec.json.encode(make(items[start : start + ITEMS_AT_ONCE])) for start in starts]
+        # Each part is a complete JSON list or object. Strip its brackets, and put one pair around all parts.
         opening, closing = parts[0][:1], parts[0][-1:]
         return msgspec.Raw(b"".join((opening, b",".join([part[1:-1] for part in parts]), closing)))
 

@@ -66,6 +66,7 @@ class Reader:
         first = self.u8()
         if first < 0xFD:
             return first
+        # The marker byte selects the width of the value, and the smallest value that needs this width.
         width, least = {0xFD: (2, 0xFD), 0xFE: (4, 0x10000), 0xFF: (8, 0x100000000)}[first]
         value = int.from_bytes(self.read_bytes(width), "little")
         if value < least:

@@ -61,6 +61,7 @@ class Deadlines:
         due: list[int] = []
         while self.next <= now.mono_ns:
             _, number = queue.pop(0)
+            # The sentinel keeps the queue from ever being empty, so its first deadline can always be read.
             self._times[number], self.next = NEVER, queue[0][0]
             insort(due, number)
         for number in due:

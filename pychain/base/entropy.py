@@ -112,5 +112,6 @@ def exponential(random: Random, mean_ns: int) -> int:
             last = following
             odd = not odd
         if odd:
+            # `whole` and `first` form a fixed-point number with 64 fractional bits.
             return mean_ns * ((whole << 64) + first) >> 64
         whole += 1

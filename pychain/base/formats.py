@@ -48,6 +48,7 @@ def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
     """
     data = data.removeprefix(BOM_UTF8)  # some editors write it
     try:
+        # Read only the name and version first, so that a newer file is reported as newer and not as malformed.
         opening = msgspec.json.decode(data, type=_FormatHeader)
         refuse_repeated_keys(data, what)
         if opening.format != name:

@@ -33,11 +33,13 @@ _SNIFF_BYTES = 1024
 
 def decode_utf8(data: bytes) -> str:
     """Decode a file's bytes as UTF-8, without a byte order mark. Raises DecodeError with advice for anything else."""
+    # UTF-16 without a byte order mark shows itself by one zero byte for each ASCII character.
     if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or data[:4].count(0) == 2:
         raise DecodeError("this is UTF-16 text: save it as UTF-8")
     try:
         return data.removeprefix(BOM_UTF8).decode("utf-8")
     except UnicodeDecodeError as error:
+        # Text has no control codes below the tab character.
         if any(byte < ord("\t") for byte in data[:_SNIFF_BYTES]):
             raise DecodeError("this is not text, but binary data or a compressed file") from None
         line = data.count(b"\n", 0, error.start) + 1
@@ -91,14 +93,18 @@ def simplify_error(error: str) -> str:
     """Rewrite a msgspec error message so that it says "hex digits" instead of quoting a regular expression."""
 
     def in_words(found: re.Match[str]) -> str:
-        count = "" if found[2] == "2" else f"{found[2]} "
-        return f"{count}hex digits{'' if found[1] else ' in lower case'}"
+        allows_upper_case, digits = found.groups()
+        count = "" if digits == "2" else f"{digits} "  # A pattern of two digits is repeated, so any length is valid.
+        return f"{count}hex digits{'' if allows_upper_case else ' in lower case'}"
 
     return _HEX_PATTERN.sub(in_words, error)
 
 
 def explain_value_error(error: Exception, annotation: Any) -> str:
-    """Return the message of a msgspec validation error, with advice on valid choices or on writing a number."""
+    """Return the message of a msgspec validation error, with advice on valid choices or on writing a number.
+
+    annotation: the type that the value should have had. If it is a `Literal`, its choices are listed.
+    """
     text = str(error)
     while get_origin(annotation) is Annotated:
         annotation = get_args(annotation)[0]
@@ -127,4 +133,5 @@ def clean_pasted(text: str) -> str:
 
 def normalise_name(text: str) -> str:
     """Normalise a name for comparison, ignoring case, extra whitespace, invisible characters and Unicode encoding."""
+    # Case folding can undo the Unicode normalisation, so the name is normalised again afterwards.
     return " ".join(strip_invisible(strip_invisible(text).casefold()).split())

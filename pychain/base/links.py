@@ -22,7 +22,8 @@ def link_delay_ns(size: int, lag_ns: int, jitter_ns: int, loss: float, below: Ca
         delay_ns += below(jitter_ns)
     if loss:
         # The first attempt succeeds only if every packet arrives. Each retransmission is modelled as one packet.
-        arrives = (1 - loss) ** -(-size // PACKET_BYTES)
+        packets = -(-size // PACKET_BYTES)  # rounded up
+        arrives = (1 - loss) ** packets
         while below(NS) >= arrives * NS:
             delay_ns += max(MIN_RESEND_NS, 3 * lag_ns)
             arrives = 1 - loss

@@ -39,6 +39,7 @@ class TokenBucket:
     def next_token_ns(self, mono_ns: int) -> int:
         """Returns the time at which a whole token is available, which is `mono_ns` if one is there now."""
         self.available(mono_ns)
+        # The double negation rounds the division up, so the token is complete at the returned time.
         return mono_ns + max(0, -((self._level - self._period_ns) // self._tokens))
 
     def take(self, count: int, mono_ns: int) -> bool:

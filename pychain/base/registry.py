@@ -200,6 +200,7 @@ class Registry(Generic[T]):
         what = f"{self.kind} '{point.name}' ({point.value})"
         try:
             value = point.load()
+            # Packages written for version 0.1 register a plain function, which has no `name` to check.
             if self._of_function is not None and callable(value) and not inspect.isclass(value):
                 return self._of_function(point.name, value)
             made = self.made(value) if self.holds(value) else None

@@ -15,9 +15,10 @@ def drop_oldest(table: dict[Any, Any], *, keep: int) -> None:
 
 
 class RollingSet(Generic[T]):
-    """Two generations: when the new one is full, the old one is dropped. Holds at most twice `capacity`.
+    """A set that remembers at least its last `capacity` items, and at most twice as many.
 
-    Exact, unlike the Bloom filter that Bitcoin Core uses here: there are no false positives.
+    Items are added to a young generation. When that is full, it becomes the old generation, and the previous old
+    generation is dropped. Unlike Bitcoin Core's rolling Bloom filter, the set has no false positives.
     """
 
     __slots__ = ("_capacity", "_old", "_young")
@@ -43,5 +44,6 @@ class RollingSet(Generic[T]):
                 self._old = old = young
                 self._young = young = {}
             elif old:
+                # An item that is added again moves to the young generation, so that it is not counted twice.
                 old.pop(item, None)
             young[item] = None

@@ -37,6 +37,7 @@ def escape_controls(text: str) -> str:
 
 
 def _escape(text: str, is_kept: Callable[[str], bool]) -> str:
+    """Replace each character for which `is_kept` returns False by its Python escape sequence."""
     return "".join(each if is_kept(each) else each.encode("unicode_escape").decode("ascii") for each in text)
 
 
@@ -61,6 +62,7 @@ def file_stem(name: str) -> str:
     Spaces and punctuation are kept, because scripts expect an account's file to have the account's name.
     """
     stem = re.sub(r"[/\\]", "-", escape_controls(name)).lstrip(".-")
+    # Cutting the bytes can split a character, and `errors="ignore"` drops its remains.
     return stem.encode()[:_MAX_STEM_BYTES].decode(errors="ignore") or "account"
 
 

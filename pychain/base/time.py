@@ -41,7 +41,8 @@ def parse_duration(text: str) -> float:
     match = _DURATION.fullmatch(text.strip())
     if match is None:
         raise ConfigError(f"'{text}' is not a duration; write `12s`, `500ms`, `2m` or `1h`")
-    return float(match[1]) * _SECONDS[match[2]]
+    number, unit = match.groups()
+    return float(number) * _SECONDS[unit]
 
 
 _DURATION = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|s|m|h)")
@@ -49,7 +50,7 @@ _SECONDS = MappingProxyType({"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0})
 
 
 def earliest(*deadlines: int | None) -> int | None:
-    """The earliest of several deadlines (monotonic ns), None if there is none."""
+    """Returns the earliest of the deadlines (monotonic ns) that are not None, or None if all are None."""
     first: int | None = None
     for deadline in deadlines:
         if deadline is not None and (first is None or deadline < first):

@@ -9,22 +9,22 @@ Dials = list[list[int]]
 
 
 def line(count: int) -> Dials:
-    """Each node dials the one before it."""
+    """Returns a line of `count` nodes, in which each node dials the previous node."""
     return [[node - 1] if node else [] for node in range(count)]
 
 
 def ring(count: int) -> Dials:
-    """A line whose first node dials the last one."""
+    """Returns a ring of `count` nodes: a line whose first node also dials the last. Fewer than three form a line."""
     return [[count - 1], *line(count)[1:]] if count > 2 else line(count)
 
 
 def mesh(count: int) -> Dials:
-    """Each node dials all before it."""
+    """Returns a full mesh of `count` nodes, in which each node dials all earlier nodes."""
     return [list(range(node)) for node in range(count)]
 
 
 def star(count: int) -> Dials:
-    """Each node dials the first."""
+    """Returns a star of `count` nodes, in which every other node dials node 0."""
     return [[0] if node else [] for node in range(count)]
 
 

@@ -162,7 +162,8 @@ class Client:
 
     async def transaction(self, txid: str) -> Located:
         """Returns a transaction from the mempool or the active chain. Raises RefusedError if it is in neither."""
-        return await self.call("getrawtransaction", txid, True, result=Located)
+        verbose = True
+        return await self.call("getrawtransaction", txid, verbose, result=Located)
 
     async def mining_info(self) -> MiningInfo:
         """Returns the difficulty, the network's hash rate and the state of the node's miner (`getmininginfo`)."""
@@ -186,7 +187,8 @@ class Client:
 
     async def mempool(self) -> dict[str, MempoolEntry]:
         """Returns all transfers in the mempool, keyed by txid."""
-        return await self.call("getrawmempool", True, result=dict[str, MempoolEntry])
+        verbose = True
+        return await self.call("getrawmempool", verbose, result=dict[str, MempoolEntry])
 
     async def mempool_page(self, offset: int, limit: int) -> MempoolPage:
         """Returns a page of the mempool, highest fee rate first.
@@ -230,7 +232,8 @@ class Client:
 
         any_fee: allow a fee rate above 0.1 coins per kilobyte, which the node otherwise rejects as a likely mistake.
         """
-        return await self.call("sendrawtransaction", raw_transfer.hex(), *([0] if any_fee else []), result=str)
+        max_fee_rate = [0] if any_fee else []  # 0 means no limit. Without the parameter, the node's default applies.
+        return await self.call("sendrawtransaction", raw_transfer.hex(), *max_fee_rate, result=str)
 
     # --- events
 
@@ -265,6 +268,7 @@ class Client:
         try:
             if len(requests) == 1:
                 return [msgspec.json.decode(text, type=_Answer)]
+            # JSON-RPC lets a server answer a batch in any order, so the answers are matched by id.
             answers = {answer.id: answer for answer in msgspec.json.decode(text, type=list[_Answer])}
             return [answers[number] for number in range(len(requests))]
         except (msgspec.MsgspecError, UnicodeDecodeError, KeyError):
@@ -282,7 +286,10 @@ class Client:
             raise ClientError(f"the node at {self.endpoint.host_port} did not answer within {timeout_s:g} s") from None
 
     async def _request_body(self, ask: Callable[[Connection], Awaitable[Response]]) -> bytes:
-        """Run one HTTP request on a pooled connection and return the body. Raises UnauthorizedError for status 401."""
+        """Run one HTTP request on a pooled connection and return the body. Raises UnauthorizedError for status 401.
+
+        ask: sends the request on the connection that it is given, and returns the response.
+        """
         connection = await self._acquire_connection()
         try:
             response = await ask(connection)
@@ -293,6 +300,7 @@ class Client:
             self._idle.append(connection)
         else:
             await connection.close()
+        # Other error statuses are left to the caller, because their bodies can hold a JSON-RPC error.
         if response.status == HTTPStatus.UNAUTHORIZED:
             raise UnauthorizedError(f"the node at {self.endpoint.host_port} refuses this user and password")
         return response.body
@@ -321,7 +329,7 @@ class LooplessClient(Client):
 def _decode_result(answer: _Answer, result: Any) -> Any:
     """Decode an answer's result as the type `result`.
 
-    Raises RefusedError for an error, UnknownFormError for a mismatch.
+    Raises RefusedError if the node returned an error, and UnknownFormError if the result does not have that type.
     """
     if answer.error is not None:
         raise RefusedError(answer.error.code, answer.error.message)

@@ -25,11 +25,15 @@ class Transport(Protocol):
     """A byte stream to a node. Its methods raise OSError on failure."""
 
     @property
-    def is_open(self) -> bool: ...
+    def is_open(self) -> bool:
+        """True if neither side is known to have closed the connection."""
+        ...
 
     async def write(self, data: bytes) -> None: ...
 
-    async def read(self) -> bytes: ...
+    async def read(self) -> bytes:
+        """Wait for data and return it. Returns empty bytes if the node has closed the connection."""
+        ...
 
     async def close(self) -> None: ...
 
@@ -90,9 +94,9 @@ class BlockingConnector(Connector):
             self._deadlines = before
 
     def left_s(self) -> float | None:
-        """Returns the seconds until the earliest deadline, or None without one.
+        """Returns the seconds until the earliest deadline, or None if no deadline is set.
 
-        Raises TimeoutError if it has passed.
+        Raises TimeoutError if that deadline has passed.
         """
         left_s = min(self._deadlines) - time.monotonic() if self._deadlines else None
         if left_s is not None and left_s <= 0:
@@ -144,6 +148,7 @@ def run_without_loop(calls: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that uses only a `BlockingConnector`, without an event loop, and return its result."""
     with closing(calls):
         try:
+            # The coroutine never suspends, so its first step runs it to the end, and StopIteration carries its result.
             calls.send(None)
         except StopIteration as ended:
             result: T = ended.value

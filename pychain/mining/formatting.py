@@ -10,6 +10,8 @@ from pychain.system.sensors import cpu_temperature
 def rate_text(hash_rate: float, threads: int, limit: native.SearchBound | None) -> str:
     """Format a hash rate, with its share of this CPU's theoretical maximum and the CPU's temperature if they are known.
 
+    limit: the theoretical maximum of one thread, or None if it is unknown.
+
     For example: "43.10 MH/s on 1 thread, 94% of this CPU's bound, at 61 °C".
     """
     text = f"{format_hash_rate(hash_rate)} on {threads} {'thread' if threads == 1 else 'threads'}"

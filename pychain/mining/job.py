@@ -42,6 +42,7 @@ class PoolJob:
     def work(self) -> ExtranonceWork:
         """Returns a new unit of work with the next extranonce2."""
         size = self.assignment.extranonce2_bytes
+        # The counter wraps around, because the server fixes the size of extranonce2.
         return ExtranonceWork(self, (next(self._numbers) % (1 << 8 * size)).to_bytes(size, "big"))
 
     def time(self) -> int:
@@ -49,9 +50,9 @@ class PoolJob:
         return (self.assignment.job.time + (time.monotonic_ns() - self._begun_ns) // NS) % 2**32
 
     def submit_share(self, share: Share) -> None:
-        """Pass a share to the `found` callback, blocking while too many are unanswered.
+        """Pass a share to the `found` callback, blocking while too many shares await the server's response.
 
-        Drops it if the job has stopped.
+        The share is dropped if the job has stopped. A share that is also a block stops the job.
         """
         while not self._room.acquire(timeout=ROOM_WAIT_S):
             if self.stop.is_set():

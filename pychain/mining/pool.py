@@ -130,6 +130,12 @@ class PoolMiner:
     """Mines for one server until it is cancelled."""
 
     def __init__(self, server: Server, threads: int, tell: EventCallback, proxy: ProxyClient | None = None) -> None:
+        """Create a miner on the running event loop.
+
+        threads: the number of search threads.
+        tell: called with each event of the miner, such as a login or the result of a share.
+        proxy: the proxy to connect through, or None to connect directly.
+        """
         self.server = server
         self.tally = Tally()
         self._report = tell
@@ -187,6 +193,7 @@ class PoolMiner:
         while True:
             try:
                 reason = await self._connect_and_mine()
+                # The server was reachable once, so later failures are retried instead of raised.
                 patient = True
             except OSError as error:
                 reason = _describe_error(error)
@@ -204,6 +211,7 @@ class PoolMiner:
             reader, self._writer = await self._dial(self.server.host, self.server.port)
         session = PoolSession(self.server.user, self.server.password, AGENT, roll_versions=self._roll_versions)
         self._session = session
+        # Shares that the old connection left unanswered never release the semaphore, so start with a new one.
         self._room = threading.Semaphore(MAX_UNANSWERED)
         self._numbers = itertools.count()
         try:
@@ -218,6 +226,7 @@ class PoolMiner:
             self._writer.close()
 
     async def _dial(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Open a TCP connection to the server, through the proxy if one is set."""
         if self._proxy is None:
             return await asyncio.open_connection(host, port)
         return await asyncio.open_connection(sock=await self._proxy.connect(host, port))
@@ -296,6 +305,7 @@ class PoolMiner:
             self._room.release()
             return
         self._execute_events(self._session.submit(share))
+        # Finding a block stopped the search. Resume it if the server does not send a new job soon.
         if share.is_block:
             self._loop.call_later(SOLVED_WAIT_S, self._resume, job)
 
@@ -304,28 +314,29 @@ class PoolMiner:
         if self._job is job:
             self._start(job.assignment)
 
-    def _on_share_result(self, judged: ShareResult) -> None:
+    def _on_share_result(self, result: ShareResult) -> None:
         """Count and report the server's verdict on a share, and allow another share to be submitted."""
         self._room.release()
-        tally, share = self.tally, judged.share
+        tally, share = self.tally, result.share
         fields: Fields = {
-            "accepted": judged.refusal is None,
+            "accepted": result.refusal is None,
             "difficulty": share.assignment.difficulty,
             "block": share.is_block,
         }
-        if judged.refusal is None:
+        if result.refusal is None:
             tally.accepted += 1
             tally.blocks += share.is_block
             self._report("share", "block accepted" if share.is_block else "share accepted", fields)
         else:
-            tally.reject(judged.refusal)
-            self._report("share", f"share rejected: {judged.refusal}", {**fields, "refusal": judged.refusal})
+            tally.reject(result.refusal)
+            self._report("share", f"share rejected: {result.refusal}", {**fields, "refusal": result.refusal})
 
     def _fail(self, error: BaseException) -> None:
         """Hand an exception from a mining thread over to the event loop, where it ends `run`."""
         self._loop.call_soon_threadsafe(self._end_with, error)
 
     def _end_with(self, error: BaseException) -> None:
+        """Make `run` raise `error`, unless another thread has already failed."""
         if not self._failed.done():
             self._failed.set_exception(error)
 

@@ -33,7 +33,9 @@ RECENT_LINES = 6
 class Reporter(Protocol):
     """Receives a miner's events."""
 
-    def report(self, event: str, text: str, fields: Fields) -> None: ...
+    def report(self, event: str, text: str, fields: Fields) -> None:
+        """Report one event. `event` is its kind, `text` a line for people, and `fields` its data for programs."""
+        ...
 
     async def display(self, miner: PoolMiner) -> None:
         """Display the miner's state periodically, until cancelled."""
@@ -63,6 +65,7 @@ def summary_line(miner: PoolMiner, hash_rate: float) -> str:
 
 
 def _shares(miner: PoolMiner) -> str:
+    """Format the counts of accepted, rejected and stale shares, with the server's reasons for the rejections."""
     tally = miner.tally
     reasons = ", ".join(f"{count} {printable(reason)}" for reason, count in tally.refusals.most_common())
     return f"{tally.accepted} accepted, {tally.rejected} rejected{reasons and f' ({reasons})'}, {tally.stale} stale"

@@ -51,10 +51,14 @@ class Job(Protocol):
     """The job that all threads share. `stop` ends its searches."""
 
     @property
-    def stop(self) -> native.StopFlag: ...
+    def stop(self) -> native.StopFlag:
+        """The flag that ends all searches of this job when it is set."""
+        ...
 
     @property
-    def target(self) -> int: ...
+    def target(self) -> int:
+        """The highest hash, as a number, that is a solution."""
+        ...
 
     @property
     def versions(self) -> Sequence[int]:
@@ -124,6 +128,7 @@ class SearchThreads:
 
     def start(self, job: Job) -> None:
         """Replace the current job by `job`, and start the threads if they are not running."""
+        # After a pause, restart the measurement, so that the idle time does not lower the hash rate.
         if self._job is None:
             self._meter.begin(time.monotonic_ns())
         self._replace(job)
@@ -164,6 +169,7 @@ class SearchThreads:
     # --- on the threads
 
     def _run(self) -> None:
+        """Run one mining thread, and pass any exception to the `fail` callback."""
         set_os_thread_name()
         try:
             self._mine()
@@ -175,6 +181,7 @@ class SearchThreads:
         if native.compiled:  # a pure Python search holds the GIL, so at idle priority it could block all other threads
             _log.debug("mining at priority: %s", lower_priority() or "as the process")
         slice_nonces = FIRST_SLICE
+        # A job can stop itself and still be the current job. Remembering it makes the thread wait instead of spinning.
         done: Job | None = None
         while True:
             job = self._next_job(done)
@@ -211,6 +218,7 @@ class SearchThreads:
             else:
                 nonce, version = hit
                 work.found(header, nonce, version)
+                # The search ends at its first solution, so the rest of the slice has not been searched yet.
                 start = nonce + 1
         return slice_nonces
 

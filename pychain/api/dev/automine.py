@@ -62,6 +62,7 @@ class Automine:
     async def _run(self, mode: Mode, recipient: bytes) -> None:
         """Mine in the given mode until the task is cancelled."""
         try:
+            # "off" never starts a task, so a string can only be "transaction".
             await (
                 self._mine_on_transfers(recipient) if isinstance(mode, str) else self._mine_at_interval(mode, recipient)
             )

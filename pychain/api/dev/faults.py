@@ -61,6 +61,7 @@ NONE = Misbehaviour()
 def parse_misbehaviour(text: str) -> Misbehaviour:
     """Parse a setting such as `rpc_errors=0.1,latency_ms=50`. Raises ConfigError if it is invalid."""
     pairs = dict(re.findall(r"(?:^|,)\s*([a-z_]+)=([a-z0-9_.]+)\s*(?=,|$)", text))
+    # `findall` skips malformed parts, and `dict` merges repeated names. Comparing the counts detects both.
     if len(pairs) != len([part for part in text.split(",") if part.strip()]):
         raise ConfigError(f"'{text}' is not a list of faults such as rpc_errors=0.1,latency_ms=50")
     try:
@@ -134,8 +135,10 @@ class ApiFaults:
             return _injected_error(request)
         outcome = handler(request)
         answer = await outcome if isinstance(outcome, Awaitable) else outcome
+        # A stream has no complete body to replay or to halve, so it is only ever dropped at once.
         if not isinstance(answer, Response):
             return CutAnswer(text_response(HTTPStatus.OK, "")) if "drop" in fates else answer
+        # Store the response even without the "stale" fault, so that a later request can replay it.
         first = self._first_response(request, answer)
         answer = first if "stale" in fates else answer
         return CutAnswer(answer) if "drop" in fates else answer

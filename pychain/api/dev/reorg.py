@@ -65,6 +65,7 @@ class _Branch:
         matures = maturing_height(self._backend.queries.spec, height)
         if matures is None or matures == height:
             return None
+        # The store has no rewards for the blocks of this branch, because the node has not connected them yet.
         if matures > self._fork.height:
             return self._rewards[matures - self._fork.height - 1]
         return self._backend.store.reward(self._fork.ancestor_hash(matures))
@@ -89,6 +90,7 @@ class _Branch:
         self._rewards.append(reward_of(connection.coinbase))
         answer = await self._backend.ask(SubmitBlock(block.raw))
         raise_if_refused(answer)
+        # INCONCLUSIVE is expected here: the block is stored, but its branch does not have the most work yet.
         entry = queries.entry(block.hash)
         if answer not in (None, INCONCLUSIVE) or entry is None:
             raise ReorgError(f"a block of the new branch was refused: {answer!s}")
@@ -130,6 +132,7 @@ async def reorganise(
     replacements = {(transfer.sender, transfer.sequence): transfer for transfer in replace}
     blocks: list[Block] = []
     for number in range(depth + add):
+        # Blocks beyond the old tip replace nothing. They have no transfers, and pay the miner of the old tip.
         replaced = old[min(number, depth - 1)]
         transfers = [
             replacements.get((transfer.sender, transfer.sequence), transfer)

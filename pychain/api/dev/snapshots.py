@@ -111,6 +111,7 @@ class Snapshots:
         snapshot = self._snapshots.get(number)
         if snapshot is None:
             return False
+        # Disconnect the peers first, because they would send the removed blocks again.
         is_networking = self._queries.networking
         await self._ask(SetNetworking(False))
         invalidated: list[bytes] = []
@@ -140,6 +141,7 @@ class Snapshots:
 
         Raises RevertError if `goal` cannot be reached.
         """
+        # The snapshot's tip may have been invalidated since, and cannot become the tip until that mark is removed.
         if goal.invalid:
             await self._ask(ReconsiderBlock(goal.hash))
         for _ in range(MAX_STEPS):
@@ -147,6 +149,7 @@ class Snapshots:
             if tip is goal:
                 return
             fork = self._queries.fork_point(tip, goal)
+            # The tip is an ancestor of `goal`, so invalidating cannot help. The node would have advanced if it could.
             if fork is tip:
                 raise RevertError("the blocks on the way back are no longer stored")
             first = tip.ancestor(fork.height + 1).hash

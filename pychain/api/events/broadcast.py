@@ -74,7 +74,7 @@ class Broadcaster:
             self._task.cancel()
 
     def join(self, listener: Listener) -> None:
-        """Register a listener for all future events."""
+        """Register a listener for all future events. The first listener wakes the sending task."""
         self.listeners[listener] = None
         if len(self.listeners) == 1:
             self._wakeup.set()
@@ -100,6 +100,7 @@ class Broadcaster:
         while self.listeners:
             left_ns = next_beat_ns - self.clock.mono_ns()
             if left_ns > 0 and await self._wakeup.wait(left_ns / NS):
+                # Wait a moment before sending, so that a burst of events costs one write for each listener.
                 await self.clock.sleep(GATHER_S)
                 self._wakeup.clear()
                 await self._for_each_listener(lambda listener: listener.send_pending())
@@ -111,6 +112,7 @@ class Broadcaster:
     async def _for_each_listener(self, do: Callable[[Listener], None]) -> None:
         """Call `do` for every listener, yielding to other tasks after each time slice. Exceptions are logged."""
         until_ns = self.clock.mono_ns() + _SLICE_NS
+        # Iterate over a copy, because listeners can join or leave while we yield.
         for count, listener in enumerate(list(self.listeners)):
             try:
                 do(listener)

@@ -55,17 +55,22 @@ class Ring:
         self._chunks: dict[tuple[int, tuple[Kind, ...]], Chunk] = {}
 
     def add(self, kind: Kind, make: Callable[[], EventView]) -> None:
-        """Add an event; `make` is called when it is first sent."""
+        """Append an event, and evict the oldest event of its kind if there are too many.
+
+        make: builds the event's data. It is called when the event is first sent, and never if nobody listens.
+        """
         self.last += 1
         kept = self._kept[kind]
         kept.append(_BufferedEvent(self.last, make))
         if len(kept) > KEPT[kind]:
             self._last_evicted[kind] = kept.popleft().number
+        # A cached chunk may end at the previous last event, so it would now be incomplete.
         self._chunks.clear()
 
     def parse(self, event_id: str) -> int | None:
         """Returns the number in an event id, or None if this ring has not issued the id."""
         name, dash, number = event_id.partition("-")
+        # The id comes from a client. The length limit keeps `int` from parsing a huge number.
         if name != self.name or not dash or not number.isascii() or not number.isdecimal() or len(number) > 18:
             return None
         return int(number) if int(number) <= self.last else None

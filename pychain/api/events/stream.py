@@ -57,6 +57,7 @@ class EventStream:
 
     @property
     def _position(self) -> str:
+        """The id of the last event that this listener has been sent or has skipped."""
         return self._broadcaster.ring.id_of(self._last_sent)
 
     # --- called by the connection
@@ -101,6 +102,7 @@ class EventStream:
                 return
             chunk = ring.chunk(self._last_sent, self._kinds)
             self._last_sent = chunk.last
+            # The chunk is empty if all new events are of kinds that this listener did not ask for.
             if chunk.data:
                 self._sink.write(chunk.data)
 

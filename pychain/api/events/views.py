@@ -136,6 +136,7 @@ def fork_of(event: NewTip, queries: Queries) -> bytes:
 
     Call it while handling the event, because after a `dev_revert` the node no longer knows the old branch.
     """
+    # `disconnected` starts at the old tip, so its last block is the child of the fork point.
     lowest = queries.entry(event.disconnected[-1])
     assert lowest is not None
     return lowest.header.prev_hash

@@ -67,7 +67,7 @@ class Asset:
             *_POLICY,
         )
         self._whole = Response(HTTPStatus.OK, content, headers)
-        self._unchanged = Response(HTTPStatus.NOT_MODIFIED, b"", headers[1:])
+        self._unchanged = Response(HTTPStatus.NOT_MODIFIED, b"", headers[1:])  # all headers except the content type
 
     def serve(self, request: Request) -> Response:
         """Returns the file, or 304 if the client already has this version."""

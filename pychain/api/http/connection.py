@@ -51,9 +51,13 @@ class Owner(Protocol):
     tick: int
     responses: dict[int, int]
 
-    def acquire_slot(self, connection: Connection) -> bool: ...
+    def acquire_slot(self, connection: Connection) -> bool:
+        """Give a new connection a slot. Returns False if the server is full or the client's host has used its quota."""
+        ...
 
-    def release_slot(self, connection: Connection) -> None: ...
+    def release_slot(self, connection: Connection) -> None:
+        """Free the slot of a closed connection."""
+        ...
 
 
 class Connection(asyncio.Protocol):
@@ -106,6 +110,7 @@ class Connection(asyncio.Protocol):
     # --- called by the transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Start the request timeout for a new connection. Refuse the connection with 503 if no slot is free."""
         self._transport = cast(asyncio.Transport, transport)
         remote = str((transport.get_extra_info("peername") or ("",))[0])
         self._remote = "" if remote.startswith("127.") or remote == "::1" else remote
@@ -118,6 +123,7 @@ class Connection(asyncio.Protocol):
         """Parse received bytes, and close the connection if they are not HTTP or the head is too long."""
         if self._stream is not None or (self._closing and not self._reading):  # nothing more is read
             return
+        # The parser buffers an unfinished header without limit, so we count the bytes ourselves.
         if self._in_head or not self._reading:
             self._head_bytes += len(data)
         is_http = self._parse(data)
@@ -139,7 +145,8 @@ class Connection(asyncio.Protocol):
             except httptools.HttpParserUpgrade as stopped:
                 # We never upgrade, but the parser skips the body of a request that offers it. A synthetic head with the
                 # same framing makes the parser read that body.
-                data = data[stopped.args[0] :]
+                unparsed_at = stopped.args[0]
+                data = data[unparsed_at:]
                 if self._upgrade_offered:
                     data = (framing_head(self._headers) or b"") + data
                 elif self._closing:
@@ -215,6 +222,7 @@ class Connection(asyncio.Protocol):
         self.idle_since = None
 
     def on_url(self, url: bytes) -> None:
+        """Append a piece of the request target, which can arrive in several reads."""
         self._target = self._target + url if self._target else url
 
     def on_header(self, name: bytes, value: bytes) -> None:
@@ -268,6 +276,7 @@ class Connection(asyncio.Protocol):
         request = self._incoming
         if request is None:
             return
+        # Most bodies arrive in one piece, which then needs no copy. Further pieces are joined once, at the end.
         if not request.body and not self._pieces:
             request.body = body
             self._size = len(body)
@@ -339,6 +348,7 @@ class Connection(asyncio.Protocol):
         if isinstance(outcome, Response):
             responses[outcome.status] = responses.get(outcome.status, 0) + 1
             keep_alive = request.keep_alive and not self._closing
+            # HTTP/1.1 keeps the connection open by default, so only a client that sent a Connection header needs ours.
             connection = b"" if keep_alive and b"connection" not in request.headers else KEEP_ALIVE
             separately = with_body and len(outcome.body) > JOINED_BYTES
             self._transport.write(
@@ -355,6 +365,7 @@ class Connection(asyncio.Protocol):
         # Python's requests library delivers chunks immediately, but buffers other bodies in steps of 128 bytes.
         self._chunked = self._parser.get_http_version() != "1.0"
         self._transport.write(render_stream_head(outcome.headers, chunked=self._chunked))
+        # A stream lasts until the connection closes, so requests pipelined behind it can never be answered.
         self._queue.clear()
         if with_body:
             self._stream = outcome
@@ -426,9 +437,9 @@ class Connection(asyncio.Protocol):
         self._transport.abort()
 
     def finish(self) -> asyncio.Task[None] | None:
-        """Begin to shut down: drop queued requests, and close after the current one.
+        """Begin to shut down: drop the queued requests, and close the connection after the current response.
 
-        Returns its task, if it has one.
+        Returns the task of the handler that is still running, or None if no handler is running.
         """
         self._closing = True
         self._queue.clear()

@@ -65,6 +65,7 @@ class HostGuard:
             name, _, port = text.partition(":")
         if not all(character in "0123456789:" for character in port):
             return False
+        # A trailing dot only marks a DNS name as fully qualified, so `localhost.` is the same host as `localhost`.
         name = name.rstrip(".")
         if name in self._allowed or name in _LOOPBACK_NAMES or name.endswith(self._wildcard_suffixes):
             return True
@@ -77,6 +78,7 @@ class HostGuard:
 def _extract_host(text: str) -> str:
     """Extract the normalised host from a name, an IP address, host:port or a URL."""
     plain = text.strip().lower()
+    # Try an IP address first, because `urlsplit` would read the colons of a bare IPv6 address as a port.
     with suppress(ValueError):
         return str(ip_address(plain.strip("[]")))
     with suppress(ValueError):

@@ -35,6 +35,7 @@ class RateLimiter:
         # Popping and reinserting the key keeps the dict in order of last use.
         until = max(self._full_at_ns.pop(key, 0), now_ns) + self._gap_ns
         allowed = until <= now_ns + BURST_S * NS
+        # A rejected request costs no token, so a client that keeps retrying is not locked out for longer.
         self._full_at_ns[key] = until if allowed else until - self._gap_ns
         drop_oldest(self._full_at_ns, keep=MAX_ADDRESSES)
         return allowed

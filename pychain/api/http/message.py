@@ -62,7 +62,9 @@ class Response(Struct, frozen=True, gc=False):
 class Sink(Protocol):
     """The connection that a stream writes to, after the response head has been sent."""
 
-    def write(self, data: bytes) -> None: ...
+    def write(self, data: bytes) -> None:
+        """Send a piece of the response body without waiting."""
+        ...
 
     def close(self) -> None:
         """End the stream cleanly."""
@@ -79,9 +81,13 @@ class Stream(Protocol):
     @property
     def headers(self) -> tuple[Header, ...]: ...
 
-    def on_open(self, sink: Sink) -> None: ...
+    def on_open(self, sink: Sink) -> None:
+        """Start the stream. The response head has been sent, and the body goes to `sink`."""
+        ...
 
-    def on_pause(self, paused: bool) -> None: ...
+    def on_pause(self, paused: bool) -> None:
+        """Stop writing if `paused` is True because the write buffer is full, and continue if it is False."""
+        ...
 
     def on_close(self) -> None:
         """Handle the closing of the connection by either side."""
@@ -141,7 +147,9 @@ class Counters(Protocol):
 class App(Protocol):
     """Chooses the route of a request from its head."""
 
-    def route(self, request: Request) -> Route: ...
+    def route(self, request: Request) -> Route:
+        """Returns the handler and body limit for a request whose body has not been read yet."""
+        ...
 
 
 def text_response(status: HTTPStatus, text: str, *headers: Header) -> Response:

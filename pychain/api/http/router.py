@@ -42,11 +42,12 @@ class Router(Routes):
         if request.remote or request.method != b"POST":
             return self._check(request)
         header = request.headers.get
-        head = (request.target, header(b"host"), header(b"authorization"), header(b"content-type"))
+        content_type = header(b"content-type")
+        head = (request.target, header(b"host"), header(b"authorization"), content_type)
         route = self._allowed.get(head)
         if route is None:
             route = self._check(request)
-            if route.body_limit is not None and head[-1] == JSON[1]:  # Other content types depend on more headers.
+            if route.body_limit is not None and content_type == JSON[1]:  # Other content types depend on more headers.
                 if len(self._allowed) >= MAX_ALLOWED:
                     self._allowed.clear()
                 self._allowed[head] = route

@@ -50,6 +50,7 @@ class HttpServer:
 
     def acquire_slot(self, connection: Connection) -> bool:
         """Give a new connection a slot. Returns False if the server is full or the client's host has used its quota."""
+        # Loopback clients have an empty host and no quota, because all local programs share that address.
         host = connection.host
         has_share = not host or self._hosts.get(host, 0) < max(1, self._max_connections // HOST_SHARE)
         if len(self.connections) >= self._max_connections or not has_share:
@@ -83,8 +84,9 @@ class HttpServer:
         self._server = None
 
     def _sweep(self) -> None:
-        """Close connections that have been idle or in the middle of a request for too long, and schedule the next
-        sweep.
+        """Close connections that have timed out, probe half-closed clients, and schedule the next sweep.
+
+        A connection times out if it has been idle, or in the middle of a request, for too long.
         """
         self.tick += 1
         overdue = self.tick - REQUEST_TIMEOUT_S / SWEEP_S

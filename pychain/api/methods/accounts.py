@@ -109,6 +109,7 @@ def getaccount(context: Context, address: AddressOrCondition) -> AccountView:
     account = queries.account(key)
     pending_sequence = queries.pending.next_sequence(key)  # This follows the working tip, which may be ahead.
     queue = queries.pending.queue(key)
+    # Fetch one more than the limit, to find out whether the sum is incomplete.
     incoming = queries.mempool.paying(key, MAX_INCOMING + 1)
     return AccountView(
         address=encode_address(queries.spec.hrp, key),
@@ -212,13 +213,14 @@ async def account_history(
         if not include_pending or last not in queries.pending or queries.history(key, 1):
             raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction in the active chain: restart at page 1")
         last = None
+    # Collect everything that the node can change now, because `page` runs on another thread.
     waiting = _pending_transfers(queries, key) if include_pending and before is None else []
     blocks = []
-    for block_hash, places in groupby(queries.history(key, count, last), lambda place: place.block_hash):
+    for block_hash, locations in groupby(queries.history(key, count, last), lambda location: location.block_hash):
         entry = queries.entry(block_hash)
         assert entry is not None, "the store has a connected block that the tree does not have"
         block = Confirmed(block_hash, entry.height, entry.header.time, queries.confirmations(entry))
-        blocks.append((block, list(places)))
+        blocks.append((block, list(locations)))
     hrp = queries.spec.hrp
     backend = context.backend
 
@@ -256,15 +258,19 @@ def _read_history(
 ) -> tuple[list[HistoryView], int]:
     """Read an account's transactions from their blocks. Runs on a worker thread.
 
-    Returns their views, and the number of transactions that were skipped because their blocks are pruned.
+    read: returns the serialised block with a hash, or None if the block is pruned.
+    key: the account whose history this is.
+    blocks: each block with the locations of the account's transactions in it.
+
+    Returns the views of the transactions, and the number that were skipped because their blocks are pruned.
     """
     views: list[HistoryView] = []
     pruned = 0
-    for block, places in blocks:
+    for block, locations in blocks:
         raw = read(block.hash)
         if raw is None:
-            pruned += len(places)
+            pruned += len(locations)
             continue
-        transactions = transactions_at(raw, [place.position for place in places])
+        transactions = transactions_at(raw, [location.position for location in locations])
         views += [history_view(hrp, key, transaction, block) for transaction in transactions]
     return views, pruned

@@ -223,6 +223,7 @@ def getblockheaders(
     queries = context.queries
     if start > queries.tip.height:
         raise RpcError(Code.INVALID_PARAMETER, "Block height out of range")
+    # Start at the last header and follow the parents, so that only one header is looked up by its height.
     entry = queries.at(min(start + count - 1, queries.tip.height))
     headers = []
     while entry is not None and entry.height >= start:
@@ -372,13 +373,14 @@ async def pruneblockchain(context: Context, height: Height) -> int:
 
     Only whole block files are deleted, so some of these blocks may remain. The last 288 blocks are always kept.
     """
-    machine = context.machine
-    if machine.prune_height() is None:
+    process = context.machine
+    if process.prune_height() is None:
         raise RpcError(Code.MISC_ERROR, "Cannot prune blocks because node is not in prune mode.")
     if height > context.queries.tip.height:
         raise out_of_range("Blockchain is shorter than the attempted prune height.")
-    await machine.prune(height + 1)
-    return (machine.prune_height() or 0) - 1
+    # `height` is the last block to delete, but `prune` expects the first block to keep.
+    await process.prune(height + 1)
+    return (process.prune_height() or 0) - 1
 
 
 @group.method(waits=True, example=(1000,))

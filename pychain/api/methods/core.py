@@ -99,6 +99,7 @@ async def getblockheader(context: Context, blockhash: HashHex, verbose: bool = T
     if entry.has_body:
         with suppress(OSError):  # the header of a damaged block is still known
             raw = context.queries.raw_block(entry) or await context.backend.body(entry.hash)
+    # The transaction count directly follows the header, so the block need not be decoded.
     return CoreHeader(**structs.asdict(view), tx_count=0 if raw is None else Reader(raw, HEADER_BYTES).compact_size())
 
 

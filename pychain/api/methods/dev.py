@@ -201,9 +201,11 @@ async def dev_fund(context: Context, address: Address, amount: Amount = 100 * CO
     answer = None
     for key in sorted(map(dev_key, range(DEV_KEYS)), key=lambda each: -_available_balance(context, each)):
         sequence = queries.pending.next_sequence(key.public_key)
+        # The fee depends on the transfer's size, so a draft without a fee is measured first.
         draft = Payment(recipient, amount)
         payment = Payment(recipient, amount, fee_for(draft.size, max(FUNDING_RATE, queries.mempool.sufficient_rate())))
         answer = await context.ask(SubmitTransfer(sign_transfer(key, queries.spec.genesis_hash, sequence, payment).raw))
+        # The node answers with the txid if it accepts the transfer. After a refusal, the next richest key is tried.
         if isinstance(answer, bytes):
             mines = context.automine.mode != "off" or queries.mining_to is not None
             if not mines:

@@ -31,6 +31,7 @@ async def load_block(context: Context, entry: Entry) -> bytes:
     """Returns a serialised block from memory or disk. Raises RpcError if it is pruned or not downloaded yet."""
     raw = context.queries.raw_block(entry) or await context.backend.body(entry.hash)
     if raw is None:
+        # A block that was ever connected had a body, so a missing body can only have been pruned.
         was_here = entry.has_body or Status.CONNECTED in entry.status
         why = "pruned data" if was_here else "its body has not arrived yet"
         raise RpcError(Code.MISC_ERROR, f"Block not available ({why})")

@@ -114,14 +114,14 @@ async def getrawtransaction(
     queries = context.queries
     wanted = parse_hash_hex(txid)
     pending = queries.pending.get(wanted) if blockhash is None else None
-    place: tuple[Entry, int] | None = None
+    location: tuple[Entry, int] | None = None
     if pending is not None:
         raw = pending.transfer.raw
     else:
-        place, raw = await _find_mined(context, wanted, blockhash)
+        location, raw = await _find_mined(context, wanted, blockhash)
     if not verbose:
         return raw.hex()
-    return with_chain_position(transaction_view(queries.spec.hrp, decode_transaction(raw)), queries, place)
+    return with_chain_position(transaction_view(queries.spec.hrp, decode_transaction(raw)), queries, location)
 
 
 @group.method(
@@ -166,8 +166,8 @@ def gettransferstatus(context: Context, txid: HashHex) -> TransferStatus:
     """
     queries, wanted = context.queries, parse_hash_hex(txid)
     txid = hash_hex(wanted)
-    place = queries.transaction(wanted)
-    entry = None if place is None else queries.entry(place.block_hash)
+    location = queries.transaction(wanted)
+    entry = None if location is None else queries.entry(location.block_hash)
     if entry is not None:
         depth = queries.confirmations(entry)
         return TransferStatus(txid=txid, status="mined", confirmations=depth, blockhash=hash_hex(entry.hash))
@@ -276,6 +276,7 @@ async def getrawmempool(
         return await _list_pending(context, list(mempool.entries()), verbose)
     if verbose:
         raise RpcError(Code.INVALID_PARAMETER, "Verbose results cannot contain mempool sequence values.")
+    # Read the revision before the await, so that it belongs to the same mempool as the txids.
     revision = mempool.revision
     return {"txids": await _txids(context, list(mempool.entries())), "mempool_sequence": revision}
 
@@ -289,8 +290,8 @@ async def _find_mined(context: Context, txid: bytes, blockhash: HashHex | None) 
     if blockhash is not None:
         entry = require_block(context, blockhash)
     else:
-        place = queries.transaction(txid)
-        known = None if place is None else queries.entry(place.block_hash)
+        location = queries.transaction(txid)
+        known = None if location is None else queries.entry(location.block_hash)
         if known is None:
             raise RpcError(
                 Code.INVALID_ADDRESS_OR_KEY, "No such mempool or blockchain transaction (of the active chain)"
@@ -322,6 +323,7 @@ def _rejection_error(context: Context, raw: bytes, refused: Refused) -> RpcError
         return RpcError(Code.DESERIALIZATION_ERROR, f"TX decode failed: {refused.text}")
     if refused.code == Policy.SEQUENCE_GAP.value:
         return RpcError(Code.VERIFY_ERROR, message)
+    # The sequence is also used up if another transfer took it. Only this very txid counts as already mined.
     if refused.code == Policy.SEQUENCE_USED.value and context.queries.transaction(native.sha256d(raw)):
         return RpcError(Code.VERIFY_ALREADY_IN_CHAIN, "Transaction already in block chain")
     return RpcError(Code.VERIFY_REJECTED, message)

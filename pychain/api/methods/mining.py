@@ -199,6 +199,7 @@ async def getblocktemplate(
     if request.longpollid is not None:
         await wait_for_template(context.backend, request.longpollid)
     template = await _get_template(context)
+    # Remember the parent, so that `submitblock` can pace the blocks that external miners build on it.
     context.mined_on = template.prev_hash
     poll_id = long_poll_id(context.backend, template.prev_hash)
     coinbase = template.coinbase(recipient, context.backend.entropy.bytes(MIN_EXTRA_BYTES))
@@ -263,9 +264,11 @@ async def generatetoaddress(
         while len(hashes) < nblocks and maxtries:
             block, tries = await search_block(context.backend, await _get_template(context), recipient, maxtries)
             maxtries -= tries
+            # A block that lost a race to another block is not counted. The loop mines again on the new tip.
             if block is not None and await _submit_mined(context, block):
                 hashes.append(hash_hex(block.hash))
     except RpcError as error:
+        # The blocks that were already mined stay in the chain, so the error has to report them.
         if not hashes:
             raise
         mined = f"{len(hashes)} of {nblocks} blocks were mined, the last is {hashes[-1]}"
@@ -295,6 +298,7 @@ async def generateblock(
     transfers = tuple(_resolve_transfer(context, text) for text in transactions)
     template = await _get_template(context)
     fees = sum(transfer.fee for transfer in transfers)
+    # The template's coinbase claims the fees of the mempool's transfers. Replace them with the fees of ours.
     template = replace(
         template, transfers=transfers, fees=fees, coinbase_amount=template.coinbase_amount - template.fees + fees
     )
@@ -330,7 +334,10 @@ def _parse_block_hex(text: Hex) -> bytes:
 
 
 async def _submit(context: Context, raw: bytes, *, is_paced: bool = False) -> str | None:
-    """Submit a block to the node. Returns None if it became the tip, and the BIP 22 reason otherwise."""
+    """Submit a block to the node. Returns None if it became the tip, and the BIP 22 reason otherwise.
+
+    is_paced: True lets a development network hold the block back until its next block is due.
+    """
     answer = await context.ask(SubmitBlock(raw, is_paced))
     raise_if_refused(answer)
     assert answer is None or isinstance(answer, str)

@@ -134,18 +134,18 @@ class BanView(Struct, kw_only=True):
 @group.method()
 def getnetworkinfo(context: Context) -> NetworkInfo:
     """Returns the node's version, addresses and connection counts. Only completed handshakes are counted."""
-    queries, machine = context.queries, context.machine
+    queries, process = context.queries, context.machine
     ready = [peer for peer in queries.peers() if peer.hello is not None]
     inbound = sum(peer.inbound for peer in ready)
-    addresses = dict.fromkeys([*machine.addresses, *queries.external_addresses()])
+    addresses = dict.fromkeys([*process.addresses, *queries.external_addresses()])
     offsets = sorted([offset for peer in ready if (offset := time_offset(peer)) is not None]) or [0]
     return NetworkInfo(
         version=version_number(__version__),
-        subversion=machine.agent,
+        subversion=process.agent,
         protocolversion=PROTOCOL_VERSION,
         timeoffset=offsets[(len(offsets) - 1) // 2],
-        networks=[_network_view(name, machine.proxy) for name in get_args(DialledNetwork)],
-        node_id=machine.node_id,
+        networks=[_network_view(name, process.proxy) for name in get_args(DialledNetwork)],
+        node_id=process.node_id,
         networkactive=queries.networking,
         connections=len(ready),
         connections_in=inbound,
@@ -374,6 +374,7 @@ def _parse_relayed_endpoint(node: PeerText) -> RelayedEndpoint:
 
 
 def _added_node(address: str, peers: list[Peer]) -> AddedNode:
+    """Build the view of a manual peer. `address` is the address that was added, and `peers` are its connections."""
     return AddedNode(
         addednode=address,
         connected=bool(peers),

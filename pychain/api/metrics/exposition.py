@@ -29,8 +29,8 @@ class Exposition:
     async def serve(self, request: Request) -> Response:
         """Answer a scrape in OpenMetrics if the client accepts it, as Prometheus does, and in plain text otherwise."""
         encode, content_type = choose_encoder(request.headers.get(b"accept", b"").decode("latin-1"))
-        machine = self._context.machine
-        gathered = _FixedCollector([*families(self._context, self._counters), *machine.process_metrics()])
+        process = self._context.machine
+        gathered = _FixedCollector([*families(self._context, self._counters), *process.process_metrics()])
         body = await self._context.backend.run_in_thread(lambda: encode(gathered))
         return Response(HTTPStatus.OK, body, ((b"content-type", content_type.encode()), NO_SNIFF))
 

@@ -69,7 +69,7 @@ def _chain(context: Context) -> Iterator[Metric]:
     _add_counts(refused, events.refused)
     yield refused
     depths = HistogramMetricFamily("pychain_reorg_depth_blocks", "Blocks disconnected by a reorganisation.")
-    _add_histogram(depths, [], events.reorganisations, 1)
+    _add_histogram(depths, [], events.reorganisations, unit=1)
     yield depths
 
 

@@ -31,12 +31,13 @@ _TEXT_PROBLEMS = ("401", "403", "429")
 def examples(spec: ChainSpec) -> dict[str, str]:
     """Returns example values by parameter name. They refer to genesis, so they work on every node of the network."""
     genesis = spec.genesis.transactions[0]
+    # The key is the first field of an allocation. A funded account makes a better example than an empty one.
     key = spec.allocations[0][0] if spec.allocations else genesis.recipient
     return {"block": "tip", "txid": hash_hex(genesis.txid), "address": encode_address(spec.hrp, key), "q": "0"}
 
 
-def document(resources: Iterable[Resources], given: Mapping[str, str]) -> dict[str, Any]:
-    """Build the OpenAPI document for these resources. `given` maps parameter names to example values."""
+def document(resources: Iterable[Resources], example_values: Mapping[str, str]) -> dict[str, Any]:
+    """Build the OpenAPI document for these resources. `example_values` has examples by parameter name."""
     sections = tuple(resources)
     endpoints = [(section, endpoint) for section in sections for endpoint in section.endpoints]
     types = [endpoint.method.result for _, endpoint in endpoints]
@@ -52,7 +53,8 @@ def document(resources: Iterable[Resources], given: Mapping[str, str]) -> dict[s
                 "summary": endpoint.method.summary,
                 **({"description": endpoint.method.description} if endpoint.method.description else {}),
                 "parameters": [
-                    _parameter(endpoint, each, next(by_parameter), given) for each in endpoint.method.parameters
+                    _parameter(endpoint, each, next(by_parameter), example_values)
+                    for each in endpoint.method.parameters
                 ],
                 "responses": {"200": _response(endpoint.method.summary, schema, endpoint.media), **_problems(problem)},
             }
@@ -81,15 +83,15 @@ def document(resources: Iterable[Resources], given: Mapping[str, str]) -> dict[s
 
 
 def _parameter(
-    endpoint: Endpoint, parameter: Parameter, schema: dict[str, Any], given: Mapping[str, str]
+    endpoint: Endpoint, parameter: Parameter, schema: dict[str, Any], example_values: Mapping[str, str]
 ) -> dict[str, Any]:
-    """Build the OpenAPI object for one parameter, with its example from `given` if there is one."""
+    """Build the OpenAPI object for one parameter, with its example if `example_values` has its name."""
     return {
         "name": parameter.name,
         "in": "path" if parameter.name == endpoint.in_path else "query",
         "required": parameter.required,
         "schema": parameter_schema(parameter, schema),
-        **({"example": given[parameter.name]} if parameter.name in given else {}),
+        **({"example": example_values[parameter.name]} if parameter.name in example_values else {}),
     }
 
 

@@ -91,6 +91,7 @@ def _meaning(info: Info) -> str:
         parts += dict.fromkeys(_meaning(option) for option in info.types)
     if isinstance(info, inspect.StructType):
         parts.append(_doc(info))
+    # Omit the ranges that tell a reader nothing: unbounded, non-negative, or any non-negative 64-bit integer.
     if isinstance(info, inspect.IntType) and (info.ge, info.le) not in ((None, None), (0, None), (0, 2**63 - 1)):
         least = "" if info.ge is None else info.ge
         parts.append(f"at least {least}" if info.le is None else f"{least} to {info.le}")

@@ -76,6 +76,7 @@ def tree(
     # Walk down each side branch until it reaches its fork point, the lowest height or a block that we already have.
     for end in islice(queries.other_tips(floor), MAX_TREE_BLOCKS):
         entry, lowest = end.entry, max(floor, end.entry.height - end.branch_length + 1)
+        # A side branch can be higher than the tip. Show all its blocks above the tip, and below that only `heights`.
         above = range(entry.height, tip.height, -1)
         within = (heights[at] for at in range(bisect_right(heights, entry.height) - 1, -1, -1))
         for height in chain(above, within):

@@ -181,6 +181,7 @@ def entry_of(context: Context, name: BlockName) -> Entry:
     queries = context.queries
     if name == "tip":
         return queries.tip
+    # `BlockName` allows at most 10 digits for a height, so any longer name is a hash.
     entry = queries.at(int(name)) if len(name) <= 10 else queries.entry(parse_hash_hex(name))
     if entry is None:
         raise not_found("Block not found")

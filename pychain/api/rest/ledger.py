@@ -134,7 +134,7 @@ async def tx(
     dropped = context.records.find_dropped(wanted) if include_dropped else None
     if dropped is not None and wanted not in context.queries.pending and context.queries.transaction(wanted) is None:
         return await _dropped_view(context, dropped)
-    view = await mempool.getrawtransaction(context, txid, True)
+    view = await mempool.getrawtransaction(context, txid, verbose=True)
     assert not isinstance(view, str)
     return view
 
@@ -171,6 +171,7 @@ async def history(
     """
 
     def page(views: list[HistoryView], pruned: int) -> HistoryPage:
+        """Build the page with its cursor. Only mined transactions count against `limit`, including pruned ones."""
         mined = [each for each in views if each.confirmations]
         is_full = bool(mined) and len(mined) + pruned == limit
         return HistoryPage(transactions=views, pruned=pruned, next=mined[-1].txid if is_full else None)
@@ -221,11 +222,11 @@ async def waiting(context: Context, txid: HashHex) -> WaitingTransfer:
     pending = context.queries.pending.get(parse_hash_hex(txid))
     if pending is None:
         raise not_found("Transaction not in mempool")
-    place = await context.projection.block_number_of(pending.transfer.txid)
+    block_number = await context.projection.block_number_of(pending.transfer.txid)
     return WaitingTransfer(
         **structs.asdict(_pending_transfer_view(context.spec.hrp, pending)),
-        projectedblock=place,
-        seconds=None if place is None else round(place * context.projection.interval_s(), 3),
+        projectedblock=block_number,
+        seconds=None if block_number is None else round(block_number * context.projection.interval_s(), 3),
     )
 
 
@@ -257,6 +258,7 @@ def _build_mempool_view(
     bands: dict[int, FeeBand] = {}
     for pending in entries:
         rate = pending.rate
+        # A band starts at a power of two, so round the rate down to one.
         floor = 1 << (rate.bit_length() - 1) if rate else 0
         band = bands.get(floor)
         if band is None:

@@ -52,6 +52,7 @@ def recent_rate(floors: Sequence[int], target: int, relay_fee: int) -> int:
 
     floors: the fee rate that each recent block required, in chain order.
     """
+    # A transfer needs only the cheapest block of a run (min), but must succeed in the dearest run (max).
     runs = range(max(1, len(floors) - target + 1)) if floors else ()
     return max((min(floors[start : start + target]) for start in runs), default=relay_fee)
 
@@ -66,6 +67,7 @@ def overtaking_rate(offers: Sequence[Offer], room: int, relay_fee: int) -> int:
     for offer in offers:
         room -= offer.size
         if room < 0:
+            # Pay one unit more than the first transfer that does not fit, to be selected before it.
             return max(offer.rate + 1, relay_fee)
     return relay_fee
 
@@ -111,6 +113,7 @@ class FeeEstimator:
                     continue
                 floor = await self._floor(raw, entry.height)
             known[entry.hash] = floor
+        # Replacing the cache drops the blocks that have left the window or the active chain.
         self._floors = known
         return list(known.values())
 
@@ -121,7 +124,10 @@ class FeeEstimator:
         return await self._backend.run_in_thread(lambda: block_floor(decode_block(raw), max_bytes, relay_fee))
 
     async def _pending_offers(self) -> list[Offer]:
-        """Returns the mempool's offers, highest rate first. Rescans if the mempool has changed and the scan is old."""
+        """Returns the fee rate and size of each mempool transfer, highest rate first.
+
+        The last result is reused unless the mempool has changed and the result is older than `FRESH_NS`.
+        """
         mempool, now_ns = self._backend.queries.mempool, self._backend.clock.mono_ns()
         if self._last_scan is not None:
             revision, at_ns = self._last_scan

@@ -104,7 +104,11 @@ class Records:
         return None
 
     async def successor(self, txid: bytes) -> bytes | None:
-        """Returns the txid that finally replaced a dropped transfer, or None if no replacement is known."""
+        """Returns the txid that finally replaced a dropped transfer, or None if no replacement is known.
+
+        A replacement may itself have been replaced, so the chain of replacements is followed to its end. If the last
+        record names no replacement, the mempool and the sender's history are searched, and the result is cached.
+        """
         dropped = self.find_dropped(txid)
         if dropped is None:
             return None
@@ -121,13 +125,15 @@ class Records:
         """Returns the txid of the pending or mined transfer with the same sender and sequence, or None."""
         sender, sequence = transfer.sender, transfer.sequence
         queries, read = self._backend.queries, self._backend.read_body
+        # If the chain has not used this sequence yet, the replacement can only be pending.
         if sequence >= queries.account(sender).sequence:
             return self._pending_txid(sender, sequence)
         before: bytes | None = None
         # Anybody can lengthen an account's history by paying it, so one page is not enough.
-        while places := queries.history(sender, HISTORY_PAGE, before):
-            page = await self._backend.run_in_thread(partial(_transactions_at, read, places))
+        while locations := queries.history(sender, HISTORY_PAGE, before):
+            page = await self._backend.run_in_thread(partial(_transactions_at, read, locations))
             for mined in page:
+                # The history is newest first, so once the sender's sequences fall below ours, no match can follow.
                 if isinstance(mined, Transfer) and mined.sender == sender and mined.sequence <= sequence:
                     return mined.txid if mined.sequence == sequence else None
             if len(page) < HISTORY_PAGE:
@@ -136,12 +142,12 @@ class Records:
         return None
 
 
-def _transactions_at(read: Callable[[bytes], bytes | None], places: list[TransactionPlace]) -> list[Transaction]:
+def _transactions_at(read: Callable[[bytes], bytes | None], locations: list[TransactionPlace]) -> list[Transaction]:
     """Read transactions from their blocks, stopping at the first pruned block. Runs on a worker thread."""
     transactions: list[Transaction] = []
-    for block_hash, in_block in groupby(places, lambda place: place.block_hash):
+    for block_hash, in_block in groupby(locations, lambda location: location.block_hash):
         raw = read(block_hash)
         if raw is None:
             break
-        transactions += transactions_at(raw, [place.position for place in in_block])
+        transactions += transactions_at(raw, [location.position for location in in_block])
     return transactions

@@ -96,6 +96,8 @@ class _Scan:
         if piece is None:
             return False
         self.accounts += len(piece)
+        # Once the list is full, an account needs the balance of its last member. Until then, any balance above 0
+        # counts.
         threshold = self.best[-1][0] if len(self.best) == _KEPT else 1
         richer = [(account.balance, key) for key, account in piece.items() if account.balance >= threshold]
         if richer:

@@ -49,6 +49,7 @@ class Abbreviation(NamedTuple):
     def whole_bytes(self) -> tuple[bytes, int]:
         """The bytes that every matching hash contains, and their offset in it. Hex shows hashes in reverse order."""
         if len(self.end) >= MIN_HEX_DIGITS:  # Prefer the suffix, because block hashes all start with zeros.
+            # Two hex digits make a byte, so an odd digit at the inner end is left out. `matches` checks it later.
             return bytes.fromhex(self.end[len(self.end) % 2 :])[::-1], 0
         begins = bytes.fromhex(self.beginning[: len(self.beginning) // 2 * 2])[::-1]
         return begins, HASH_BYTES - len(begins)

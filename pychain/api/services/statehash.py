@@ -43,6 +43,7 @@ async def state_hash(backend: Backend) -> StateHash:
         tip, scan = backend.queries.tip, _Scan(backend.store)
         while await backend.run_in_thread(scan.advance):
             await backend.clock.sleep(PAUSE_S)
+        # The batches are read at different moments. If the tip moved in between, the hash mixes two states.
         if backend.queries.tip is tip:
             return StateHash(tip.hash, scan.hashed.digest(), scan.accounts, scan.balance)
     raise TipMovingError("new blocks keep coming: stop mining first")

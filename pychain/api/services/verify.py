@@ -47,6 +47,7 @@ async def check_chain(backend: Backend, level: int, blocks: int) -> bool:
 
     Starts again if the tip moves, and raises TipChangedError after `MAX_ATTEMPTS` attempts.
     """
+    # The last attempt is outside the loop, so that its TipChangedError reaches the caller.
     for _ in range(MAX_ATTEMPTS - 1):
         with suppress(TipChangedError):
             return await ChainCheck(backend, level).run(blocks)
@@ -123,6 +124,7 @@ class ChainCheck:
             touched[matured.recipient] = None
         if list(touched) != [key for key, _ in undo]:
             raise DamageError("its undo record has other accounts than its transactions")
+        # Save the accounts before applying the undo record. Reconnecting the block must give these values again.
         after: dict[bytes, Account] = {}
         for position, (key, _) in enumerate(undo):
             after[key] = self._state.account(key)

@@ -25,6 +25,7 @@ async def wait_for_tip(backend: Backend, condition: Callable[[Entry], bool], tim
     """
     clock = backend.clock
     until_ns = None if timeout_s is None else clock.mono_ns() + seconds(timeout_s)
+    # Subscribe before testing the condition, so that no new tip is missed between the test and the wait.
     with backend.subscribe(NewTip) as events:
         while not condition(backend.queries.tip):
             left_s = None if until_ns is None else (until_ns - clock.mono_ns()) / NS

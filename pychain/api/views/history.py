@@ -63,8 +63,11 @@ def history_view(hrp: str, key: bytes, transaction: Transaction, block: Confirme
     )
 
 
-def _view(hrp: str, key: bytes, transaction: Transaction, **place: Any) -> HistoryView:
-    """Build a history entry, with the direction and counterparty as seen from the account `key`."""
+def _view(hrp: str, key: bytes, transaction: Transaction, **block_fields: Any) -> HistoryView:
+    """Build one row of an account's history, with the direction and counterparty as seen from the account `key`.
+
+    block_fields: the view's `height`, `blockhash`, `time` and `confirmations`.
+    """
     direction: Direction = "mined"
     counterparty, fee, memo = None, 0, b""
     if isinstance(transaction, Transfer):
@@ -82,5 +85,5 @@ def _view(hrp: str, key: bytes, transaction: Transaction, **place: Any) -> Histo
         amount=transaction.amount,
         fee=fee,
         memo=memo.hex(),
-        **place,
+        **block_fields,
     )

@@ -61,7 +61,10 @@ def network_of(address: NetAddress) -> AddressNetwork:
 
 
 def time_offset(peer: Peer) -> int | None:
-    """Returns the seconds by which the peer's clock is ahead of ours, or None before its `hello`."""
+    """Returns the seconds by which the peer's clock is ahead of ours, or None before its `hello`.
+
+    The time in the peer's `hello` is compared with our clock at the moment when the connection was opened.
+    """
     return None if peer.hello is None else peer.hello.time - peer.opened_at.wall_s
 
 

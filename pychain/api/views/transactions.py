@@ -166,11 +166,14 @@ def transaction_view(hrp: str, transaction: Transaction) -> TransactionView:
     )
 
 
-def with_chain_position(view: TransactionView, queries: Queries, place: tuple[Entry, int] | None) -> TransactionView:
-    """Returns a copy of `view` with its position. `place` is (block, index), or None for a pending transfer."""
-    if place is None:
+def with_chain_position(view: TransactionView, queries: Queries, location: tuple[Entry, int] | None) -> TransactionView:
+    """Returns a copy of `view` with its confirmations and block fields filled in.
+
+    location: the transaction's block and its position in that block, or None for a pending transfer.
+    """
+    if location is None:
         return structs.replace(view, confirmations=0)
-    entry, position = place
+    entry, position = location
     return structs.replace(
         view,
         confirmations=queries.confirmations(entry),
@@ -182,6 +185,7 @@ def with_chain_position(view: TransactionView, queries: Queries, place: tuple[En
 
 
 def pending_view(hrp: str, pending: Pending) -> PendingView:
+    """Build the view of a pending transfer for the mempool methods, with its size, fee and arrival time."""
     transfer = pending.transfer
     return PendingView(
         size=len(transfer.raw),
@@ -196,6 +200,7 @@ def pending_view(hrp: str, pending: Pending) -> PendingView:
 
 
 def pending_payment_view(hrp: str, pending: Pending) -> PendingPaymentView:
+    """Build the view of a pending transfer for its sender, with the recipient, amount and memo."""
     transfer = pending.transfer
     return PendingPaymentView(
         txid=hash_hex(transfer.txid),

@@ -157,7 +157,11 @@ class PoolSession:
         return self._drain()
 
     def submit(self, share: Share) -> list[Event]:
-        """Returns the event that sends a share with `mining.submit`. The response later results in a `Judged` event."""
+        """Returns the event that sends a share with `mining.submit`.
+
+        The response later produces a `ShareResult` event.
+        """
+        # The version bits are a sixth parameter, which is sent only if version rolling was agreed (BIP 310).
         rolled = [] if self._mask is None else [f"{share.version & share.assignment.version_mask:08x}"]
         params = [
             self._user,
@@ -173,6 +177,7 @@ class PoolSession:
         return self._drain()
 
     def _drain(self) -> list[Event]:
+        """Return the queued events and empty the queue."""
         events, self._events = self._events, []
         return events
 
@@ -203,7 +208,7 @@ class PoolSession:
         if not isinstance(result, list) or len(result) < 3:
             self._events.append(Lost(f"the server refuses the subscription: {_refusal(answer)}"))
             return
-        self._set_extranonce(result[1:3])
+        self._set_extranonce(result[1:3])  # The result is [subscriptions, extranonce1, size of extranonce2].
         self.state = ClientState.AUTHORIZING
         self._send_request("mining.authorize", [self._user, self._password], self._on_authorized)
 
@@ -279,6 +284,7 @@ def _refusal(answer: Answer) -> str | None:
     error = answer.error
     if error is None and answer.result not in (False, None):
         return None
+    # Servers send an error as [code, message, traceback], as a JSON-RPC 2.0 object, or as plain text.
     if isinstance(error, list) and len(error) > 1:
         return _safe_text(f"{error[1]} (code {error[0]})")
     if isinstance(error, dict):

@@ -102,6 +102,7 @@ def hex_bytes(what: str, text: object, size: int | None = None) -> bytes:
         data = bytes.fromhex(text) if isinstance(text, str) else None
     except ValueError:
         data = None
+    # `bytes.fromhex` skips whitespace, so the length of the text is compared too.
     if data is None or len(data) * 2 != len(str(text)) or size not in (None, len(data)):
         digits = "hex" if size is None else f"{2 * size} hex digits"
         raise DecodeError(f"{what} is not {digits}")
@@ -119,7 +120,10 @@ def hex_number(what: str, text: object) -> int:
 
 
 def rolled_versions(version: int, mask: int, count: int) -> tuple[int, ...]:
-    """Returns up to `count` distinct header versions, made by counting from 0 in the bits of `version` in `mask`."""
+    """Returns up to `count` distinct header versions that differ from `version` only in the bits of `mask`.
+
+    The numbers 0, 1, 2 and so on are spread over the bits of the mask. A mask of n bits gives at most 2^n versions.
+    """
     bit_values = [1 << bit for bit in range(32) if mask >> bit & 1]
     rolled = (
         version & ~mask | sum(value for at, value in enumerate(bit_values) if number >> at & 1)

@@ -29,6 +29,7 @@ class RoundRobin(Generic[Member]):
         """Remove and return the member whose turn it is. Raises `KeyError` if the queue is empty."""
         host, members = self._hosts.popitem(last=False)
         member = members.popleft()
+        # The host goes to the back of the queue, so every other host is served before its next member.
         if members:
             self._hosts[host] = members
         return member
@@ -78,6 +79,7 @@ class ConnectionSlots(Generic[Member]):
         if largest is None:
             return None
         standing, group = next((standing, group) for standing, group in enumerate(self._hosts[largest]) if group)
+        # With a difference of only one connection, the two hosts would just evict each other's miners in turn.
         fairer = self._count(largest) > self._count(host) + 1
         return next(iter(group)) if fairer or standing < EvictionRank.WORKING else None
 
@@ -86,5 +88,6 @@ class ConnectionSlots(Generic[Member]):
 
 
 def _remove(groups: tuple[dict[Member, None], ...], member: Member) -> None:
+    """Remove a connection from whichever of a host's rank groups contains it."""
     for group in groups:
         group.pop(member, None)

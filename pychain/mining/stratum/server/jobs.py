@@ -30,6 +30,7 @@ class Work:
     def __init__(self, template: BlockTemplate, recipient: bytes, extranonce2_bytes: int, entropy: Entropy) -> None:
         extranonce_bytes = EXTRANONCE1_BYTES + extranonce2_bytes
         salt = entropy.bytes(MIN_EXTRA_BYTES - extranonce_bytes)
+        # The extra data is the end of the coinbase. Its first bytes are zeros here, which the extranonces replace.
         coinbase = template.coinbase(recipient, bytes(extranonce_bytes) + salt).raw
         self.template = template
         self.recipient = recipient
@@ -51,6 +52,7 @@ class Work:
     @cached_property
     def _params_json(self) -> bytes:
         """The JSON of the `mining.notify` parameters between the job id and `clean`, which all connections share."""
+        # The first slice drops the job id and `clean`. The second drops the brackets of the JSON list.
         return msgspec.json.encode(self.job.params()[1:-1])[1:-1]
 
     def notification(self, job_id: str, clean: bool) -> bytes:
@@ -83,12 +85,16 @@ class JobCache:
         self.network_difficulty = 0.0
 
     def set_template(self, template: BlockTemplate | None) -> None:
-        """Replace the template from which work is made, and clear the cache. None means that there is no work."""
+        """Replace the template from which work is made, and clear the cached work. None means that there is no work.
+
+        If the template has a new parent, a block on that parent may be submitted again.
+        """
         if template is not None and (self.template is None or self.template.bits != template.bits):
             self.target = target_from_bits(template.bits)
             self.network_difficulty = difficulty_of(self.target)
         if template is not None and not self.builds_on(template.prev_hash):
-            self.release(template.prev_hash)  # a reorganisation may have made it the tip again
+            # After a reorganisation, the tip can be a block on which we have already submitted a child.
+            self.release(template.prev_hash)
         self.template = template
         self._works.clear()
 
@@ -107,9 +113,9 @@ class JobCache:
         return work
 
     def claim(self, parent: bytes) -> bool:
-        """Reserve the submission of a block on `parent`.
+        """Reserve the right to submit a block on the block with the hash `parent`.
 
-        Returns False if one was submitted already, as only one can win.
+        Returns False if a block on that parent was already submitted, because only one child can join the chain.
         """
         if parent in self._submitted:
             return False
@@ -118,7 +124,10 @@ class JobCache:
         return True
 
     def release(self, parent: bytes) -> None:
-        """Allow another block on `parent` to be submitted, because the previous one was rejected or disconnected."""
+        """Cancel the reservation for `parent`, so that another block on it can be submitted.
+
+        This is needed if the submitted block was rejected or later disconnected.
+        """
         self._submitted.pop(parent, None)
 
     def builds_on(self, prev_hash: bytes) -> bool:

@@ -50,6 +50,7 @@ class Tally:
     """Unix time of the last accepted share."""
 
     def accept(self, difficulty: float, mono_ns: int, wall_s: int) -> None:
+        """Count an accepted share. `mono_ns` is its time for the hash rate, and `wall_s` its Unix time for display."""
         self.accepted += 1
         self.last_share_s = wall_s
         self.meter.add(difficulty, mono_ns)
@@ -91,6 +92,7 @@ class Registry:
         if worker is None:
             self._make_room()
             worker = self._workers[user] = Worker(user, recipient, Tally(ShareMeter(now_ns)))
+        # `_connected` counts workers, not connections, so only a worker's first connection increases it.
         self._connected += not worker.connections
         worker.connections += 1
         self._workers.move_to_end(user)

@@ -96,6 +96,11 @@ class Session:
     def __init__(
         self, spec: ChainSpec, workbook: JobCache, registry: Registry, peer: str, extranonce1: bytes, now: Now
     ) -> None:
+        """Start the session of a new connection.
+
+        workbook: the server's cache of work, which all connections share.
+        registry: the server's workers and share counts.
+        """
         self._spec = spec
         self._workbook = workbook
         self._registry = registry
@@ -170,6 +175,7 @@ class Session:
         self._ended = True
 
     def _drain(self) -> list[Effect]:
+        """Return the queued effects and empty the queue."""
         effects, self._effects = self._effects, []
         return effects
 
@@ -186,6 +192,7 @@ class Session:
             answer = encode_result(call.id, handler(self, call.params, now))
         except RefusedError as refused:
             answer = encode_refusal(call.id, refused.code, str(refused))
+        # A notification is executed, but gets no response.
         if call.id == NO_ID:
             answer = b""
         # The response to a block is held back until the block is validated.
@@ -196,6 +203,7 @@ class Session:
             self._send_line(answer)
         if self._bad_shares >= MAX_BAD_SHARES:
             self._end(f"{MAX_BAD_SHARES} shares in a row that could not count")
+        # A new difficulty applies only from the next job, so a change needs a new job too.
         elif self.is_ready and (self._current_work is None or self.difficulty != self._sent_difficulty):
             self._send_job()
 
@@ -257,6 +265,7 @@ class Session:
             limit = f"in at most {MAX_NAME_CHARACTERS} printable characters"
             raise RefusedError(ErrorCode.UNAUTHORIZED, f"the user is ADDRESS or ADDRESS.WORKER, {limit}")
         recipient = self._recipient(user.partition(".")[0])
+        # A connection has one stream of jobs, and a job's coinbase pays one address. So all its workers must share it.
         paid = next((worker.recipient for worker in self.workers.values()), recipient)
         if paid != recipient:
             raise RefusedError(ErrorCode.UNAUTHORIZED, "this connection mines to another address: open one for each")
@@ -344,6 +353,7 @@ class Session:
 
     def _send_job(self) -> None:
         """Send the current work as a new job, preceded by `mining.set_difficulty` if the difficulty has changed."""
+        # All workers of a connection mine to the same address, so any of them will do.
         worker = next(iter(self.workers.values()))
         work = self._workbook.work_for(worker.recipient, self._extranonce2_bytes, self._current_work)
         if work is None:
@@ -351,6 +361,7 @@ class Session:
         if self.difficulty != self._sent_difficulty:
             self._sent_difficulty = self.difficulty
             self._send_line(encode_call(SET_DIFFICULTY, [_json_number(self.difficulty)]))
+        # `clean` makes the miner drop its earlier jobs. They are worthless only if they build on another block.
         clean = self._current_work is None or self._current_work.template.prev_hash != work.template.prev_hash
         if len(self._sent) >= MAX_SENT_JOBS:
             self._sent.popitem(last=False)
@@ -376,6 +387,7 @@ class Session:
             self._effects.append(End(reason))
 
     def _advance(self, event: SessionEvent) -> None:
+        """Move to the state that follows a successful subscribe or authorize."""
         self.state = TRANSITIONS[self.state][event]
 
 

@@ -95,7 +95,10 @@ def rolled_version(version: int, mask: int, bits: int | None) -> int:
 def build_share(work: Work, extranonce1: bytes, submission: Submission, mask: int, max_time: int) -> Share:
     """Rebuild and hash the header of a submission, and return it as a `Share`.
 
-    Raises `RefusedError` if its extranonce2, time or version bits are not allowed.
+    mask: the version bits that the miner may change.
+    max_time: the latest Unix time that a block may have now.
+
+    Raises `RefusedError` if the submission's extranonce2, time or version bits are not allowed.
     """
     if len(submission.extranonce2) != work.extranonce2_bytes:
         raise RefusedError(ErrorCode.OTHER, f"extranonce2 is not {2 * work.extranonce2_bytes} hex digits")
@@ -122,4 +125,5 @@ def check_share(share: Share, accepted_target: int, current: bool) -> None:
         raise RefusedError(ErrorCode.STALE, "stale share: the tip has changed")
     if share.value > accepted_target:
         raise RefusedError(ErrorCode.LOW_DIFFICULTY, "low difficulty share")
+    # Only accepted shares are remembered, so a miner cannot fill the set without doing the work.
     share.work.shares.add(share.hash)

@@ -81,9 +81,12 @@ class VarDiff:
     def _retarget(self, now_ns: int) -> bool:
         """Set the difficulty from the work in the current window, and start a new window.
 
-        Returns True if it changed.
+        Returns True if the difficulty changed. It stays the same if the miner has fixed it, or if it is off by less
+        than a factor of two.
         """
         seconds = max(now_ns - self._since_ns, 1) / NS
+        # An ASIC may report only hashes far above our difficulty. With enough shares, the worst one reveals that level,
+        # and each share then counts as that much work.
         searched = self._worst if self._shares >= SURE_SHARES else 0.0
         work = max(self._work or _HALF_A_SHARE * self.difficulty, self._shares * searched)
         self._start_window(now_ns)
@@ -96,6 +99,7 @@ class VarDiff:
         most = MAX_RETARGET_FACTOR * max(1.0, searched / self.difficulty)
         factor = min(max(factor, 1 / MAX_RETARGET_FACTOR), most)
         wanted = 2.0 ** round(math.log2(self.difficulty * factor))
+        # Never go below the automatic minimum. If the miner itself suggested less, that is the floor.
         floor = max(self.least, min(IDLE_DIFFICULTY, self.difficulty))
         before, self.difficulty = self.difficulty, min(max(wanted, floor), MAX_DIFFICULTY)
         return self.difficulty != before
