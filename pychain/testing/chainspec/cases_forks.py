@@ -1,5 +1,9 @@
 """Cases for fork choice: branches, ties, reorganisations, invalid branches, and blocks that arrive before their
 parents.
+
+Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
+with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
+the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
 """
 
 from __future__ import annotations
@@ -106,15 +110,15 @@ def state_follows_the_branch(story: Story) -> None:
     genesis -> a1 (alice pays bob 10) -> a2 (bob pays carol 505)
             -> b1 (alice pays carol 3) -> b2 -> b3*
     """
-    a1 = story.grow("a1", story.genesis, [story.pay(ALICE, 0, BOB, 10)])
-    story.grow("a2", a1, [story.pay(BOB, 0, CAROL, BOB_FUNDS + 5)])
-    story.account(CAROL, BOB_FUNDS + 5, 0)
-    b1 = story.branch("b1", story.genesis, [story.pay(ALICE, 0, CAROL, 3)])
+    a1 = story.grow("a1", story.genesis, [story.pay(ALICE, sequence=0, recipient=BOB, amount=10)])
+    story.grow("a2", a1, [story.pay(BOB, sequence=0, recipient=CAROL, amount=BOB_FUNDS + 5)])
+    story.account(CAROL, balance=BOB_FUNDS + 5, sequence=0)
+    b1 = story.branch("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=CAROL, amount=3)])
     b2 = story.branch("b2", b1)
     story.grow("b3", b2)
-    story.account(ALICE, ALICE_FUNDS - 3, 1)
-    story.account(BOB, BOB_FUNDS, 0)
-    story.account(CAROL, 3, 0)
+    story.account(ALICE, balance=ALICE_FUNDS - 3, sequence=1)
+    story.account(BOB, balance=BOB_FUNDS, sequence=0)
+    story.account(CAROL, balance=3, sequence=0)
 
 
 @fork_case()
@@ -124,11 +128,11 @@ def same_transfer_on_both_branches(story: Story) -> None:
             -> b1 (t) -> b2*        one transfer, mined once on either side
                       -> b3         and on one side twice: bad-tx-sequence
     """
-    pay = story.pay(ALICE, 0, BOB, 10)
+    pay = story.pay(ALICE, sequence=0, recipient=BOB, amount=10)
     story.grow("a1", story.genesis, [pay])
     b1 = story.branch("b1", story.genesis, [pay])
     b2 = story.grow("b2", b1)
-    story.account(BOB, BOB_FUNDS + 10, 0)
+    story.account(BOB, balance=BOB_FUNDS + 10, sequence=0)
     story.is_rejected(story.block("b3", b2, [pay]), "bad-tx-sequence")
 
 
@@ -138,14 +142,14 @@ def double_spend_across_branches(story: Story) -> None:
     genesis -> a1 (bob pays alice all) ----------> a2 -> a3*
             -> b1 (bob pays carol all) -> b2
     """
-    a1 = story.grow("a1", story.genesis, [story.pay(BOB, 0, ALICE, BOB_FUNDS)])
-    b1 = story.branch("b1", story.genesis, [story.pay(BOB, 0, CAROL, BOB_FUNDS)])
+    a1 = story.grow("a1", story.genesis, [story.pay(BOB, sequence=0, recipient=ALICE, amount=BOB_FUNDS)])
+    b1 = story.branch("b1", story.genesis, [story.pay(BOB, sequence=0, recipient=CAROL, amount=BOB_FUNDS)])
     story.grow("b2", b1)
-    story.account(CAROL, BOB_FUNDS, 0)
+    story.account(CAROL, balance=BOB_FUNDS, sequence=0)
     a2 = story.branch("a2", a1)
     story.grow("a3", a2)
-    story.account(ALICE, ALICE_FUNDS + BOB_FUNDS, 0)
-    story.account(CAROL, 0, 0)
+    story.account(ALICE, balance=ALICE_FUNDS + BOB_FUNDS, sequence=0)
+    story.account(CAROL, balance=0, sequence=0)
 
 
 @fork_case()
@@ -154,8 +158,8 @@ def transfer_that_needs_the_other_branch(story: Story) -> None:
     genesis -> a1 (alice pays carol) -> a2 (carol pays bob)*
             -> b1 -> b2 (carol pays bob) -> b3      carol has nothing here: bad-tx-balance where it would win
     """
-    a1 = story.grow("a1", story.genesis, [story.pay(ALICE, 0, CAROL, 10)])
-    spend = story.pay(CAROL, 0, BOB, 10)
+    a1 = story.grow("a1", story.genesis, [story.pay(ALICE, sequence=0, recipient=CAROL, amount=10)])
+    spend = story.pay(CAROL, sequence=0, recipient=BOB, amount=10)
     story.grow("a2", a1, [spend])
     b1 = story.branch("b1", story.genesis)
     b2 = story.branch("b2", b1)
@@ -171,13 +175,13 @@ def reward_of_the_branch_matures(story: Story) -> None:
     a1 = story.grow("a1", story.genesis, miner=CAROL.key)
     a2 = story.grow("a2", a1)
     story.grow("a3", a2)
-    story.account(CAROL, SUBSIDY, 0)
+    story.account(CAROL, balance=SUBSIDY, sequence=0)
     b1 = story.branch("b1", story.genesis, miner=ALICE.key)
     b2 = story.branch("b2", b1)
     b3 = story.branch("b3", b2)
     story.grow("b4", b3)
-    story.account(CAROL, 0, 0)
-    story.account(ALICE, ALICE_FUNDS + SUBSIDY, 0)
+    story.account(CAROL, balance=0, sequence=0)
+    story.account(ALICE, balance=ALICE_FUNDS + SUBSIDY, sequence=0)
 
 
 @fork_case()
@@ -189,7 +193,7 @@ def reward_of_the_other_branch_is_no_money(story: Story) -> None:
     tip = story.grow("a1", story.genesis, miner=CAROL.key)
     for number in (2, 3):
         tip = story.grow(f"a{number}", tip)
-    spend = story.pay(CAROL, 0, BOB, 1)
+    spend = story.pay(CAROL, sequence=0, recipient=BOB, amount=1)
     story.grow("a4", tip, [spend])
     tip = story.genesis
     for number in range(1, 5):
@@ -236,7 +240,7 @@ def side_branch_after_an_invalid_one(story: Story) -> None:
     """
     a1 = story.grow("a1", story.genesis)
     b1 = story.branch("b1", story.genesis)
-    story.is_rejected(story.block("b2", b1, [story.pay(CAROL, 0, BOB, 1)]), "bad-tx-balance")
+    story.is_rejected(story.block("b2", b1, [story.pay(CAROL, sequence=0, recipient=BOB, amount=1)]), "bad-tx-balance")
     a2 = story.grow("a2", a1)
     story.grow("a3", a2)
 

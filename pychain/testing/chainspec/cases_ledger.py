@@ -1,4 +1,9 @@
-"""Level 3 cases: the coinbase, sequence numbers and balances, checked in block order against the parent's state."""
+"""Level 3 cases: the coinbase, sequence numbers and balances, checked in block order against the parent's state.
+
+Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
+with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
+the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +61,10 @@ def claim_includes_all_fees(story: Story) -> None:
     genesis -> b1, b2, b3       without the fees 7 + 5, with one of them, with one unit more: bad-cb-amount
             -> b4*              with both
     """
-    pays = [story.pay(ALICE, 0, BOB, 1, 7), story.pay(BOB, 0, ALICE, 1, 5)]
+    pays = [
+        story.pay(ALICE, sequence=0, recipient=BOB, amount=1, fee=7),
+        story.pay(BOB, sequence=0, recipient=ALICE, amount=1, fee=5),
+    ]
     for name, claim in (("b1", SUBSIDY), ("b2", SUBSIDY + 7), ("b3", SUBSIDY + 13)):
         story.is_rejected(story.block(name, story.genesis, pays, claim=claim), "bad-cb-amount")
     story.grow("b4", story.genesis, pays, claim=SUBSIDY + 12)
@@ -102,7 +110,7 @@ def chain_without_subsidy(story: Story) -> None:
     genesis -> b1       claims one unit: bad-cb-amount
             -> b2*      claims only the fee
     """
-    pay = story.pay(ALICE, 0, BOB, 1, 3)
+    pay = story.pay(ALICE, sequence=0, recipient=BOB, amount=1, fee=3)
     story.is_rejected(story.block("b1", story.genesis, claim=1), "bad-cb-amount")
     story.grow("b2", story.genesis, [pay], claim=3)
 
@@ -116,13 +124,13 @@ def reward_matures(story: Story) -> None:
     assert MATURITY == 2
     b1 = story.grow("b1", story.genesis, miner=CAROL.key)
     b2 = story.grow("b2", b1)
-    story.account(CAROL, 0, 0)
-    spend = story.pay(CAROL, 0, BOB, 1)
+    story.account(CAROL, balance=0, sequence=0)
+    spend = story.pay(CAROL, sequence=0, recipient=BOB, amount=1)
     story.is_rejected(story.block("b3", b2, [spend]), "bad-tx-balance")
     b4 = story.grow("b4", b2)
-    story.account(CAROL, SUBSIDY, 0)
+    story.account(CAROL, balance=SUBSIDY, sequence=0)
     story.grow("b5", b4, [spend])
-    story.account(CAROL, SUBSIDY - 1, 1)
+    story.account(CAROL, balance=SUBSIDY - 1, sequence=1)
 
 
 @ledger_case(NEXT_BLOCK)
@@ -132,12 +140,12 @@ def reward_matures_in_the_next_block(story: Story) -> None:
                   -> b3 -> b4*
     """
     b1 = story.grow("b1", story.genesis, miner=CAROL.key)
-    spend = story.pay(CAROL, 0, BOB, SUBSIDY)
+    spend = story.pay(CAROL, sequence=0, recipient=BOB, amount=SUBSIDY)
     story.is_rejected(story.block("b2", b1, [spend]), "bad-tx-balance")
     b3 = story.grow("b3", b1)
     story.grow("b4", b3, [spend])
-    story.account(CAROL, 0, 1)
-    story.account(BOB, BOB_FUNDS + SUBSIDY, 0)
+    story.account(CAROL, balance=0, sequence=1)
+    story.account(BOB, balance=BOB_FUNDS + SUBSIDY, sequence=0)
 
 
 @ledger_case(AT_ONCE)
@@ -146,10 +154,10 @@ def reward_matures_at_once(story: Story) -> None:
     genesis -> b1       maturity 0: still after the block's own transfers, bad-tx-balance
             -> b2 -> b3*
     """
-    spend = story.pay(CAROL, 0, BOB, SUBSIDY)
+    spend = story.pay(CAROL, sequence=0, recipient=BOB, amount=SUBSIDY)
     story.is_rejected(story.block("b1", story.genesis, [spend], miner=CAROL.key), "bad-tx-balance")
     b2 = story.grow("b2", story.genesis, miner=CAROL.key)
-    story.account(CAROL, SUBSIDY, 0)
+    story.account(CAROL, balance=SUBSIDY, sequence=0)
     story.grow("b3", b2, [spend])
 
 
@@ -158,9 +166,9 @@ def fees_mature_with_the_reward(story: Story) -> None:
     """
     genesis -> b1*      the miner gets subsidy and fees, even if it paid the fee itself
     """
-    story.grow("b1", story.genesis, [story.pay(ALICE, 0, BOB, 10, 4)], miner=ALICE.key)
-    story.account(ALICE, ALICE_FUNDS - 14 + SUBSIDY + 4, 1)
-    story.account(BOB, BOB_FUNDS + 10, 0)
+    story.grow("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=BOB, amount=10, fee=4)], miner=ALICE.key)
+    story.account(ALICE, balance=ALICE_FUNDS - 14 + SUBSIDY + 4, sequence=1)
+    story.account(BOB, balance=BOB_FUNDS + 10, sequence=0)
 
 
 @ledger_case()
@@ -171,7 +179,7 @@ def genesis_pays_nobody(story: Story) -> None:
     tip = story.genesis
     for number in range(1, MATURITY + 2):
         tip = story.grow(f"b{number}", tip)
-        story.account(NOBODY, 0, 0)
+        story.account(NOBODY, balance=0, sequence=0)
 
 
 @ledger_case()
@@ -179,12 +187,15 @@ def allocations_are_there_from_the_start(story: Story) -> None:
     """
     genesis -> b1*      alice and bob spend what genesis gave them, all of it
     """
-    story.account(ALICE, ALICE_FUNDS, 0)
-    story.account(BOB, BOB_FUNDS, 0)
-    pays = [story.pay(ALICE, 0, CAROL, ALICE_FUNDS), story.pay(BOB, 0, CAROL, BOB_FUNDS)]
+    story.account(ALICE, balance=ALICE_FUNDS, sequence=0)
+    story.account(BOB, balance=BOB_FUNDS, sequence=0)
+    pays = [
+        story.pay(ALICE, sequence=0, recipient=CAROL, amount=ALICE_FUNDS),
+        story.pay(BOB, sequence=0, recipient=CAROL, amount=BOB_FUNDS),
+    ]
     story.grow("b1", story.genesis, pays)
-    story.account(CAROL, ALICE_FUNDS + BOB_FUNDS, 0)
-    story.account(ALICE, 0, 1)
+    story.account(CAROL, balance=ALICE_FUNDS + BOB_FUNDS, sequence=0)
+    story.account(ALICE, balance=0, sequence=1)
 
 
 @ledger_case()
@@ -194,9 +205,12 @@ def exact_balance(story: Story) -> None:
             -> b3*          amount + fee = balance
     """
     for name, amount, fee in (("b1", BOB_FUNDS - 9, 10), ("b2", 0, BOB_FUNDS + 1)):
-        story.is_rejected(story.block(name, story.genesis, [story.pay(BOB, 0, ALICE, amount, fee)]), "bad-tx-balance")
-    story.grow("b3", story.genesis, [story.pay(BOB, 0, ALICE, BOB_FUNDS - 10, 10)])
-    story.account(BOB, 0, 1)
+        story.is_rejected(
+            story.block(name, story.genesis, [story.pay(BOB, sequence=0, recipient=ALICE, amount=amount, fee=fee)]),
+            "bad-tx-balance",
+        )
+    story.grow("b3", story.genesis, [story.pay(BOB, sequence=0, recipient=ALICE, amount=BOB_FUNDS - 10, fee=10)])
+    story.account(BOB, balance=0, sequence=1)
 
 
 @ledger_case()
@@ -205,12 +219,16 @@ def spend_chain_within_a_block(story: Story) -> None:
     genesis -> b1       carol spends before alice pays carol: bad-tx-balance
             -> b2*      alice pays carol, carol bob, bob alice
     """
-    a, b, c = story.pay(ALICE, 0, CAROL, 900), story.pay(CAROL, 0, BOB, 800), story.pay(BOB, 0, ALICE, BOB_FUNDS + 800)
+    a, b, c = (
+        story.pay(ALICE, sequence=0, recipient=CAROL, amount=900),
+        story.pay(CAROL, sequence=0, recipient=BOB, amount=800),
+        story.pay(BOB, sequence=0, recipient=ALICE, amount=BOB_FUNDS + 800),
+    )
     story.is_rejected(story.block("b1", story.genesis, [b, a, c]), "bad-tx-balance")
     story.grow("b2", story.genesis, [a, b, c])
-    story.account(ALICE, ALICE_FUNDS - 900 + BOB_FUNDS + 800, 1)
-    story.account(BOB, 0, 1)
-    story.account(CAROL, 100, 1)
+    story.account(ALICE, balance=ALICE_FUNDS - 900 + BOB_FUNDS + 800, sequence=1)
+    story.account(BOB, balance=0, sequence=1)
+    story.account(CAROL, balance=100, sequence=1)
 
 
 @ledger_case()
@@ -219,11 +237,11 @@ def sequences_run_within_a_block(story: Story) -> None:
     genesis -> b1, b2       0 2 and 1 0: bad-tx-sequence
             -> b3*          0 1 2
     """
-    zero, one, two = (story.pay(ALICE, sequence, BOB, 1) for sequence in range(3))
+    zero, one, two = (story.pay(ALICE, sequence=sequence, recipient=BOB, amount=1) for sequence in range(3))
     story.is_rejected(story.block("b1", story.genesis, [zero, two]), "bad-tx-sequence")
     story.is_rejected(story.block("b2", story.genesis, [one, zero]), "bad-tx-sequence")
     story.grow("b3", story.genesis, [zero, one, two])
-    story.account(ALICE, ALICE_FUNDS - 3, 3)
+    story.account(ALICE, balance=ALICE_FUNDS - 3, sequence=3)
 
 
 @ledger_case()
@@ -231,7 +249,7 @@ def transfer_twice_in_a_block(story: Story) -> None:
     """
     genesis -> b1       the same transfer twice (not as merkle neighbours): bad-tx-sequence
     """
-    pay = story.pay(ALICE, 0, BOB, 1)
+    pay = story.pay(ALICE, sequence=0, recipient=BOB, amount=1)
     story.is_rejected(story.block("b1", story.genesis, [pay, pay]), "bad-tx-sequence")
 
 
@@ -242,10 +260,12 @@ def replay_on_the_same_chain(story: Story) -> None:
                   -> b3         and by its next sequence, but without funds: bad-tx-balance
                   -> b4*
     """
-    pay = story.pay(BOB, 0, ALICE, BOB_FUNDS)
+    pay = story.pay(BOB, sequence=0, recipient=ALICE, amount=BOB_FUNDS)
     b1 = story.grow("b1", story.genesis, [pay])
     story.is_rejected(story.block("b2", b1, [pay]), "bad-tx-sequence")
-    story.is_rejected(story.block("b3", b1, [story.pay(BOB, 1, ALICE, BOB_FUNDS)]), "bad-tx-balance")
+    story.is_rejected(
+        story.block("b3", b1, [story.pay(BOB, sequence=1, recipient=ALICE, amount=BOB_FUNDS)]), "bad-tx-balance"
+    )
     story.grow("b4", b1)
 
 
@@ -255,22 +275,28 @@ def to_oneself(story: Story) -> None:
     genesis -> b1       more than the balance: bad-tx-balance, though it would come back
             -> b2*      all of it but the fee: only the fee moves
     """
-    story.is_rejected(story.block("b1", story.genesis, [story.pay(BOB, 0, BOB, BOB_FUNDS + 1)]), "bad-tx-balance")
-    story.grow("b2", story.genesis, [story.pay(BOB, 0, BOB, BOB_FUNDS - 3, 3)])
-    story.account(BOB, BOB_FUNDS - 3, 1)
+    story.is_rejected(
+        story.block("b1", story.genesis, [story.pay(BOB, sequence=0, recipient=BOB, amount=BOB_FUNDS + 1)]),
+        "bad-tx-balance",
+    )
+    story.grow("b2", story.genesis, [story.pay(BOB, sequence=0, recipient=BOB, amount=BOB_FUNDS - 3, fee=3)])
+    story.account(BOB, balance=BOB_FUNDS - 3, sequence=1)
 
 
 @ledger_case()
 def nothing_from_an_absent_account(story: Story) -> None:
     """
-    genesis -> b1*      amount 0, fee 0, and a memo: anchoring needs no funds by consensus, and the sequence moves on
-            -> b2       a fee of 1: bad-tx-balance
+    genesis -> b1 -> b3*    amount 0 and fee 0, in b1 with a memo: this needs no funds, and the sequence moves on
+            -> b2           a fee of 1: bad-tx-balance
     """
-    story.is_rejected(story.block("b2", story.genesis, [story.pay(CAROL, 0, BOB, 0, 1)]), "bad-tx-balance")
-    b1 = story.grow("b1", story.genesis, [story.pay(CAROL, 0, BOB, 0, memo=b"digest")])
-    story.account(CAROL, 0, 1)
-    story.grow("b3", b1, [story.pay(CAROL, 1, CAROL, 0)])
-    story.account(CAROL, 0, 2)
+    story.is_rejected(
+        story.block("b2", story.genesis, [story.pay(CAROL, sequence=0, recipient=BOB, amount=0, fee=1)]),
+        "bad-tx-balance",
+    )
+    b1 = story.grow("b1", story.genesis, [story.pay(CAROL, sequence=0, recipient=BOB, amount=0, memo=b"digest")])
+    story.account(CAROL, balance=0, sequence=1)
+    story.grow("b3", b1, [story.pay(CAROL, sequence=1, recipient=CAROL, amount=0)])
+    story.account(CAROL, balance=0, sequence=2)
 
 
 @ledger_case(replace(NETWORK, halving_interval=0, initial_subsidy=0, allocations=((ALICE.key, 2**63 - 1),)))
@@ -279,10 +305,10 @@ def greatest_supply(story: Story) -> None:
     genesis -> b1 -> b2*        2^63 - 1 units go from alice to bob and, as a fee, to the miner
     """
     everything = 2**63 - 1
-    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, 0, BOB, everything)])
-    story.account(BOB, everything, 0)
-    story.grow("b2", b1, [story.pay(BOB, 0, ALICE, 0, everything)], claim=everything)
-    story.account(BOB, 0, 1)
+    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=BOB, amount=everything)])
+    story.account(BOB, balance=everything, sequence=0)
+    story.grow("b2", b1, [story.pay(BOB, sequence=0, recipient=ALICE, amount=0, fee=everything)], claim=everything)
+    story.account(BOB, balance=0, sequence=1)
 
 
 @ledger_case()
@@ -291,10 +317,14 @@ def state_error_leaves_no_trace(story: Story) -> None:
     genesis -> b1       two good transfers, then one too many: bad-tx-balance, and none of them happened
             -> b2*
     """
-    pays = [story.pay(ALICE, 0, BOB, 5), story.pay(ALICE, 1, CAROL, 5), story.pay(CAROL, 0, BOB, 6)]
+    pays = [
+        story.pay(ALICE, sequence=0, recipient=BOB, amount=5),
+        story.pay(ALICE, sequence=1, recipient=CAROL, amount=5),
+        story.pay(CAROL, sequence=0, recipient=BOB, amount=6),
+    ]
     b1 = story.block("b1", story.genesis, pays)
     story.is_rejected(b1, "bad-tx-balance")
-    story.account(ALICE, ALICE_FUNDS, 0)
-    story.account(CAROL, 0, 0)
+    story.account(ALICE, balance=ALICE_FUNDS, sequence=0)
+    story.account(CAROL, balance=0, sequence=0)
     story.is_rejected(story.block("b3", b1), "bad-prevblk")
     story.grow("b2", story.genesis, pays[:2])

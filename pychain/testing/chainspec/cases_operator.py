@@ -1,4 +1,9 @@
-"""Cases for `invalidateblock` and `reconsiderblock`, which work as in Bitcoin Core."""
+"""Cases for `invalidateblock` and `reconsiderblock`, which work as in Bitcoin Core.
+
+Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
+with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
+the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +22,11 @@ def tip_invalidated_and_reconsidered(story: Story) -> None:
     genesis -> b1 -> b2*        invalidate b2: b1 is the tip; reconsider b2: b2 again
     """
     b1 = story.grow("b1", story.genesis)
-    b2 = story.grow("b2", b1, [story.pay(ALICE, 0, BOB, 7)])
+    b2 = story.grow("b2", b1, [story.pay(ALICE, sequence=0, recipient=BOB, amount=7)])
     story.invalidate(b2, tip=b1)
-    story.account(BOB, BOB_FUNDS, 0)
+    story.account(BOB, balance=BOB_FUNDS, sequence=0)
     story.reconsider(b2, tip=b2)
-    story.account(BOB, BOB_FUNDS + 7, 0)
+    story.account(BOB, balance=BOB_FUNDS + 7, sequence=0)
 
 
 @operator_case()
@@ -54,8 +59,8 @@ def branch_takes_over(story: Story) -> None:
 @operator_case()
 def losing_branch_invalidated(story: Story) -> None:
     """
-    genesis -> a1*
-            -> b1 -> b2     b1 invalidated while it loses: b2 is bad-prevblk; reconsidered, b2 wins
+    genesis -> a1
+            -> b1 -> b2*    b1 invalidated while it loses: b2 is bad-prevblk; reconsidered, b2 wins
     """
     a1 = story.grow("a1", story.genesis)
     b1 = story.branch("b1", story.genesis)
@@ -121,7 +126,7 @@ def reconsidering_does_not_verify(story: Story) -> None:
     genesis -> b1* -> b2 (has bad signature)     bad-tx-signature, also after it was reconsidered
     """
     b1 = story.grow("b1", story.genesis)
-    b2 = story.block("b2", b1, [story.pay(ALICE, 0, BOB, 1)[:-64] + bytes(64)])
+    b2 = story.block("b2", b1, [story.pay(ALICE, sequence=0, recipient=BOB, amount=1)[:-64] + bytes(64)])
     story.is_rejected(b2, "bad-tx-signature")
     story.reconsider(b2, tip=b1)
     story.is_rejected(b2, "bad-tx-signature")

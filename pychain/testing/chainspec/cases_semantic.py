@@ -1,5 +1,9 @@
 """Level 2 cases, which need only the block itself: proof of work, merkle root, coinbase position and transfer
 limits.
+
+Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
+with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
+the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
 """
 
 from __future__ import annotations
@@ -56,11 +60,18 @@ def body_of_another_block(story: Story) -> None:
     genesis -> b1*      with b2's body, with a transfer more, with one less: bad-txnmrklroot; then with its own
             -> b2
     """
-    first, second = story.pay(ALICE, 0, BOB, 1), story.pay(ALICE, 1, BOB, 2)
+    first, second = (
+        story.pay(ALICE, sequence=0, recipient=BOB, amount=1),
+        story.pay(ALICE, sequence=1, recipient=BOB, amount=2),
+    )
     b1 = story.block("b1", story.genesis, [first, second])
     b2 = story.block("b2", story.genesis)
     reward = b1.transactions[0]
-    for body in (b2.transactions, (*b1.transactions, story.pay(ALICE, 2, BOB, 3)), (reward, first)):
+    for body in (
+        b2.transactions,
+        (*b1.transactions, story.pay(ALICE, sequence=2, recipient=BOB, amount=3)),
+        (reward, first),
+    ):
         story.is_rejected(b1, "bad-txnmrklroot", raw=b1.with_body(body))
     story.becomes_tip(b1)
 
@@ -70,7 +81,10 @@ def body_in_another_order(story: Story) -> None:
     """
     genesis -> b1*      two transfers swapped: bad-txnmrklroot; then in order
     """
-    first, second = story.pay(ALICE, 0, CAROL, 1), story.pay(BOB, 0, CAROL, 2)
+    first, second = (
+        story.pay(ALICE, sequence=0, recipient=CAROL, amount=1),
+        story.pay(BOB, sequence=0, recipient=CAROL, amount=2),
+    )
     b1 = story.block("b1", story.genesis, [first, second])
     story.is_rejected(b1, "bad-txnmrklroot", raw=b1.with_body([b1.transactions[0], second, first]))
     story.becomes_tip(b1)
@@ -82,8 +96,10 @@ def root_that_fits_nothing(story: Story) -> None:
     genesis -> b1       a merkle root of zeros: bad-txnmrklroot, and so is the internal order reversed
     """
     story.is_rejected(story.block("b1", story.genesis, root=bytes(32)), "bad-txnmrklroot")
-    backwards = wire.root_of([wire.coinbase(1, MINER, SUBSIDY)])[::-1]
-    b2 = story.block("b2", story.genesis, root=backwards, transactions=[wire.coinbase(1, MINER, SUBSIDY)])
+    backwards = wire.root_of([wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY)])[::-1]
+    b2 = story.block(
+        "b2", story.genesis, root=backwards, transactions=[wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY)]
+    )
     story.is_rejected(b2, "bad-txnmrklroot")
 
 
@@ -92,7 +108,7 @@ def signature_is_part_of_the_id(story: Story) -> None:
     """
     genesis -> b1*      the transfer's signature altered in the body: another txid, so bad-txnmrklroot
     """
-    b1 = story.block("b1", story.genesis, [story.pay(ALICE, 0, BOB, 1)])
+    b1 = story.block("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=BOB, amount=1)])
     reward, pay = b1.transactions
     story.is_rejected(b1, "bad-txnmrklroot", raw=b1.with_body([reward, pay[:-1] + bytes([pay[-1] ^ 1])]))
     story.becomes_tip(b1)
@@ -103,7 +119,11 @@ def last_of_three_doubled(story: Story) -> None:
     """
     genesis -> b1*      t0 t1 t2 sent as t0 t1 t2 t2: the same root (CVE-2012-2459), bad-txns-duplicate; then as made
     """
-    b1 = story.block("b1", story.genesis, [story.pay(ALICE, 0, BOB, 1), story.pay(ALICE, 1, BOB, 2)])
+    b1 = story.block(
+        "b1",
+        story.genesis,
+        [story.pay(ALICE, sequence=0, recipient=BOB, amount=1), story.pay(ALICE, sequence=1, recipient=BOB, amount=2)],
+    )
     mutant = [*b1.transactions, b1.transactions[-1]]
     root, same = wire.root_of(b1.transactions), wire.root_of(mutant)
     assert root == same
@@ -116,7 +136,9 @@ def last_pair_of_six_doubled(story: Story) -> None:
     """
     genesis -> b1*      t0..t5 sent as t0..t5 t4 t5: equal nodes one level up, bad-txns-duplicate; then as made
     """
-    b1 = story.block("b1", story.genesis, [story.pay(ALICE, sequence, BOB, 1) for sequence in range(5)])
+    b1 = story.block(
+        "b1", story.genesis, [story.pay(ALICE, sequence=sequence, recipient=BOB, amount=1) for sequence in range(5)]
+    )
     mutant = [*b1.transactions, *b1.transactions[-2:]]
     root, same = wire.root_of(b1.transactions), wire.root_of(mutant)
     assert root == same
@@ -127,9 +149,13 @@ def last_pair_of_six_doubled(story: Story) -> None:
 @semantic_case()
 def mutant_after_the_good_body(story: Story) -> None:
     """
-    genesis -> b1*      accepted, then sent again mutated: the bytes are refused, the block stays
+    genesis -> b1 -> b2*    b1 is accepted, then sent again mutated: the bytes are refused, the block stays
     """
-    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, 0, BOB, 1), story.pay(ALICE, 1, BOB, 2)])
+    b1 = story.grow(
+        "b1",
+        story.genesis,
+        [story.pay(ALICE, sequence=0, recipient=BOB, amount=1), story.pay(ALICE, sequence=1, recipient=BOB, amount=2)],
+    )
     story.is_rejected(b1, "bad-txns-duplicate", raw=b1.with_body([*b1.transactions, b1.transactions[-1]]))
     story.grow("b2", b1)
 
@@ -149,8 +175,8 @@ def header_over_a_mutated_tree(story: Story) -> None:
     """
     genesis -> b1       commits to t0 t1 t2 t2: no body of it is unmutated, bad-txns-duplicate
     """
-    twice = story.pay(ALICE, 0, BOB, 1)
-    b1 = story.block("b1", story.genesis, [story.pay(BOB, 0, ALICE, 1), twice, twice])
+    twice = story.pay(ALICE, sequence=0, recipient=BOB, amount=1)
+    b1 = story.block("b1", story.genesis, [story.pay(BOB, sequence=0, recipient=ALICE, amount=1), twice, twice])
     story.is_rejected(b1, "bad-txns-duplicate")
 
 
@@ -161,7 +187,10 @@ def coinbase_missing(story: Story) -> None:
             -> b2       the coinbase comes second: bad-cb-missing
                  -> b3  bad-prevblk
     """
-    pay, reward = story.pay(ALICE, 0, BOB, 1), wire.coinbase(1, MINER, SUBSIDY)
+    pay, reward = (
+        story.pay(ALICE, sequence=0, recipient=BOB, amount=1),
+        wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY),
+    )
     story.is_rejected(story.block("b1", story.genesis, transactions=[pay]), "bad-cb-missing")
     b2 = story.block("b2", story.genesis, transactions=[pay, reward])
     story.is_rejected(b2, "bad-cb-missing")
@@ -174,8 +203,11 @@ def coinbase_twice(story: Story) -> None:
     genesis -> b1       two coinbases first: bad-cb-multiple
             -> b2       a second one at the end: bad-cb-multiple
     """
-    pay = story.pay(ALICE, 0, BOB, 1)
-    reward, another = wire.coinbase(1, MINER, SUBSIDY), wire.coinbase(1, MINER, 0)
+    pay = story.pay(ALICE, sequence=0, recipient=BOB, amount=1)
+    reward, another = (
+        wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY),
+        wire.coinbase(height=1, recipient=MINER, amount=0),
+    )
     story.is_rejected(story.block("b1", story.genesis, transactions=[reward, another]), "bad-cb-multiple")
     story.is_rejected(story.block("b2", story.genesis, transactions=[reward, pay, another]), "bad-cb-multiple")
 
@@ -186,8 +218,8 @@ def sequence_that_is_never_valid(story: Story) -> None:
     genesis -> b1       sequence 2^64 - 1: bad-tx-sequence-limit
             -> b2       one less is possible, but not alice's next: bad-tx-sequence
     """
-    b1 = story.block("b1", story.genesis, [story.pay(ALICE, SEQUENCE_LIMIT, BOB, 1)])
-    b2 = story.block("b2", story.genesis, [story.pay(ALICE, SEQUENCE_LIMIT - 1, BOB, 1)])
+    b1 = story.block("b1", story.genesis, [story.pay(ALICE, sequence=SEQUENCE_LIMIT, recipient=BOB, amount=1)])
+    b2 = story.block("b2", story.genesis, [story.pay(ALICE, sequence=SEQUENCE_LIMIT - 1, recipient=BOB, amount=1)])
     story.is_rejected(b1, "bad-tx-sequence-limit")
     story.is_rejected(b2, "bad-tx-sequence")
 
@@ -200,9 +232,11 @@ def amount_and_fee_overflow(story: Story) -> None:
             -> b3       amount + fee = 2^64 - 1: possible, but nobody has that much: bad-tx-balance
     """
     for name, amount, fee in (("b1", U64_MAX, 1), ("b2", U64_MAX, U64_MAX)):
-        b = story.block(name, story.genesis, [story.pay(ALICE, 0, BOB, amount, fee)], claim=SUBSIDY)
+        b = story.block(
+            name, story.genesis, [story.pay(ALICE, sequence=0, recipient=BOB, amount=amount, fee=fee)], claim=SUBSIDY
+        )
         story.is_rejected(b, "bad-tx-amount-overflow")
-    b3 = story.block("b3", story.genesis, [story.pay(ALICE, 0, BOB, U64_MAX - 1, 1)])
+    b3 = story.block("b3", story.genesis, [story.pay(ALICE, sequence=0, recipient=BOB, amount=U64_MAX - 1, fee=1)])
     story.is_rejected(b3, "bad-tx-balance")
 
 
@@ -212,7 +246,7 @@ def work_is_judged_before_the_body(story: Story) -> None:
     genesis -> b1       no proof of work and a wrong body: high-hash
             -> b2       a wrong body and a second coinbase in it: bad-txnmrklroot
     """
-    reward = wire.coinbase(1, MINER, SUBSIDY)
+    reward = wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY)
     b1 = story.block("b1", story.genesis, solved=False, root=bytes(32))
     b2 = story.block("b2", story.genesis, root=bytes(32), transactions=[reward, reward])
     story.is_rejected(b1, "high-hash")

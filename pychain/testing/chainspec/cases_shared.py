@@ -1,4 +1,9 @@
-"""Cases for multisig (shared) accounts: thresholds, spending paths, timelocks, hash locks and their activation."""
+"""Cases for multisig (shared) accounts: thresholds, spending paths, timelocks, hash locks and their activation.
+
+Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
+with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
+the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +24,14 @@ ADOPTED = replace(NETWORK, upgrades=({"height": 1, "shared_accounts": True},))
 shared_case = partial(case, ADOPTED, into=CASES)
 
 KEYS = (ALICE.key, BOB.key, CAROL.key)
-TWO_OF_THREE = wire.condition(Way(2, KEYS, 0, 0, b""))
+TWO_OF_THREE = wire.condition(Way(needed=2, keys=KEYS, lock=0, until=0, digest=b""))
 SECRET = sha256(b"secret").digest()
 UNTIL_3, UNTIL_TIME = 3, START_TIME + 60
 WAYS = (
-    Way(2, (ALICE.key, BOB.key), 0, 0, b""),
-    Way(1, (CAROL.key,), 1, UNTIL_3, b""),
-    Way(1, (BOB.key,), 2, UNTIL_TIME, b""),
-    Way(1, (BOB.key,), 0, 0, sha256(SECRET).digest()),
+    Way(needed=2, keys=(ALICE.key, BOB.key), lock=0, until=0, digest=b""),
+    Way(needed=1, keys=(CAROL.key,), lock=1, until=UNTIL_3, digest=b""),
+    Way(needed=1, keys=(BOB.key,), lock=2, until=UNTIL_TIME, digest=b""),
+    Way(needed=1, keys=(BOB.key,), lock=0, until=0, digest=sha256(SECRET).digest()),
 )
 VAULT = wire.condition(*WAYS)
 
@@ -45,11 +50,13 @@ def spend(
 ) -> bytes:
     """Return a raw payment from a multisig account to Carol.
 
+    way: the index of the spending path in `condition`, from 0.
     signers: maps the index of each key in the spending path to the signer that signs for it.
     bits: overrides the bitmap that says which keys have signed.
     """
+    # The witness is a two-byte bitmap, the signatures and the preimage.
     witness = 2 + SIGNATURE_BYTES * len(signers) + len(preimage)
-    body = wire.shared_body(condition, way, witness, sequence, CAROL.key, amount, 1, memo)
+    body = wire.shared_body(condition, way, witness, sequence, CAROL.key, amount, fee=1, memo=memo)
     message = wire.shared_signing_message(story.network.genesis_hash, body)
     bitmap = sum(1 << number for number in signers) if bits is None else bits
     signatures = [signer.sign(message) for _, signer in sorted(signers.items())]
@@ -64,19 +71,19 @@ def two_of_three_pay(story: Story) -> None:
                     -> b3*  the third payment spends what the second in the same block has left
     """
     account = wire.shared_account(TWO_OF_THREE)
-    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, 0, account, 1_000)])
-    story.account(account, 1_000, 0)
+    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=account, amount=1_000)])
+    story.account(account, balance=1_000, sequence=0)
     b2 = story.grow(
         "b2",
         b1,
         [
-            spend(story, TWO_OF_THREE, 0, {0: ALICE, 2: CAROL}),
-            spend(story, TWO_OF_THREE, 0, {1: BOB, 2: CAROL}, 1),
+            spend(story, TWO_OF_THREE, way=0, signers={0: ALICE, 2: CAROL}),
+            spend(story, TWO_OF_THREE, way=0, signers={1: BOB, 2: CAROL}, sequence=1),
         ],
     )
-    story.account(account, 1_000 - 2 * 101, 2)
-    story.grow("b3", b2, [spend(story, TWO_OF_THREE, 0, {0: ALICE, 1: BOB}, 2, 797)])
-    story.account(account, 0, 3)
+    story.account(account, balance=1_000 - 2 * 101, sequence=2)
+    story.grow("b3", b2, [spend(story, TWO_OF_THREE, way=0, signers={0: ALICE, 1: BOB}, sequence=2, amount=797)])
+    story.account(account, balance=0, sequence=3)
 
 
 @shared_case()
@@ -89,14 +96,14 @@ def exactly_the_needed_sign(story: Story) -> None:
                    -> more than the account has: bad-tx-balance
     """
     account = wire.shared_account(TWO_OF_THREE)
-    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, 0, account, 1_000)])
+    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=account, amount=1_000)])
     wrong = {
-        "one": (spend(story, TWO_OF_THREE, 0, {0: ALICE}), "bad-tx-witness"),
-        "three": (spend(story, TWO_OF_THREE, 0, {0: ALICE, 1: BOB, 2: CAROL}), "bad-tx-witness"),
-        "swapped": (spend(story, TWO_OF_THREE, 0, {0: BOB, 1: ALICE}), "bad-tx-signature"),
-        "beyond": (spend(story, TWO_OF_THREE, 0, {0: ALICE, 1: BOB}, bits=0b1001), "bad-tx-witness"),
-        "no way": (spend(story, TWO_OF_THREE, 1, {0: ALICE, 1: BOB}), "bad-tx-witness"),
-        "poor": (spend(story, TWO_OF_THREE, 0, {0: ALICE, 1: BOB}, amount=1_000), "bad-tx-balance"),
+        "one": (spend(story, TWO_OF_THREE, way=0, signers={0: ALICE}), "bad-tx-witness"),
+        "three": (spend(story, TWO_OF_THREE, way=0, signers={0: ALICE, 1: BOB, 2: CAROL}), "bad-tx-witness"),
+        "swapped": (spend(story, TWO_OF_THREE, way=0, signers={0: BOB, 1: ALICE}), "bad-tx-signature"),
+        "beyond": (spend(story, TWO_OF_THREE, way=0, signers={0: ALICE, 1: BOB}, bits=0b1001), "bad-tx-witness"),
+        "no way": (spend(story, TWO_OF_THREE, way=1, signers={0: ALICE, 1: BOB}), "bad-tx-witness"),
+        "poor": (spend(story, TWO_OF_THREE, way=0, signers={0: ALICE, 1: BOB}, amount=1_000), "bad-tx-balance"),
     }
     for name, (payment, code) in wrong.items():
         story.is_rejected(story.block(name, b1, [payment]), code)
@@ -112,17 +119,17 @@ def ways_open(story: Story) -> None:
                        -> b3*   Carol, from block 3 on
     """
     account = wire.shared_account(VAULT)
-    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, 0, account, 1_000)])
+    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=account, amount=1_000)])
     wrong = {
-        "early": (spend(story, VAULT, 1, {0: CAROL}), "bad-txns-nonfinal"),
-        "too soon": (spend(story, VAULT, 2, {0: BOB}), "bad-txns-nonfinal"),
-        "guessed": (spend(story, VAULT, 3, {0: BOB}, preimage=bytes(32)), "bad-tx-preimage"),
-        "silent": (spend(story, VAULT, 3, {0: BOB}), "bad-tx-witness"),
+        "early": (spend(story, VAULT, way=1, signers={0: CAROL}), "bad-txns-nonfinal"),
+        "too soon": (spend(story, VAULT, way=2, signers={0: BOB}), "bad-txns-nonfinal"),
+        "guessed": (spend(story, VAULT, way=3, signers={0: BOB}, preimage=bytes(32)), "bad-tx-preimage"),
+        "silent": (spend(story, VAULT, way=3, signers={0: BOB}), "bad-tx-witness"),
     }
     for name, (payment, code) in wrong.items():
         story.is_rejected(story.block(name, b1, [payment]), code)
-    b2 = story.grow("b2", b1, [spend(story, VAULT, 3, {0: BOB}, preimage=SECRET)])
-    story.grow("b3", b2, [spend(story, VAULT, 1, {0: CAROL}, 1)])
+    b2 = story.grow("b2", b1, [spend(story, VAULT, way=3, signers={0: BOB}, preimage=SECRET)])
+    story.grow("b3", b2, [spend(story, VAULT, way=1, signers={0: CAROL}, sequence=1)])
 
 
 @shared_case()
@@ -133,9 +140,9 @@ def time_is_the_median_before_the_block(story: Story) -> None:
                         -> b3 -> b4*    with the payment: here it is that of b2
     """
     account = wire.shared_account(VAULT)
-    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, 0, account, 1_000)])
+    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=account, amount=1_000)])
     b2 = story.grow("b2", b1, time=UNTIL_TIME)
-    payment = spend(story, VAULT, 2, {0: BOB})
+    payment = spend(story, VAULT, way=2, signers={0: BOB})
     story.is_rejected(story.block("early", b2, [payment], time=UNTIL_TIME + 9), "bad-txns-nonfinal")
     b3 = story.grow("b3", b2, time=UNTIL_TIME + 10)
     story.grow("b4", b3, [payment], time=UNTIL_TIME + 20)
@@ -151,17 +158,17 @@ def a_condition_has_bounds(story: Story) -> None:
     keys = tuple([bytes((number,)) * 32 for number in range(1, 18)])
     wrong = {
         "no ways": wire.condition(),
-        "twice": wire.condition(Way(1, (ALICE.key, ALICE.key), 0, 0, b"")),
-        "too much": wire.condition(Way(2, (ALICE.key,), 0, 0, b"")),
-        "nobody": wire.condition(Way(0, (ALICE.key,), 0, 0, b"")),
-        "many": wire.condition(Way(1, keys, 0, 0, b"")),
-        "lock": wire.condition(Way(1, (ALICE.key,), 3, 0, b"")),
-        "nine": wire.condition(*[Way(1, (ALICE.key,), 0, 0, b"")] * 9),
+        "twice": wire.condition(Way(needed=1, keys=(ALICE.key, ALICE.key), lock=0, until=0, digest=b"")),
+        "too much": wire.condition(Way(needed=2, keys=(ALICE.key,), lock=0, until=0, digest=b"")),
+        "nobody": wire.condition(Way(needed=0, keys=(ALICE.key,), lock=0, until=0, digest=b"")),
+        "many": wire.condition(Way(needed=1, keys=keys, lock=0, until=0, digest=b"")),
+        "lock": wire.condition(Way(needed=1, keys=(ALICE.key,), lock=3, until=0, digest=b"")),
+        "nine": wire.condition(*[Way(needed=1, keys=(ALICE.key,), lock=0, until=0, digest=b"")] * 9),
     }
     for name, condition in wrong.items():
-        payment = spend(story, condition, 0, {0: ALICE}, memo=bytes(60))
+        payment = spend(story, condition, way=0, signers={0: ALICE}, memo=bytes(60))
         story.is_rejected(story.block(name, story.genesis, [payment]), "bad-tx-condition")
-    long = spend(story, TWO_OF_THREE, 0, {0: ALICE, 1: BOB}, memo=bytes(MAX_MEMO_BYTES + 1))
+    long = spend(story, TWO_OF_THREE, way=0, signers={0: ALICE, 1: BOB}, memo=bytes(MAX_MEMO_BYTES + 1))
     story.is_rejected(story.block("memo", story.genesis, [long]), "bad-tx-memo-length")
 
 
@@ -172,12 +179,12 @@ def shared_accounts_begin_at_a_height(story: Story) -> None:
                   -> b3 -> b4*  from block 3 on, which marks the new rule
     """
     account = wire.shared_account(TWO_OF_THREE)
-    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, 0, account, 1_000)])
-    payment = spend(story, TWO_OF_THREE, 0, {0: ALICE, 1: BOB})
+    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=account, amount=1_000)])
+    payment = spend(story, TWO_OF_THREE, way=0, signers={0: ALICE, 1: BOB})
     story.is_rejected(story.block("b2", b1, [payment]), "needs-newer-version")
-    story.transaction(payment, "needs-newer-version")
+    story.transaction(payment, code="needs-newer-version")
     b3 = story.grow("b3", b1)
-    story.transaction(payment, None)
+    story.transaction(payment, code=None)
     story.grow("b4", b3, [payment])
 
 
@@ -193,8 +200,10 @@ def the_mark_of_shared_accounts_is_optional(story: Story) -> None:
                         -> b5 -> b6     no mark, and then none for the next upgrade: bad-cb-mark
                               -> b7*    the mark of the next upgrade, which covers the optional one
     """
-    b1 = story.grow("b1", story.genesis, [story.pay(ALICE, 0, wire.shared_account(TWO_OF_THREE), 1_000)])
-    b2 = story.grow("b2", b1, [spend(story, TWO_OF_THREE, 0, {0: ALICE, 1: BOB})])
+    b1 = story.grow(
+        "b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=wire.shared_account(TWO_OF_THREE), amount=1_000)]
+    )
+    b2 = story.grow("b2", b1, [spend(story, TWO_OF_THREE, way=0, signers={0: ALICE, 1: BOB})])
     story.is_rejected(story.block("b3", b2, extra=bytes(MAX_MARK_BYTES)), "needs-newer-version")
     story.grow("b4", b2)
     b5 = story.branch("b5", b2, extra=bytes(32))

@@ -1,6 +1,10 @@
 """Level 2 cases for signatures.
 
 They must follow ZIP-215 exactly, and cover the domain, the chain and every byte of the transfer.
+
+Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
+with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
+the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
 """
 
 from __future__ import annotations
@@ -44,7 +48,7 @@ SMALL_ORDER = [
     )
     for sign in signs
 ]
-"""Return every encoding, canonical or not, of the eight points of small order."""
+"""Every encoding, canonical or not, of the eight points of small order."""
 
 
 def _is_point(y: int) -> bool:
@@ -85,7 +89,8 @@ def every_byte_is_signed(story: Story) -> None:
     genesis -> s0..s7   sender, sequence, recipient, amount, fee, memo, R or S altered: bad-tx-signature
             -> b1*      as signed
     """
-    pay = story.pay(ALICE, 0, BOB, 1, 1, memo=b"memo")
+    pay = story.pay(ALICE, sequence=0, recipient=BOB, amount=1, fee=1, memo=b"memo")
+    # The offsets are those of the first byte of each field, in the order of the diagram.
     for number, offset in enumerate((1, 33, 41, 73, 81, 91, 95, 127)):
         altered = bytearray(pay)
         altered[offset] ^= 1
@@ -100,7 +105,7 @@ def signed_by_another(story: Story) -> None:
     genesis -> b1       alice's transfer with bob's signature: bad-tx-signature
                  -> b2  bad-prevblk
     """
-    body = wire.transfer_body(ALICE.key, 0, BOB.key, 1, 0)
+    body = wire.transfer_body(ALICE.key, sequence=0, recipient=BOB.key, amount=1, fee=0)
     forged = body + BOB.sign(wire.signing_message(story.network.genesis_hash, body))
     b1 = story.block("b1", story.genesis, [forged])
     story.is_rejected(b1, "bad-tx-signature")
@@ -112,9 +117,9 @@ def signed_for_another_chain(story: Story) -> None:
     """
     genesis -> b1       the same transfer signed under another genesis hash: bad-tx-signature
     """
-    elsewhere = ALICE.transfer(wire.sha256d(b"another chain"), 0, BOB.key, 1)
+    elsewhere = ALICE.transfer(wire.sha256d(b"another chain"), sequence=0, recipient=BOB.key, amount=1)
     story.is_rejected(story.block("b1", story.genesis, [elsewhere]), "bad-tx-signature")
-    story.transaction(elsewhere, "bad-tx-signature")
+    story.transaction(elsewhere, code="bad-tx-signature")
 
 
 @signature_case()
@@ -122,7 +127,7 @@ def signed_without_the_domain(story: Story) -> None:
     """
     genesis -> b1, b2   the body signed bare, and under the genesis hash without the domain: bad-tx-signature
     """
-    body = wire.transfer_body(ALICE.key, 0, BOB.key, 1, 0)
+    body = wire.transfer_body(ALICE.key, sequence=0, recipient=BOB.key, amount=1, fee=0)
     b1 = story.block("b1", story.genesis, [body + ALICE.sign(body)])
     b2 = story.block("b2", story.genesis, [body + ALICE.sign(story.network.genesis_hash + body)])
     story.is_rejected(b1, "bad-tx-signature")
@@ -135,7 +140,7 @@ def one_bad_signature_among_good(story: Story) -> None:
     genesis -> b1       the second of three transfers is not signed: bad-tx-signature
             -> b2*      all three are
     """
-    pays = [story.pay(ALICE, sequence, BOB, 1) for sequence in range(3)]
+    pays = [story.pay(ALICE, sequence=sequence, recipient=BOB, amount=1) for sequence in range(3)]
     b1 = story.block("b1", story.genesis, [pays[0], _resigned(pays[1], bytes(64)), pays[2]])
     story.is_rejected(b1, "bad-tx-signature")
     story.grow("b2", story.genesis, pays)
@@ -147,7 +152,7 @@ def scalar_not_below_the_order(story: Story) -> None:
     genesis -> b1       S + L for S: the equation holds, but S is not canonical: bad-tx-signature
             -> b2*      S itself
     """
-    pay = story.pay(ALICE, 0, BOB, 1)
+    pay = story.pay(ALICE, sequence=0, recipient=BOB, amount=1)
     scalar = int.from_bytes(pay[-32:], "little")
     b1 = story.block("b1", story.genesis, [pay[:-32] + (scalar + ED25519_ORDER).to_bytes(32, "little")])
     story.is_rejected(b1, "bad-tx-signature")
@@ -160,17 +165,19 @@ def small_order_keys_sign_anything(story: Story) -> None:
     genesis -> b1*      196 transfers: each of the 14 encodings of small-order points as key, with each as R, S = 0
             -> b2       one of them with S = L: bad-tx-signature
     """
-    pays = [_unsigned(key, sequence, r, 0) for key in SMALL_ORDER for sequence, r in enumerate(SMALL_ORDER)]
-    bad = _unsigned(SMALL_ORDER[0], 0, SMALL_ORDER[0], ED25519_ORDER)
+    pays = [
+        _unsigned(key, sequence=sequence, r=r, s=0) for key in SMALL_ORDER for sequence, r in enumerate(SMALL_ORDER)
+    ]
+    bad = _unsigned(SMALL_ORDER[0], sequence=0, r=SMALL_ORDER[0], s=ED25519_ORDER)
     story.is_rejected(story.block("b2", story.genesis, [bad]), "bad-tx-signature")
     story.grow("b1", story.genesis, pays)
     for key in SMALL_ORDER:
-        story.account(key, 0, len(SMALL_ORDER))
+        story.account(key, balance=0, sequence=len(SMALL_ORDER))
 
 
 def _unsigned(key: bytes, sequence: int, r: bytes, s: int) -> bytes:
     """Return a raw transfer of amount 0 from `key` whose signature is the given R and S."""
-    return wire.transfer_body(key, sequence, BOB.key, 0, 0) + r + s.to_bytes(32, "little")
+    return wire.transfer_body(key, sequence=sequence, recipient=BOB.key, amount=0, fee=0) + r + s.to_bytes(32, "little")
 
 
 @signature_case()
@@ -181,17 +188,18 @@ def mixed_order_key(story: Story) -> None:
     """
     author = signer("mixed")
     scalar = sha512(author.seed).digest()[:32]
+    # Clamp the hash to get the secret scalar, as RFC 8032, 5.1.5 does.
     scalar = bytes([scalar[0] & 248, *scalar[1:31], scalar[31] & 127 | 64])
     order_8_point = SMALL_ORDER[10]
     mixed_key = bindings.crypto_core_ed25519_add(author.key, order_8_point)
     pays = [_signed_for_mixed_key(story, mixed_key, scalar, sequence) for sequence in range(8)]
     story.grow("b1", story.genesis, pays)
-    story.account(mixed_key, 0, 8)
+    story.account(mixed_key, balance=0, sequence=8)
 
 
 def _signed_for_mixed_key(story: Story, key: bytes, scalar: bytes, sequence: int) -> bytes:
     """Return a transfer from `key`, signed with only the key's large-order part: R = [r]B, S = r + k * scalar."""
-    body = wire.transfer_body(key, sequence, BOB.key, 0, 0)
+    body = wire.transfer_body(key, sequence=sequence, recipient=BOB.key, amount=0, fee=0)
     message = wire.signing_message(story.network.genesis_hash, body)
     r = bindings.crypto_core_ed25519_scalar_reduce(sha512(b"r" + message).digest())
     point = bindings.crypto_scalarmult_ed25519_base_noclamp(r)
@@ -206,8 +214,8 @@ def no_point_of_the_curve(story: Story) -> None:
     genesis -> b1       the key is no point: bad-tx-signature
             -> b2       R is no point: bad-tx-signature
     """
-    b1 = story.block("b1", story.genesis, [_unsigned(NO_POINT, 0, SMALL_ORDER[0], 0)])
-    pay = story.pay(ALICE, 0, BOB, 1)
+    b1 = story.block("b1", story.genesis, [_unsigned(NO_POINT, sequence=0, r=SMALL_ORDER[0], s=0)])
+    pay = story.pay(ALICE, sequence=0, recipient=BOB, amount=1)
     b2 = story.block("b2", story.genesis, [_resigned(pay, NO_POINT + pay[-32:])])
     story.is_rejected(b1, "bad-tx-signature")
     story.is_rejected(b2, "bad-tx-signature")
@@ -218,8 +226,8 @@ def recipient_that_is_no_point(story: Story) -> None:
     """
     genesis -> b1*      alice pays 32 bytes that are not a valid key: consensus does not check this
     """
-    story.grow("b1", story.genesis, [story.pay(ALICE, 0, NO_POINT, 5)])
-    story.account(NO_POINT, 5, 0)
+    story.grow("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=NO_POINT, amount=5)])
+    story.account(NO_POINT, balance=5, sequence=0)
 
 
 @signature_case()
@@ -230,6 +238,6 @@ def keys_of_rfc_8032(story: Story) -> None:
     authors = [Signer(bytes.fromhex(seed)) for seed, _ in RFC_8032_KEYS]
     keys = [author.key.hex() for author in authors]
     assert keys == [key for _, key in RFC_8032_KEYS]
-    story.grow("b1", story.genesis, [story.pay(author, 0, BOB, 0) for author in authors])
+    story.grow("b1", story.genesis, [story.pay(author, sequence=0, recipient=BOB, amount=0) for author in authors])
     for author in authors:
-        story.account(author, 0, 1)
+        story.account(author, balance=0, sequence=1)

@@ -1,6 +1,10 @@
 """Level 1 cases: encodings, counts and sizes.
 
 A malformed message must not mark the block with its header as invalid.
+
+Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
+with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
+the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
 """
 
 from __future__ import annotations
@@ -66,7 +70,7 @@ def count_of_253_in_its_shortest_form(story: Story) -> None:
     """
     genesis -> b1*      253 transactions: the count takes three bytes; in five of them it is bad-blk-encoding
     """
-    transfers = [story.pay(ALICE, sequence, BOB, 0) for sequence in range(252)]
+    transfers = [story.pay(ALICE, sequence=sequence, recipient=BOB, amount=0) for sequence in range(252)]
     b1 = story.block("b1", story.genesis, transfers)
     assert b1.raw[80:83] == b"\xfd\xfd\x00"
     story.is_rejected(b1, "bad-blk-encoding", raw=b1.header + b"\xfe\xfd\x00\x00\x00" + b1.raw[83:])
@@ -78,7 +82,7 @@ def count_that_lies(story: Story) -> None:
     """
     genesis -> b1*      two transactions announced as 1, 3, 65,535 and 2^64 - 1: bad-blk-encoding
     """
-    b1 = story.block("b1", story.genesis, [story.pay(ALICE, 0, BOB, 1)])
+    b1 = story.block("b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=BOB, amount=1)])
     for lie in (1, 3, 65_535, 2**64 - 1):
         story.is_rejected(b1, "bad-blk-encoding", raw=b1.header + wire.compact_size(lie) + b1.raw[81:])
     story.becomes_tip(b1)
@@ -100,9 +104,13 @@ def transaction_of_a_later_type(story: Story) -> None:
     genesis -> n1 -> n2 -> n3   a transaction of type 2, of type 255, none: needs-newer-version, all three
             -> b1*              a block under the current rules, though its branch has less work
     """
-    reward = wire.coinbase(1, MINER, SUBSIDY)
-    n1 = story.block("n1", story.genesis, transactions=[reward, wire.later(2, bytes(MIN_LATER_BYTES - 3))])
-    n2 = story.block("n2", n1, transactions=[wire.coinbase(2, MINER, SUBSIDY), wire.later(255, bytes(3000))])
+    reward = wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY)
+    n1 = story.block("n1", story.genesis, transactions=[reward, wire.later(kind=2, rest=bytes(MIN_LATER_BYTES - 3))])
+    n2 = story.block(
+        "n2",
+        n1,
+        transactions=[wire.coinbase(height=2, recipient=MINER, amount=SUBSIDY), wire.later(kind=255, rest=bytes(3000))],
+    )
     for block in (n1, n2, story.block("n3", n2)):
         story.is_rejected(block, "needs-newer-version")
     story.grow("b1", story.genesis)
@@ -114,8 +122,8 @@ def later_type_beside_broken_rules(story: Story) -> None:
     genesis -> n1, n2, n3       a later type with a transfer that nobody signed, without a coinbase, with a second one:
                                 needs-newer-version, as later versions may have other rules for these
     """
-    reward, later = wire.coinbase(1, MINER, SUBSIDY), wire.later(9, bytes(200))
-    unsigned = wire.transfer_body(ALICE.key, 0, BOB.key, 1, 0) + bytes(64)
+    reward, later = wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY), wire.later(kind=9, rest=bytes(200))
+    unsigned = wire.transfer_body(ALICE.key, sequence=0, recipient=BOB.key, amount=1, fee=0) + bytes(64)
     for name, body in (("n1", [reward, unsigned, later]), ("n2", [later]), ("n3", [reward, later, reward])):
         story.is_rejected(story.block(name, story.genesis, transactions=body), "needs-newer-version")
 
@@ -126,8 +134,8 @@ def later_type_that_is_no_transaction(story: Story) -> None:
     genesis -> b1, b2, b3       type 2 in 154 bytes, with a length past the end, with nothing after the type:
                                 bad-blk-encoding
     """
-    reward = wire.coinbase(1, MINER, SUBSIDY)
-    short = wire.later(2, bytes(MIN_LATER_BYTES - 4))
+    reward = wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY)
+    short = wire.later(kind=2, rest=bytes(MIN_LATER_BYTES - 4))
     for name, raw in (("b1", short), ("b2", b"\x02\xff\xff" + bytes(300)), ("b3", b"\x02")):
         story.is_rejected(story.block(name, story.genesis, transactions=[reward, raw]), "bad-blk-encoding")
 
@@ -137,7 +145,7 @@ def memo_length_past_the_end(story: Story) -> None:
     """
     genesis -> b1       the last transfer's memo_len promises one byte more than there is: bad-blk-encoding
     """
-    body = wire.transfer_body(ALICE.key, 0, BOB.key, 1, 0)
+    body = wire.transfer_body(ALICE.key, sequence=0, recipient=BOB.key, amount=1, fee=0)
     lying = body[:-2] + b"\x01\x00" + bytes(64)
     b1 = story.block("b1", story.genesis, [lying])
     story.is_rejected(b1, "bad-blk-encoding")
@@ -148,7 +156,7 @@ def memo_length_at_its_greatest(story: Story) -> None:
     """
     genesis -> b1       memo_len 65,535 with nothing after it: bad-blk-encoding
     """
-    body = wire.transfer_body(ALICE.key, 0, BOB.key, 1, 0)
+    body = wire.transfer_body(ALICE.key, sequence=0, recipient=BOB.key, amount=1, fee=0)
     b1 = story.block("b1", story.genesis, [body[:-2] + b"\xff\xff" + bytes(64)])
     story.is_rejected(b1, "bad-blk-encoding")
 
@@ -158,7 +166,7 @@ def extra_length_past_the_end(story: Story) -> None:
     """
     genesis -> b1       extra_len 255 over 32 bytes of extra: bad-blk-encoding
     """
-    honest = wire.coinbase(1, MINER, SUBSIDY)
+    honest = wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY)
     lying = honest[: COINBASE_BYTES - 1] + b"\xff" + honest[COINBASE_BYTES:]
     b1 = story.block("b1", story.genesis, transactions=[lying])
     story.is_rejected(b1, "bad-blk-encoding")
@@ -173,9 +181,12 @@ def block_of_the_greatest_size(story: Story) -> None:
     full = TRANSFER_BYTES + MAX_MEMO_BYTES
     fulls, left = divmod(MAX_BLOCK_BYTES - BLOCK_OVERHEAD, full)
     assert left >= TRANSFER_BYTES
-    transfers = [story.pay(ALICE, sequence, BOB, 0, memo=bytes(MAX_MEMO_BYTES)) for sequence in range(fulls)]
-    exact = story.pay(ALICE, fulls, BOB, 0, memo=bytes(left - TRANSFER_BYTES))
-    over = story.pay(ALICE, fulls, BOB, 0, memo=bytes(left - TRANSFER_BYTES + 1))
+    transfers = [
+        story.pay(ALICE, sequence=sequence, recipient=BOB, amount=0, memo=bytes(MAX_MEMO_BYTES))
+        for sequence in range(fulls)
+    ]
+    exact = story.pay(ALICE, sequence=fulls, recipient=BOB, amount=0, memo=bytes(left - TRANSFER_BYTES))
+    over = story.pay(ALICE, sequence=fulls, recipient=BOB, amount=0, memo=bytes(left - TRANSFER_BYTES + 1))
     b1 = story.block("b1", story.genesis, [*transfers, exact])
     b2 = story.block("b2", story.genesis, [*transfers, over])
     assert (len(b1.raw), len(b2.raw)) == (MAX_BLOCK_BYTES, MAX_BLOCK_BYTES + 1)
@@ -200,8 +211,12 @@ def memo_at_its_longest(story: Story) -> None:
             -> b2       memo of 513 bytes: bad-tx-memo-length, and the block is permanently invalid
                  -> b3  bad-prevblk
     """
-    b1 = story.block("b1", story.genesis, [story.pay(ALICE, 0, BOB, 1, memo=bytes(MAX_MEMO_BYTES))])
-    b2 = story.block("b2", story.genesis, [story.pay(ALICE, 0, BOB, 1, memo=bytes(MAX_MEMO_BYTES + 1))])
+    b1 = story.block(
+        "b1", story.genesis, [story.pay(ALICE, sequence=0, recipient=BOB, amount=1, memo=bytes(MAX_MEMO_BYTES))]
+    )
+    b2 = story.block(
+        "b2", story.genesis, [story.pay(ALICE, sequence=0, recipient=BOB, amount=1, memo=bytes(MAX_MEMO_BYTES + 1))]
+    )
     story.is_rejected(b2, "bad-tx-memo-length")
     story.is_rejected(story.block("b3", b2), "bad-prevblk")
     story.becomes_tip(b1)
@@ -228,7 +243,7 @@ def extra_at_its_shortest(story: Story) -> None:
             -> b2, b3   extra of 31 and of no bytes, with a transfer: bad-cb-length
                  -> b4  on b2: bad-prevblk
     """
-    pay = story.pay(ALICE, 0, BOB, 1)
+    pay = story.pay(ALICE, sequence=0, recipient=BOB, amount=1)
     b2 = story.block("b2", story.genesis, [pay], extra=bytes(MIN_EXTRA_BYTES - 1))
     story.is_rejected(b2, "bad-cb-length")
     story.is_rejected(story.block("b3", story.genesis, [pay], extra=b""), "bad-cb-length")
@@ -263,8 +278,12 @@ def inner_node_as_a_coinbase(story: Story) -> None:
 
 def _block_whose_node_reads_as_coinbase(story: Story) -> Forged:
     """Grind a block of two transactions until their concatenated txids parse as a coinbase (CVE-2017-12842)."""
-    rewards = (wire.coinbase(1, MINER, SUBSIDY, n.to_bytes(MIN_EXTRA_BYTES, "little")) for n in count())
-    pays = (story.pay(ALICE, 0, BOB, 1, memo=n.to_bytes(4, "little")) for n in count())
+    rewards = (
+        wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY, extra=n.to_bytes(MIN_EXTRA_BYTES, "little"))
+        for n in count()
+    )
+    pays = (story.pay(ALICE, sequence=0, recipient=BOB, amount=1, memo=n.to_bytes(4, "little")) for n in count())
+    # The first txid must begin with the coinbase's type byte, and the second must hold a fitting `extra_len`.
     reward = next(raw for raw in rewards if wire.sha256d(raw)[0] == 0)
     pay = next(raw for raw in pays if wire.sha256d(raw)[COINBASE_BYTES - 1 - 32] == 64 - COINBASE_BYTES)
     return story.block("b1", story.genesis, transactions=[reward, pay])
@@ -277,13 +296,19 @@ def lone_transactions(story: Story) -> None:
                         memo of 513 bytes bad-tx-memo-length; a coinbase by itself is bad-cb-multiple, and one of a
                         later type needs-newer-version
     """
-    pay = story.pay(ALICE, 0, BOB, 1, memo=b"memo")
-    story.transaction(pay, None)
+    pay = story.pay(ALICE, sequence=0, recipient=BOB, amount=1, memo=b"memo")
+    story.transaction(pay, code=None)
     for raw in (b"", pay[:1], pay[:-1], pay + b"\0", b"\x02" + pay[1:], b"\xff" + pay[1:]):
-        story.transaction(raw, "bad-tx-encoding")
-    story.transaction(story.pay(ALICE, 0, BOB, 1, memo=bytes(MAX_MEMO_BYTES)), None)
-    story.transaction(story.pay(ALICE, 0, BOB, 1, memo=bytes(MAX_MEMO_BYTES + 1)), "bad-tx-memo-length")
-    story.transaction(wire.coinbase(1, MINER, SUBSIDY), "bad-cb-multiple")
-    story.transaction(wire.coinbase(1, MINER, SUBSIDY, bytes(MAX_MARK_BYTES)), "bad-cb-multiple")
-    story.transaction(wire.coinbase(1, MINER, SUBSIDY, bytes(MAX_MARK_BYTES + 1)), "bad-cb-length")
-    story.transaction(wire.later(2, bytes(300)), "needs-newer-version")
+        story.transaction(raw, code="bad-tx-encoding")
+    story.transaction(story.pay(ALICE, sequence=0, recipient=BOB, amount=1, memo=bytes(MAX_MEMO_BYTES)), code=None)
+    story.transaction(
+        story.pay(ALICE, sequence=0, recipient=BOB, amount=1, memo=bytes(MAX_MEMO_BYTES + 1)), code="bad-tx-memo-length"
+    )
+    story.transaction(wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY), code="bad-cb-multiple")
+    story.transaction(
+        wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY, extra=bytes(MAX_MARK_BYTES)), code="bad-cb-multiple"
+    )
+    story.transaction(
+        wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY, extra=bytes(MAX_MARK_BYTES + 1)), code="bad-cb-length"
+    )
+    story.transaction(wire.later(kind=2, rest=bytes(300)), code="needs-newer-version")

@@ -1,4 +1,9 @@
-"""Level 3 cases: the rules for a header's timestamp and difficulty bits, which depend on the headers before it."""
+"""Level 3 cases: the rules for a header's timestamp and difficulty bits, which depend on the headers before it.
+
+Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
+with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
+the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
+"""
 
 from __future__ import annotations
 
@@ -145,7 +150,7 @@ def too_early_and_wrong(story: Story) -> None:
     """
     genesis -> b1       too early, and with a bad signature: whichever is checked first, it ends as bad-tx-signature
     """
-    unsigned = story.pay(ALICE, 0, BOB, 1)[:-64] + bytes(64)
+    unsigned = story.pay(ALICE, sequence=0, recipient=BOB, amount=1)[:-64] + bytes(64)
     b1 = story.block("b1", story.genesis, [unsigned], time=CLOCK + MAX_FUTURE_S + 1)
     story.stays_out(b1, "bad-tx-signature", pending_as="time-too-new")
     story.clock(CLOCK + 1)
@@ -191,8 +196,8 @@ def bits_in_another_form(story: Story) -> None:
 def bitcoin_window(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3 -> b4         bits as before: bad-diffbits
-                              -> b5*        the first window took 3 of 40 s: a fourth of the target, at most fourfold
-                                  -> b6     keeps them
+                              -> b5         the first window took 3 of 40 s: a fourth of the target, at most fourfold
+                                  -> b6*    keeps them
                                   -> b7     genesis' bits: bad-diffbits
     """
     tip = story.genesis
@@ -230,8 +235,7 @@ def asert_half_life_early(story: Story) -> None:
 @time_case(ASERT)
 def asert_half_life_late(story: Story) -> None:
     """
-    genesis -> b1 -> b2 -> b3*      b2 came a half-life late: twice the target; b3 two more late: pow_limit
-                           -> b4*
+    genesis -> b1 -> b2 -> b3 -> b4*       b2 came a half-life late: twice the target; b3 two more late: pow_limit
     """
     b1 = story.grow("b1", story.genesis)
     b2 = story.grow("b2", b1, time=b1.time + 30)

@@ -1,4 +1,9 @@
-"""Cases for hard forks: rules that change at an activation height, whose block must have the upgrade's mark."""
+"""Cases for hard forks: rules that change at an activation height, whose block must have the upgrade's mark.
+
+Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
+with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
+the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +65,7 @@ def blocks_grow_from_a_height_on(story: Story) -> None:
             -> b2 -> b3*    the same size, one block later
     """
     pays = [
-        story.pay(ALICE, sequence, BOB, 0, memo=bytes(MAX_MEMO_BYTES))
+        story.pay(ALICE, sequence=sequence, recipient=BOB, amount=0, memo=bytes(MAX_MEMO_BYTES))
         for sequence in range(MAX_BLOCK_BYTES // (TRANSFER_BYTES + MAX_MEMO_BYTES) + 1)
     ]
     story.is_rejected(story.block("b1", story.genesis, pays), "bad-blk-length")
@@ -87,7 +92,7 @@ def a_retarget_rule_takes_over(story: Story) -> None:
 def new_bits_for_a_chain_that_stands_still(story: Story) -> None:
     """
     genesis -> b1 -> b2         under the bits before: bad-diffbits
-                  -> b3* -> b4* under those that the upgrade names
+                  -> b3 -> b4*  under those that the upgrade names
     """
     b1 = story.grow("b1", story.genesis)
     story.is_rejected(story.block("b2", b1), "bad-diffbits")

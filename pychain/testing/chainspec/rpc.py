@@ -100,9 +100,11 @@ class RpcChain:
         return None
 
     def tip(self) -> bytes:
+        """Return the hash of the node's tip. JSON-RPC shows hashes with their bytes reversed."""
         return bytes.fromhex(self.call("getbestblockhash"))[::-1]
 
     def account(self, key: bytes) -> tuple[int, int] | None:
+        """Return the account's (balance, next sequence), or None if the node answers `getaccount` with an error."""
         try:
             account = self.call("getaccount", encode_address(self._hrp, key))
         except RefusedError:

@@ -63,7 +63,11 @@ class Story:
     def pay(
         self, sender: Signer, sequence: int, recipient: Signer | bytes, amount: int, fee: int = 0, memo: bytes = b""
     ) -> bytes:
-        """Return a raw signed transfer for this story's network."""
+        """Return a raw transfer that `sender` has signed for this story's network. It is not submitted.
+
+        sequence: the sender's nonce, which is 0 for its first transfer.
+        amount, fee: in base units.
+        """
         to = recipient if isinstance(recipient, bytes) else recipient.key
         return sender.transfer(self.network.genesis_hash, sequence, to, amount, fee, memo)
 
@@ -129,7 +133,7 @@ class Story:
 
         The tip is not checked, because the effect on pending blocks shows only at the next submission.
         """
-        step = Step(f"{CLOCK_SHOWS} {wall_s}", lambda chain: chain.set_clock(wall_s), (), None)
+        step = Step(f"{CLOCK_SHOWS} {wall_s}", lambda chain: chain.set_clock(wall_s), allowed=(), tip=None)
         self.steps.append(step)
 
     def invalidate(self, block: Forged, *, tip: Forged) -> None:
@@ -146,6 +150,9 @@ class Story:
         self._step(f"submit {block.name}", lambda chain: chain.submit(raw), *allowed)
 
     def _step(self, text: str, ask: Answer, *allowed: Any) -> None:
+        """Add a step that calls `ask` on the chain, and expects one of the `allowed` answers and the story's current
+        tip.
+        """
         self.steps.append(Step(text, ask, allowed, self._tip))
 
     @property
@@ -213,6 +220,7 @@ def play(story: Story, make_driver: DriverFactory, tip_of: TipOf = lambda chain,
     for number, step in enumerate(story.steps, 1):
         answer = step.ask(chain)
         where = f"step {number} of {len(story.steps)}, {step.text}"
+        # A driver answers None if its chain gives no answer that can be checked.
         if step.allowed and answer is not None and answer not in step.allowed:
             raise WrongAnswerError(f"{where}: {answer}, expected {step.allowed}")
         if step.tip is not None and (tip := tip_of(chain, step.tip.hash)) != step.tip.hash:
