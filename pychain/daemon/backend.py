@@ -50,9 +50,14 @@ class LoopSignal:
 class LocalMachine(Struct, frozen=True):
     """What the API knows about the daemon's process and host.
 
+    name: the name of the data directory.
     bound: the addresses of the P2P listening sockets, which may be wildcards.
     has_external: True if the operator configured external addresses.
+    started_ns: the monotonic time at which the daemon started.
     stop: starts a clean shutdown and returns at once.
+    prune_height: returns the height below which blocks may be pruned, or None if the node does not prune.
+    block_file_bytes: returns the total size of the block files.
+    prune: deletes the block files that hold only blocks below the given height.
     """
 
     name: str
@@ -83,10 +88,12 @@ class LocalMachine(Struct, frozen=True):
 
     @property
     def refused_connections(self) -> int:
+        """The number of P2P connections that were refused because all slots were taken or the node was stopping."""
         return self.transport.refused
 
     @property
     def proxy(self) -> str:
+        """The `host:port` of the proxy through which peers are dialled, or an empty string."""
         return self.transport.proxy
 
     def process_metrics(self) -> Iterable[Metric]:
@@ -115,6 +122,7 @@ class DaemonBackend:
 
     @property
     def mocked_s(self) -> int | None:
+        """The Unix time at which the wall clock is frozen, or None if it is running."""
         return self.clock.mocked_s
 
     def mock_time(self, wall_s: int | None) -> None:
@@ -124,6 +132,7 @@ class DaemonBackend:
 
     @property
     def offset_s(self) -> int:
+        """The seconds by which the node's wall clock is ahead of the system's."""
         return self.clock.offset_s
 
     def shift_time(self, offset_s: int) -> None:

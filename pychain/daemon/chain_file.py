@@ -54,9 +54,11 @@ def read_chain(source: BinaryIO, genesis_hash: bytes, max_block_bytes: int) -> I
     while head := source.read(RECORD_BYTES):
         number += 1
         found, length = head[: len(magic)], int.from_bytes(head[len(magic) :], "little")
+        # `startswith` also accepts a magic that the end of the file cut short, which is reported as truncation below.
         if not magic.startswith(found):
             what = f"{_describe_record(number, start)} is damaged" if number > 1 else _describe_foreign_file(found)
             raise ChainFileError(f"{what}: expected magic {magic.hex()}, found {found.hex()}")
+        # The length is checked before the read, so that a damaged length cannot make us allocate gigabytes.
         if len(head) == RECORD_BYTES and length > max_block_bytes:
             raise ChainFileError(
                 f"{_describe_record(number, start)} has {length} bytes, but the limit is {max_block_bytes}"

@@ -120,6 +120,8 @@ class _Loader:
     async def submit_blocks(self, raws: tuple[bytes, ...]) -> None:
         """Submit raw blocks, and wait for the node's verdict. Raises ImportFailedError if one is rejected."""
         answer = await self.engine.driver.ask(LoadBlocks(raws))
+        # The answer is None if the blocks are on the best chain, and INCONCLUSIVE if they are stored on a branch with
+        # less work. Any other answer is a rejection.
         self.is_best = answer != INCONCLUSIVE
         if answer is not None and self.is_best:
             # Let the valid blocks before it be committed, so that the message has the final height.
@@ -129,7 +131,11 @@ class _Loader:
 
 
 async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: Callable[[Progress], None]) -> Imported:
-    """Start an engine, submit the file's blocks chunk by chunk, and stop the engine."""
+    """Start an engine, submit the file's blocks chunk by chunk, and stop the engine.
+
+    A damaged record raises ChainFileError only after the blocks before it are committed. Raises ImportFailedError if a
+    block is rejected or the node fails.
+    """
     async with AsyncExitStack() as stack:
         loader = _Loader(settings, stack)
         driver = loader.engine.driver
@@ -141,6 +147,7 @@ async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: C
                 waiting.append(asyncio.create_task(loader.submit_blocks(chunk)))
                 # Yield to the event loop, so that the chunk is submitted before the next blocking read.
                 await asyncio.sleep(0)
+                # Waiting for the oldest chunk limits how much of the file is in memory.
                 while len(waiting) >= CHUNKS_AHEAD:
                     await waiting.popleft()
                 report(Progress(loader.height, chunks.read_bytes, file_bytes))

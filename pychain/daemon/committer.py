@@ -55,6 +55,7 @@ class Committer:
         """Cancel queued work, and wait for the running commit or maintenance step."""
         self._cancel_idle_timer()
         self.pool.shutdown(wait=False, cancel_futures=True)
+        # The wait runs on another thread, so that the event loop is not blocked by a long commit.
         await asyncio.to_thread(self.pool.shutdown)
 
     def _cancel_idle_timer(self) -> None:

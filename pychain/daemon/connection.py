@@ -38,7 +38,9 @@ class Owner(Protocol):
     buffer: memoryview
     """The receive buffer. All connections can share it, because the event loop reads and delivers one at a time."""
 
-    def feed(self, event: Input) -> None: ...
+    def feed(self, event: Input) -> None:
+        """Pass an input to the node."""
+        ...
 
     def admit(self, connection: Connection) -> int | None:
         """Register a new connection. Returns its peer id, or None if it is refused."""
@@ -176,11 +178,13 @@ class Connection(asyncio.BufferedProtocol):
         """
         assert self._transport is not None
         while self._outbox and not self._write_blocked and self._transport is not None:
+            # A write may call `pause_writing` before it returns, which ends this loop.
             piece = self._next_piece()
             self._in_transport += len(piece)
             self._transport.write(piece)
         if self._transport is None:
             return
+        # Whatever asyncio was given and no longer buffers has been accepted by the kernel.
         drained = self._in_transport - self._transport.get_write_buffer_size()
         self._in_transport -= drained
         if self._close_reason is not None:
@@ -193,6 +197,7 @@ class Connection(asyncio.BufferedProtocol):
         """Pop up to `PIECE_BYTES` from the send queue, splitting a large item or joining small ones."""
         first = self._outbox.popleft()
         if len(first) > PIECE_BYTES:
+            # Slices of a memoryview share the bytes, so a large message is not copied for each piece.
             rest = memoryview(first)
             self._outbox.appendleft(rest[PIECE_BYTES:])
             return rest[:PIECE_BYTES]
@@ -221,6 +226,7 @@ def describe_network_error(error: BaseException) -> str:
     """Return a short description of a network error, such as "connection refused"."""
     if isinstance(error, TimeoutError) and not error.errno:
         return "timed out"
+    # Resolver errors have negative numbers, which `os.strerror` does not know. They use their own text below.
     if isinstance(error, OSError) and error.errno is not None and error.errno > 0:
         return os.strerror(error.errno).lower()
     if isinstance(error, OSError) and error.strerror:

@@ -138,6 +138,7 @@ def _run_event_loop(settings: Settings, directory: DataDirectory, supervisor: Su
     except OSError as error:
         return format_os_error(error)
     except (MemoryError, RuntimeError) as error:
+        # Any RuntimeError other than the thread limit is a bug, and keeps its traceback.
         if isinstance(error, RuntimeError) and str(error) != _NO_THREAD:
             raise
         return "out of memory or threads: raise the limits of this process (see `ulimit -a`)"
@@ -199,6 +200,7 @@ class Daemon:
         (self._api_listener,) = self._bind((settings.options.api_host,), settings.api_port)
         self._stratum_listener = self._bind_stratum(settings)
         self._bound = tuple(NetAddress.observed(*listener.getsockname()[:2]) for listener in self._listeners)
+        # The descriptors that inbound peers may use. Under a very low limit they still get half.
         room = max(descriptors - RESERVED_DESCRIPTORS, descriptors // 2)
         proxy = None if settings.proxy is None else ProxyClient(settings.proxy)
         self._transport = Transport(self._feed, min(MAX_ACCEPTED, room), proxy)
@@ -262,6 +264,7 @@ class Daemon:
         return StratumServer(engine.node.queries, engine.driver.ask, self._events, engine.clock, room)
 
     def _bind_stratum(self, settings: Settings) -> socket.socket | None:
+        """Bind the Stratum listening socket. Returns None if no Stratum port is configured."""
         port = settings.options.stratum_port
         return None if port is None else self._bind((settings.options.stratum_host,), port)[0]
 
@@ -282,6 +285,7 @@ class Daemon:
         # goodbyes and make its last commit.
         self._stack.push_async_callback(self.stop)
         self._driver.feed(Start())
+        # The store found these blocks damaged while it opened, before there was a node to report them to.
         for damage in self._engine.store.damaged:
             self._driver.feed(BodyDamaged(damage.block_hash))
         await self._transport.serve(self._listeners)
@@ -398,6 +402,7 @@ class Daemon:
             self._feed(await resolve(name, port))
 
         task = self._loop.create_task(look_up())
+        # The event loop keeps only weak references to tasks, so hold the task until it is done.
         self._lookups[task] = None
         task.add_done_callback(self._lookups.pop)
 
@@ -441,6 +446,7 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
         libp2p=libp2p,
         seeds=settings.seeds,
         proxied=settings.proxy is not None,
+        # An external address without a port gets the listening port.
         external=tuple([each if each.port else NetAddress(each.host, bound[0].port) for each in settings.external]),
         mine_to=settings.mine_to,
         mine_interval_s=settings.options.mine_interval_s,

@@ -121,6 +121,7 @@ def is_in_use(path: Path) -> bool:
     except OSError:
         return False
     try:
+        # A shared lock fails only if a node holds the exclusive one. Closing the descriptor releases it again.
         fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
         return True
@@ -136,6 +137,7 @@ def _file_system_type(device: int) -> str | None:
         rows = [line.split() for line in _MOUNTS.read_text("utf-8", "replace").splitlines()]
     except OSError:
         return None
+    # The third field of a row is the device number, and the type follows the separator "-".
     return next((row[row.index("-") + 1] for row in rows if row[2] == number), None)
 
 
@@ -147,6 +149,7 @@ def _acquire_lock(path: Path) -> int:
     descriptor = open_internal(path / _LOCK, os.O_RDWR)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        # The file is emptied only after we have the lock, so that a refused process leaves the holder's pid intact.
         os.ftruncate(descriptor, 0)
         os.pwrite(descriptor, b"%d\n" % os.getpid(), 0)
     except OSError as error:

@@ -45,9 +45,13 @@ TIMER_GRAIN_S = 0.001
 class Machine(Protocol):
     """What the driver needs from the node's state machine."""
 
-    def handle(self, event: Input, now: Now, /) -> list[Effect]: ...
+    def handle(self, event: Input, now: Now, /) -> list[Effect]:
+        """Handle one input, and return the effects to execute in order."""
+        ...
 
-    def deadline(self) -> int | None: ...
+    def deadline(self) -> int | None:
+        """Return the monotonic time in nanoseconds at which the node needs its next `Tick`, or None."""
+        ...
 
 
 class Driver:
@@ -109,6 +113,7 @@ class Driver:
         answer: asyncio.Future[Answer] = self._loop.create_future()
         self._pending_answers[request_id] = answer
         try:
+            # Only the first request of a batch schedules the call. Later requests join it.
             if not self._unsent_requests:
                 self._loop.call_soon(self._feed_requests)
             self._unsent_requests.append(Asked(request_id, request))

@@ -83,13 +83,16 @@ class Engine:
 
         verifiers: the number of verification threads.
         stack: receives the callbacks that close the store and the pruner. The caller must close `workers` first.
+        meters: receives the durations of the node's turns and of the workers' jobs.
         execute_effect: executes the effects that the engine does not handle itself (network, mining, events).
-        on_congestion: see `Driver`.
+        tuning: sets the priority of the verification threads.
+        on_congestion: called with True when the node's input queue gets long, and with False when it is empty again.
 
         Raises StoreError or ConfigError if the directory holds another chain or cannot be used.
         """
         spec = config.rulebook.spec
         self._execute_other_effect = execute_effect
+        # Pruning deletes whole files, so a pruned node keeps each file to an eighth of its target size.
         roll_bytes = min(ROLL_BYTES, max(MIN_ROLL_BYTES, limits.prune_bytes // 8)) if limits.prune_bytes else ROLL_BYTES
         self.store: WritableStore = LmdbStore(
             directory, spec.genesis_hash, cache_bytes=limits.cache_bytes, roll_bytes=roll_bytes
@@ -115,7 +118,10 @@ class Engine:
         await self._pruner.prune(min(below, self.node.queries.tip.height - KEPT_BLOCKS))
 
     def _execute_effect(self, effect: Effect) -> None:
-        """Execute an effect: pass verification and disk jobs to the workers, and everything else to the owner."""
+        """Execute an effect: pass verification and disk jobs to the workers, and everything else to the owner.
+
+        A published `NewTip` also starts automatic pruning if that is due.
+        """
         if type(effect) is Publish:  # tested first, because there is one for every transfer
             if type(effect.event) is NewTip:
                 self._pruner.on_new_tip(effect.event.height)

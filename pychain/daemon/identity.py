@@ -27,4 +27,5 @@ def load_identity(datadir: Path, entropy: Entropy) -> Identity:
             file.write(seed)
     if len(seed) != ED25519_BYTES:
         raise ConfigError(f"{path} is not a node key: it has {len(seed)} bytes, not {ED25519_BYTES}")
+    # The second key is the static key for Noise. It is not stored, so every start has a new one.
     return Identity(SigningKey(seed), entropy.bytes(KEY_BYTES))

@@ -39,6 +39,7 @@ def outward_host(every: str) -> str | None:
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
             # Connecting a UDP socket only selects a route. No packet is sent.
+            # The target is an address reserved for documentation, with the discard port.
             probe.connect((somewhere, 9))
             return str(probe.getsockname()[0])
     except OSError:
@@ -53,6 +54,7 @@ def _bind_each(hosts: Sequence[str], port: int) -> list[socket.socket]:
             if host == _IPV6_ANY and len(hosts) > 1 and not _has_ipv6():
                 continue
             bound.append(_bind(host, port))
+            # If port 0 was requested, the other hosts must use the port that the first one was given.
             port = bound[0].getsockname()[1]
     except OSError:
         for listener in bound:

@@ -52,6 +52,7 @@ class LiveView:
     ready: the node's addresses.
     log: the path of the log file.
     interval_s: the mean block interval if blocks are mined on a timer, else 0.
+    external: the configured external addresses, shown if no listening address can be dialled.
     """
 
     def __init__(
@@ -150,6 +151,7 @@ class LiveView:
         if time.monotonic() >= self._tips_due:
             self._tips_due = time.monotonic() + TIPS_PERIOD_S
             others = islice(self._context.queries.other_tips(tip.height - MAX_DRAWN_BLOCKS), MAX_DRAWN_BLOCKS)
+            # A branch that starts at our tip only extends the active chain, so it is not drawn as a fork.
             self._tips = [each for each in others if each.entry.height - each.branch_length != tip.height]
         if not tip.height:
             return Text()

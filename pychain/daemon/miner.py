@@ -88,6 +88,7 @@ class _TemplateJob:
 
     def solved(self, block: Block) -> None:
         """Report the first solution, unless the job was replaced."""
+        # Several threads can find a solution at the same time. The lock lets only one of them report it.
         with self._lock:
             first = not self.stop.is_set()
             self.stop.set()

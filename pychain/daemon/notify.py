@@ -104,6 +104,7 @@ class Notifier:
                 self._enqueue(self._block, event.header.hash)
             if self._transaction is not None and self._initial_sync_done:
                 self._blocks.extend(event.connected)
+                # A single task scans the blocks, so that their commands are queued in chain order.
                 if not self._is_reading:
                     self._is_reading = True
                     self._backend.spawn(self._scan_blocks())
@@ -149,8 +150,13 @@ class Notifier:
             self._backend.spawn(self._run(_Command(command.setting, command.line.replace(NAME, hash_hex(name)))))
 
     async def _run(self, command: _Command) -> None:
-        """Run one command, killing it at the timeout. Its slot is freed when it exits or becomes slow."""
+        """Run one command, and kill it at the timeout.
+
+        The command occupies one of the `MAX_RUNNING` slots until it exits. After `SLOW_S` it gives up its slot and runs
+        on, so that it cannot block the queue, unless `MAX_SLOW` commands have already done so.
+        """
         process = await _start_process(command)
+        # `wait_for_exit` returns None if the process is still running.
         code = await wait_for_exit(process, min(SLOW_S, self._timeout_s))
         is_slow = code is None and self._timeout_s > SLOW_S and self._slow < MAX_SLOW
         if is_slow:

@@ -40,6 +40,7 @@ class Pruner:
 
     async def prune(self, below: int) -> None:
         """Delete the block files that hold only blocks below height `below`, regardless of the size limit."""
+        # `close` only waits for an automatic prune that is in progress. The pruner stays usable.
         await self.close()
         if below > 0:
             await asyncio.get_running_loop().run_in_executor(None, self._store.prune, below, 0)

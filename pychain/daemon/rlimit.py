@@ -17,6 +17,7 @@ def raise_descriptor_limit() -> int:
     """Raise the soft limit as far as the hard limit and `WANTED_DESCRIPTORS` allow. Returns the limit now in force."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     ceiling = WANTED_DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, WANTED_DESCRIPTORS)
+    # macOS refuses a limit above OPEN_MAX, so that is the second attempt.
     for wanted in (ceiling, min(ceiling, _MACOS_CEILING)):
         if soft == resource.RLIM_INFINITY or wanted <= soft:
             break

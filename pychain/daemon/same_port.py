@@ -17,6 +17,7 @@ def socket_on_listen_port(listeners: Iterable[socket.socket], target: NetAddress
     family = socket.AF_INET if target.ip is None or target.ip.version == 4 else socket.AF_INET6
     for listener in listeners:
         host, port = listener.getsockname()[:2]
+        # A socket bound to loopback reaches only loopback, so the listener must be of the same kind as the target.
         if listener.family != family or NetAddress(host, port).is_loopback != target.is_loopback:
             continue
         outgoing = socket.socket(family, socket.SOCK_STREAM)

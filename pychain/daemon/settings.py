@@ -268,6 +268,7 @@ def load_settings(
     Raises ConfigError if a value is invalid.
     """
     given = _from_flags(flags or {})
+    # A variable that a flag overrides is left out, so that an error in that flag is not blamed on the variable.
     variables = {name: value for name, value in _from_environment(environ).items() if name not in given}
     chosen = {**variables, **given}
     if config is None and environ.get("PYCHAIN_CONFIG"):
@@ -281,6 +282,7 @@ def load_settings(
         config_dir = settings.datadir
         if written := _from_file(config_dir / CONFIG_FILE, required=False):
             settings = resolve(Options(**{**written, **chosen}))
+    # The file was found through the data directory, so it cannot name a different one.
     if settings.datadir != config_dir:
         raise ConfigError(
             f"{config_dir / CONFIG_FILE} sets another data directory, {settings.datadir}: use --datadir to select it"
@@ -470,6 +472,7 @@ def _errors_name_variables(names: Container[str]) -> Iterator[None]:
     try:
         yield
     except ConfigError as error:
+        # An error about one option begins with that option's name and a colon.
         name, _, line = str(error).partition(": ")
         if name not in names:
             raise
@@ -564,6 +567,7 @@ def _parse_external(text: str) -> NetAddress:
         address = NetAddress.parse(strip_invisible(text).strip(), 0)
     except AddressError as error:
         raise ConfigError(f"external: {error}") from None
+    # Port 1 stands in for a missing port, so that only the host is checked.
     if not NetAddress(address.host, 1).is_usable:
         raise ConfigError(f"external: nobody can connect to {address.host}")
     return address

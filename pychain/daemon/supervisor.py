@@ -33,6 +33,7 @@ class Supervisor:
         self._log = log
         self._output: int | None = None
         address = os.environ.pop(VARIABLE, "")
+        # A leading "@" stands for Linux's abstract socket namespace, whose names begin with a zero byte.
         self._address = address.replace("@", "\0", 1) if address.startswith("@") else address
         self._is_ready = threading.Event()
 
@@ -56,6 +57,7 @@ class Supervisor:
     def report_stopping(self) -> None:
         """Report that the node is stopping. If it hangs for `MAX_STOP_S`, dump all threads to the log and exit."""
         stream = self._log.stream  # None after a rotation that failed
+        # The descriptor is duplicated, so that it stays valid if the log is rotated or closed before the dump.
         self._output = os.dup(stream.fileno()) if stream else os.open(os.devnull, os.O_WRONLY)
         with suppress(RuntimeError):  # no thread is left
             faulthandler.dump_traceback_later(MAX_STOP_S, exit=True, file=self._output)

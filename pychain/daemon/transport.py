@@ -87,7 +87,11 @@ class Transport:
             connection.abort(reason) if at_once else connection.hang_up(reason)
 
     def dial(self, endpoint: Endpoint, *, from_listener: bool = False, as_listener: bool = False) -> None:
-        """Dial in the background, and feed `PeerOpened` or `DialFailed`. The `Dial` effect documents the options."""
+        """Dial in the background, and feed `PeerOpened` or `DialFailed`.
+
+        from_listener: connect from the node's listening port if possible, for hole punching.
+        as_listener: treat the connection as inbound, so that the other side starts the handshake.
+        """
         task = asyncio.get_running_loop().create_task(self._dial(endpoint, from_listener, as_listener))
         self._dials[task] = None
         task.add_done_callback(self._dials.pop)
@@ -97,6 +101,7 @@ class Transport:
         connection = Connection(self, dialled=endpoint, as_listener=as_listener)
         reason = "this node is stopping"
         try:
+            # Fall back to an ordinary connection if the listening port was not requested or cannot be used.
             if not self._closing and not (
                 from_listener and await self._connect_from_listen_port(connection, endpoint.address)
             ):

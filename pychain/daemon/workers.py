@@ -133,7 +133,7 @@ class Workers:
         if len(transfers) <= MAX_INLINE_TRANSFERS:
             self._deliver_result(*_run_timed(lambda: self._run_transfer_checks(job, transfers, ALL_CORES)), durations)
         else:
-            self._submit(self._verifiers, lambda: self._run_transfer_checks(job, transfers, 1), durations)
+            self._submit(self._verifiers, lambda: self._run_transfer_checks(job, transfers, threads=1), durations)
 
     def read_blocks(self, effect: ReadBlocks) -> None:
         """Read blocks from disk on a reader thread, and deliver `BlocksRead`."""
@@ -184,6 +184,7 @@ class Workers:
         with self._python_stage_lock:
             results = parse_blocks(self._spec, effect.raws, effect.heights)
             prefetch = self._begin_prefetch(
+                # A block with a count of 1 has only its coinbase, and so no transfers whose accounts need loading.
                 [block for block in results if isinstance(block, Block) and block.count > 1]
             )
             results = check_blocks(self._spec, results, effect.heights)

@@ -97,6 +97,7 @@ class AsyncProxy:
         value = getattr(plain, name)
         if name == "events":
             return lambda *arguments, **named: Events(waiting, partial(value, *arguments, **named))
+        # Plain values and objects of the kit need no call to a node, so they are not awaited.
         if not callable(value) or isinstance(value, WRAPPED):
             return waiting.wrap(value)
         if name in NON_BLOCKING:

@@ -55,6 +55,7 @@ class Consumer:
             account = self._call_or_none("getaccount", address)
             found.append((f"balance of {address}", balance, None if account is None else account["balance"]))
         for txid in confirmed:
+            # True selects the verbose result, which has `confirmations`.
             located = self._call_or_none("getrawtransaction", txid, True)
             found.append((f"transaction {txid}", True, located is not None and located.get("confirmations", 0) > 0))
         return self._find_mistakes(found)
@@ -70,6 +71,10 @@ class Consumer:
         """Return a `Mistake` for each (subject, program's value, node's value) in `found` whose values differ."""
         now_s = self._node.now_s
         # The wrong value is part of the key, so a program that lags but keeps updating starts again at 0 seconds.
-        wrong = {(each[0], repr(each[1])): each for each in found if each[1] != each[2]}
+        wrong = {
+            (about, repr(believed)): (about, believed, actual)
+            for about, believed, actual in found
+            if believed != actual
+        }
         self._wrong_since = {key: self._wrong_since.get(key, now_s) for key in wrong}
         return [Mistake(*wrong[key], since_s=now_s - since_s) for key, since_s in self._wrong_since.items()]

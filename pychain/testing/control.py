@@ -138,6 +138,9 @@ class ControlSite:
             await asyncio.to_thread(self._move, self._speed * TICK_S)
 
     def _post(self, name: str, shape: type[Any], act: Callable[[Any], object]) -> RouteDef:
+        """Return the route `POST /world/<name>`, which needs the login and calls `act` with the body decoded as
+        `shape`.
+        """
         return RouteDef(
             "POST", f"/world/{name}", self._action_handler(shape, act), locked=True, body_limit=MAX_BODY_BYTES
         )

@@ -51,6 +51,8 @@ def _invalid_partitions(schedule: Schedule) -> Iterator[Obstacle]:
         for node, count in Counter(node for group in groups for node in group).items():
             if count > 1:
                 yield number, "partition", f"node {node} is in two groups"
+        # Nodes in no group form a group of their own, so the partition cuts something unless its first group has all
+        # nodes.
         if groups and len(groups[0]) < schedule.nodes:
             has_cut = True
         else:
@@ -84,6 +86,8 @@ def _steps_on_killed_nodes(schedule: Schedule) -> Iterator[Obstacle]:
     killed: set[int] = set()
     for _, _, number in sorted(timed):
         step = schedule.at[number]
+        # A step acts in the order resume, restart, kill, pause, reorg. So `resume` sees the nodes killed before this
+        # step.
         blocked = [("resume", node) for node in step.resume if node in killed and node not in step.restart]
         killed = (killed - {*step.restart}) | ({*step.kill} - unknown)
         blocked += [("pause", node) for node in step.pause if node in killed]

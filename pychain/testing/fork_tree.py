@@ -54,26 +54,27 @@ def render_svg(tree: Tree) -> str:
     parents = {block.parent for block in blocks.values()}
     leaves = sorted((each for each in blocks if each not in parents), key=lambda each: (-blocks[each].height, each))
     lanes: dict[str, int] = {}
+    # Each branch claims its blocks from the leaf backwards, until it meets a block that a longer branch has claimed.
     for lane, leaf in enumerate(leaves):
         current: str | None = leaf
         while current in blocks and current not in lanes:
             lanes[current] = lane
             current = blocks[current].parent
     first = min((block.height for block in blocks.values()), default=0)
-    place = {each: (MARGIN + STEP * (blocks[each].height - first), MARGIN + LANE * lanes[each]) for each in blocks}
+    centres = {each: (MARGIN + STEP * (blocks[each].height - first), MARGIN + LANE * lanes[each]) for each in blocks}
     lines, circles = [], []
-    for block_hash, (x, y) in place.items():
+    for block_hash, (x, y) in centres.items():
         block, colour = blocks[block_hash], COLOURS[lanes[block_hash] % len(COLOURS)]
-        if block.parent in place:
-            start_x, start_y = place[block.parent]
+        if block.parent in centres:
+            start_x, start_y = centres[block.parent]
             lines.append(f'<path d="M{start_x} {start_y} L{x} {y}" stroke="#999" stroke-width="2"/>')
         title = escape(f"block {block.height}, {block_hash}")
         circles.append(f'<circle cx="{x}" cy="{y}" r="{RADIUS}" fill="{colour}"><title>{title}</title></circle>')
         if block_hash in tree.nodes:
             text = f"{block.height}: " + ", ".join(f"node {index}" for index in tree.nodes[block_hash])
             circles.append(f'<text x="{x + 2 * RADIUS}" y="{y + 4}" font-size="12">{text}</text>')
-    width = max((x for x, _ in place.values()), default=0) + LABEL
-    height = max((y for _, y in place.values()), default=0) + MARGIN
+    width = max((x for x, _ in centres.values()), default=0) + LABEL
+    height = max((y for _, y in centres.values()), default=0) + MARGIN
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" height="{height}" '
         f'font-family="sans-serif">{"".join(lines)}{"".join(circles)}</svg>'

@@ -145,6 +145,7 @@ class Network:
         """
         for index in (*(between or ()), *(() if to is None else (to,))):
             check_index(index, len(self))
+        # `pairs` lists the affected directions as (sender, receiver). None stands for all of them.
         if between is None:
             pairs = None if to is None else [(node.index, to) for node in self.nodes if node.index != to]
         else:
@@ -173,6 +174,7 @@ class Network:
         Returns the hashes of the new blocks and the txids that were left out.
         """
         node = self._first_awake if on is None else self.nodes[on]
+        # An item as long as a hash in hex is a txid. Anything else is a signed transfer already.
         instead = [text if len(text) != 2 * HASH_BYTES else self._sign_double_spend(node, text) for text in replace]
         done = node.call("dev_reorg", depth, add, [*drop], instead)
         return Reorg(done["blocks"], done["left_out"])
@@ -182,6 +184,7 @@ class Network:
 
         Returns the transfer in hex. Raises ValueError if the sender is not a funded development key.
         """
+        # True selects the verbose result, with the transfer's decoded fields.
         found = node.call("getrawtransaction", txid, True)
         wallets = {wallet.address: wallet for wallet in map(node.wallet, range(DEV_KEYS))}
         sender = wallets.get(found.get("sender", ""))
@@ -242,6 +245,7 @@ class Network:
         node = self._first_awake
         hashes = (node.call("getblockhash", height) for height in range(1, node.tip.height + 1))
         with open_output(Path(path)) as out:
+            # Verbosity 0 returns the raw block in hex.
             write_chain(out, self.spec.genesis_hash, (bytes.fromhex(node.call("getblock", each, 0)) for each in hashes))
 
     def start_from(self, path: str | os.PathLike[str]) -> None:

@@ -106,7 +106,7 @@ class Node:
     def _miner_address(self) -> str:
         """The default address for this node's block rewards.
 
-        Its key is none of the funded wallets, so mining does not change their balances.
+        It does not belong to a funded wallet, so mining does not change the balances of those wallets.
         """
         return node_address(self.spec, DEV_KEYS + self.index)
 
@@ -197,9 +197,12 @@ class Node:
         self.network.wait(condition, timeout, what)
 
     def reorg(self, depth: int, add: int = 1, drop: Iterable[str] = (), replace: Iterable[str] = ()) -> Reorg:
-        """Replace the last `depth` blocks with a longer branch that this node mines.
+        """Replace the last `depth` blocks with a branch that this node mines, and that is at least `add` blocks longer.
 
-        See `Network.reorg`.
+        drop: txids to leave out of the new branch.
+        replace: double spends to put in the new branch, in the forms that `Network.reorg` describes.
+
+        Returns the hashes of the new blocks and the txids that were left out.
         """
         return self.network.reorg(depth, add, drop, replace, on=self.index)
 

@@ -55,7 +55,7 @@ class SocketConnection:
         self._on_data = hear
         self._is_open = True
         identity = Identity(SigningKey.generate(), os.urandom(32))
-        self._channel = SecureChannel(identity, True, SystemEntropy())
+        self._channel = SecureChannel(identity, dialled=True, entropy=SystemEntropy())
         self._socket = socket.create_connection((host, int(port)), HANDSHAKE_S)
         disable_delay(self._socket)
         self._socket.sendall(self._channel.output())
@@ -83,6 +83,7 @@ class SocketConnection:
                 continue
             except OSError:
                 data = b""
+            # The short timeout is only for polling. Sends get the long one again.
             self._socket.settimeout(HANDSHAKE_S)
             if not data:
                 self._on_closed()

@@ -94,6 +94,8 @@ def hello(
 def chain_work(blocks: Iterable[Raw]) -> int:
     """Return the total proof of work of the blocks, computed from the compact target (`bits`) in each header."""
     bits = [int.from_bytes(block.raw[72:76], "little") for block in blocks]
+    # The top byte of `bits` is the target's length in bytes, and the low 23 bits are its leading digits. A block's work
+    # is 2**256 / (target + 1).
     return sum(2**256 // (((each & 0x7FFFFF) << 8 * ((each >> 24) - 3)) + 1) for each in bits)
 
 
@@ -175,7 +177,8 @@ class Puppet:
     def _handle_message(self, said: Said) -> None:
         """Record a `goodbye`, answer a `ping` if `polite` is set, and pass any other message to `on_message`."""
         if said.name == "goodbye":
-            self.farewell = (said.fields[0], said.fields[1])
+            code, text = said.fields[0], said.fields[1]
+            self.farewell = (code, text)
         elif said.name == "ping" and self.polite:
             self.say("pong", *said.fields)
         else:
@@ -199,6 +202,7 @@ class Puppet:
 
         `kind` is TRANSACTION, BLOCK or COMPACT_BLOCK.
         """
+        # The fields of `want` are the kind and the list of hashes.
         return [wanted for fields in self.all("want") if fields[0] == kind for wanted in fields[1]]
 
 
@@ -246,8 +250,10 @@ class ChainPuppet(Puppet):
         if said.name in self.silent:
             return
         if said.name == "get_headers":
+            # The first field of `get_headers` is the block locator.
             self.announce(*self._after(said.fields[0])[:MAX_HEADERS])
         elif said.name == "want" and said.fields[0] in (BLOCK, COMPACT_BLOCK):
+            # The fields of `want` are the kind and the list of hashes.
             for block_hash in said.fields[1]:
                 self.serve(block_hash)
 

@@ -48,6 +48,7 @@ class RealNetwork(Runtime):
             (answer,) = self._loop.run(client.batch([Call(method, params)], timeout_s=timeout_s))
         except ClientError as error:
             raise UnansweredError(str(error)) from None
+        # `batch` returns the node's error response instead of raising it.
         if isinstance(answer, RefusedError):
             raise answer
         return answer

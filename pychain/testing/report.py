@@ -125,6 +125,7 @@ def compare(real: Sequence[Report], virtual: Sequence[Report]) -> list[Differenc
     found = []
     for figure, tolerance in TOLERANCE.items():
         here, there = _metric_range(real, figure), _metric_range(virtual, figure)
+        # The distance between the two ranges, which is negative if they overlap.
         gap = max(here.low - there.high, there.low - here.high)
         spread = max(here.high - here.low, there.high - there.low)
         found.append(Difference(figure, here, there, differs=gap > max(spread, tolerance)))

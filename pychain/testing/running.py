@@ -59,7 +59,7 @@ Progress = Callable[[float, float], None]
 
 
 class Run:
-    """One run of a fault schedule on a network. Call `play`, or `begin` and then `pass_for` to advance it in steps."""
+    """One run of a fault schedule on a network. Call `play`, or `begin` and then `run_for` to advance it in steps."""
 
     def __init__(
         self,
@@ -126,6 +126,7 @@ class Run:
     def _play(self) -> Report:
         """Run the three phases (schedule, convergence, confirmation of transfers) and return the report."""
         self.begin()
+        # If only a height can stop the run, a chain that has stalled would keep it going forever.
         if end_s(self._schedule) is None:
             self._schedule_at(self._planned_s, self._stop_if_stalled)
         self._execute_due(math.inf)
@@ -222,6 +223,7 @@ class Run:
 
         Actions with equal times run in the order they were added.
         """
+        # The counter breaks ties between equal times, because the actions themselves cannot be compared.
         heapq.heappush(self._agenda, (at_s, next(self._numbers), action))
 
     def _schedule_every(self, period_s: float, action: Callable[[], None]) -> None:
@@ -374,7 +376,8 @@ class Run:
     def _converge(self) -> float | None:
         """Wait until all running nodes have the same tip.
 
-        Returns the seconds this took, or records a failure and returns None.
+        If they still differ after half the time limit but have the same height, one more block is mined to break the
+        tie. Returns the seconds this took, or records a failure and returns None.
         """
         begun_s, limit_s = self._now_s, parse_duration(self._schedule.expect.converged_within)
         for last in (False, True):
@@ -394,7 +397,7 @@ class Run:
         return self._now_s - begun_s
 
     def _confirm_remaining(self) -> int:
-        """Resend unconfirmed transfers and mine blocks until all are confirmed, at most MAX_CLEARING times.
+        """Resend unconfirmed transfers and mine blocks until all are confirmed, at most MAX_FINAL_BLOCKS times.
 
         Returns how many were unconfirmed at the last check.
         """
@@ -479,6 +482,7 @@ def reorg_depth(node: Node, block_hash: str) -> int:
     node's active chain.
     """
     depth = 0
+    # A block that is not on the active chain has -1 confirmations.
     while (header := node.call("getblockheader", block_hash))["confirmations"] < 0:
         block_hash, depth = header["previousblockhash"], depth + 1
     return depth

@@ -80,6 +80,7 @@ def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = (), 
     try:
         schedule = msgspec.convert(document, Schedule)
     except msgspec.ValidationError as error:
+        # msgspec ends its message with the path of the value, as in "Expected `int` - at `$.at[2].height`".
         what, _, key_path = str(error).partition(" - at `$")
         raise _error_at(text, key_path.rstrip("`"), what) from None
     check_schedule(schedule, text, is_endless=is_endless)
@@ -109,7 +110,11 @@ def check_world(schedule: Schedule, world: World, plugins: Sequence[Plugin] = ()
 
 
 def check_schedule(schedule: Schedule, text: str = "", *, is_endless: bool = False) -> None:
-    """Raise ConfigError if a schedule breaks a rule that its types cannot express, or has a step that cannot happen."""
+    """Raise ConfigError if a schedule breaks a rule that its types cannot express, or has a step that cannot happen.
+
+    text: the TOML source, for line numbers.
+    is_endless: only a `stop` step ends the run, as in a served simulation.
+    """
     _check_values(schedule, text)
     try:
         links = planned_links(schedule, schedule.seed)

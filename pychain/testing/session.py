@@ -93,6 +93,7 @@ class Session:
         devnet = free.pop() if free else self._start(spec, rules, count, programs or {})
         self._loop.run(devnet.grow(count))
         self._loop.run(devnet.connect(links, count))
+        # The callback runs when the network is closed, and returns the devnet to the pool.
         return Network(RealNetwork(devnet, count, seed, self._loop, lambda: free.append(devnet)))
 
     def _start(self, spec: str, rules: ChainSpec, count: int, programs: Mapping[int, str]) -> PooledDevnet:
@@ -149,6 +150,7 @@ def _with_programs(plan: Plan, programs: Mapping[int, str]) -> Plan:
 def _process_exists(pid: int) -> bool:
     """Return True if a process with this id exists, even one of another user."""
     try:
+        # Signal 0 only checks that the process exists. Nothing is sent.
         os.kill(pid, 0)
     except ProcessLookupError:
         return False

@@ -81,6 +81,7 @@ def shrink(schedule: Schedule, fails: Fails) -> Schedule:
             return False
         return (_heals(candidate) or not must_heal) and fails(candidate)
 
+    # One reduction can make another possible, so repeat all three until none of them changes the schedule.
     while True:
         before = schedule
         for smaller in (_simplify, _with_fewer_steps, _with_fewer_nodes):
@@ -130,6 +131,7 @@ def _with_fewer_nodes(schedule: Schedule, fails: Fails) -> Schedule:
 
     Several seeds are tried, because removing a node changes who mines when.
     """
+    # Start with the highest index, so that removing a node does not renumber the nodes that are still to be tried.
     for index in range(schedule.nodes - 1, -1, -1):
         smaller = _without_node(schedule, index)
         if smaller is None:

@@ -167,6 +167,10 @@ class VirtualNetwork(Runtime):
             raise UnansweredError(str(error)) from None
 
     def find(self, node: int, address: str) -> list[str]:
+        """Make a node find one block now. Returns a list with its hash, or an empty list if its miner is idle.
+
+        A node with a strategy chooses the parent itself. Any other node mines on its tip and pays `address`.
+        """
         host = self._hosts[node]
         if not isinstance(host, DrivenHost):
             return [*self.call(node, "generatetoaddress", [1, address], CALL_TIMEOUT_S)]
@@ -217,6 +221,7 @@ class VirtualNetwork(Runtime):
         except ApiError as error:
             raise RpcError(error.code, error.message) from None
         with listening as source:
+            # Each event is fetched under the lock, because waiting for it runs the simulation. None ends the iteration.
             events_seen = iter(partial(self._lock.run, lambda: next(source, None)), None)
             yield (Event(event.kind, event.data) for event in events_seen)
 
@@ -245,6 +250,7 @@ class VirtualNetwork(Runtime):
             if self.simulation.heap.now_ns >= until_ns:
                 return False
             self._run_for(POLL_S)
+            # Programs that use the nodes over real ports need real time to react.
             if self._sites:
                 time.sleep(POLL_S)
         return True
@@ -283,6 +289,9 @@ class VirtualNetwork(Runtime):
                 host.ask(SetNetworking(True))
 
     def shape(self, quality: Quality, pairs: Sequence[tuple[int, int]] | None) -> None:
+        """Set the lag, loss and bandwidth for each (sender, receiver) in `pairs`, or for all links if `pairs` is
+        None.
+        """
         check_quality(quality)
         usual = self.simulation.network.link
         model = replace(

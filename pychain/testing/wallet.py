@@ -68,6 +68,7 @@ class Wallet:
         Raises RpcError if the node rejects the transfer.
         """
         signed = self.sign(to, amount, fee=fee, memo=memo)
+        # The second parameter is the highest fee rate that the node accepts, and 0 turns that check off.
         return str(self._node.call("sendrawtransaction", signed, *([0] if any_fee else [])))
 
     def sign(

@@ -63,6 +63,7 @@ class Payments:
             if block_hash is None or block_hash in self._searched:
                 return
             self._searched[block_hash] = None
+            # Verbosity 1 lists the block's txids.
             block = node.call("getblock", block_hash, 1)
             for txid in block["tx"]:
                 if txid in self._sent and txid not in self.confirmed_s:
@@ -88,6 +89,7 @@ def _try_send(node: Node, raw: str) -> None:
 def _is_mined(node: Node, txid: str) -> bool:
     """Return True if the transaction is on the node's active chain."""
     try:
+        # True selects the verbose result, which has `confirmations`.
         return int(node.call("getrawtransaction", txid, True).get("confirmations", 0)) > 0
     except RpcError:
         return False

@@ -27,7 +27,12 @@ UNMAP_TIMEOUT_S: Final = 2.0
 class PortMapper(Protocol):
     """A protocol client that can map one local port on the router."""
 
-    async def map(self, external_port: int, lifetime_s: int) -> Mapping: ...
+    async def map(self, external_port: int, lifetime_s: int) -> Mapping:
+        """Request a mapping, preferably from `external_port`. A lifetime of 0 removes the mapping.
+
+        Raises MappingError if the router refuses or does not answer.
+        """
+        ...
 
 
 class Forwarding:
@@ -38,6 +43,7 @@ class Forwarding:
     """
 
     def __init__(self, port: int, ways: Sequence[PortMapper], mapped: Callable[[str, int], None]) -> None:
+        """Prepare to map the local `port`. `ways` are the protocol clients, in the order in which they are tried."""
         self._port = port
         self._mappers = ways
         self._mapped = mapped
@@ -59,7 +65,7 @@ class Forwarding:
             await asyncio.wait((self._task,))
         if self._mapper is not None and self._mapping is not None:
             with suppress(MappingError, TimeoutError):
-                await asyncio.wait_for(self._mapper.map(self._mapping.port, 0), UNMAP_TIMEOUT_S)
+                await asyncio.wait_for(self._mapper.map(self._mapping.port, lifetime_s=0), UNMAP_TIMEOUT_S)
 
     async def _run(self) -> None:
         while True:
@@ -80,13 +86,17 @@ class Forwarding:
                 reasons.append(str(error))
                 continue
             self._mapper = mapper
-            if self._mapping is None or mapping[:2] != self._mapping[:2] or self._failures >= MAX_FAILURES:
+            last = self._mapping
+            is_changed = last is None or (mapping.host, mapping.port) != (last.host, last.port)
+            # A mapping that was reported as lost must be reported again, even if it is the same as before.
+            if is_changed or self._failures >= MAX_FAILURES:
                 _log.info("the router forwards %s port %d to this node", mapping.host, mapping.port)
                 self._mapped(mapping.host, mapping.port)
             self._mapping = mapping
             self._failures = 0
             return
         self._failures += 1
+        # Warn once for each outage: at the first failure if there never was a mapping, or else when it counts as lost.
         if self._failures == (1 if self._mapping is None else MAX_FAILURES):
             _log.warning("port %d is not forwarded: %s", self._port, "; ".join(reasons))
             if self._mapping is not None:

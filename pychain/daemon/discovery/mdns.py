@@ -114,6 +114,7 @@ def _decode_txt(text: bytes) -> Iterator[str]:
     """Yield the multiaddrs in the data of a TXT record."""
     at = 0
     while at < len(text):
+        # Each entry is a length byte, followed by that many bytes of text.
         entry = text[at + 1 : at + 1 + text[at]]
         if entry.startswith(_KEY) and entry.isascii():
             yield entry[len(_KEY) :].decode("ascii")

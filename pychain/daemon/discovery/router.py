@@ -29,11 +29,13 @@ T = TypeVar("T")
 def default_router(routes: Path = ROUTES) -> str:
     """Return the IPv4 address of the default gateway. Raises MappingError if there is none, or this is not Linux."""
     try:
+        # The first line of the table holds the column titles.
         rows = [line.split() for line in routes.read_text("ascii").splitlines()[1:]]
     except OSError:
         rows = []
     for row in rows:
         destination, gateway, flags, mask = (int(row[column], 16) for column in (1, 2, 3, 7))
+        # The default route matches every destination. Linux prints its gateway as a little-endian number.
         if destination == mask == 0 and flags & _IS_GATEWAY:
             return str(IPv4Address(gateway.to_bytes(4, "little")))
     raise MappingError("this machine has no default route that could be read")
@@ -58,7 +60,8 @@ class Router:
     async def map(self, external_port: int, lifetime_s: int) -> Mapping:
         """Request a mapping, preferably from `external_port`. A lifetime of 0 removes the mapping.
 
-        Raises MappingError if the router refuses or does not answer.
+        PCP is tried first. If the router answers with NAT-PMP, that protocol is used until a request times out. Raises
+        MappingError if the router refuses or does not answer.
         """
         host = self._host or default_router()
         loop = asyncio.get_running_loop()
@@ -87,6 +90,7 @@ class Router:
         return await exchange.ask(request, lambda data: pcp.decode_map_response(data, self._nonce, self._port))
 
     async def _map_by_natpmp(self, exchange: _Exchange, external_port: int, lifetime_s: int) -> Mapping:
+        # Unlike PCP, NAT-PMP leaves the external address out of its mapping response, so that takes a second request.
         host = await exchange.ask(natpmp.ADDRESS_REQUEST, natpmp.decode_address_response)
         request = natpmp.map_request(self._port, external_port, lifetime_s)
         return Mapping(host, *await exchange.ask(request, lambda data: natpmp.decode_map_response(data, self._port)))
@@ -136,6 +140,7 @@ class _Exchange(asyncio.DatagramProtocol):
                 raise answer
             try:
                 return read(answer)
+            # OtherVersionError is a DecodeError too, but the caller needs it to switch to NAT-PMP.
             except OtherVersionError:
                 raise
             except DecodeError:  # a late or unrelated datagram

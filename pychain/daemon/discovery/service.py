@@ -78,6 +78,7 @@ async def find_local_peers(
     try:
         hosts = local_ipv4_hosts([address.host for address in listening])
         own = [str(Endpoint(NetAddress(host, listening[0].port), peer_id)) for host in hosts]
+        # A node that listens on no IPv4 address announces nothing, but still searches on all interfaces.
         peers = LocalPeers(hosts or local_ipv4_hosts([EVERY_HOST]), own, found)
         await peers.start()
     except OSError as error:

@@ -47,6 +47,7 @@ class UpnpRouter:
                 self._router.deleteportmapping(external_port, "TCP")
             return Mapping(self._router.externalipaddress(), external_port, lifetime_s)
         except Exception as error:  # the library raises nothing more specific
+            # Forget the router, so that the next request discovers it again.
             self._router = None
             if isinstance(error, MappingError):
                 raise
@@ -56,6 +57,7 @@ class UpnpRouter:
         """Map the external port `wanted`, or a random one if it is taken. Returns the port that was mapped."""
         others = [LEAST_PORT + secrets.randbelow(1 + 65535 - LEAST_PORT) for _ in range(OTHER_PORTS)]
         for port in (wanted, *others):
+            # An existing mapping begins with the local host and port to which it forwards.
             entry = self._router.getspecificportmapping(port, "TCP")
             # Skip a port that belongs to someone else, because some routers would silently replace the mapping.
             if entry is not None and entry[:2] != (self._router.lanaddr, self._port):
@@ -71,6 +73,7 @@ class UpnpRouter:
 
     def _forward(self, port: int, lifetime_s: int) -> None:
         """Add a mapping from external `port`. Falls back to a permanent one if the router supports no other kind."""
+        # External port, protocol, local host, local port, description, and remote host (empty allows any).
         arguments = port, "TCP", self._router.lanaddr, self._port, NAME, ""
         if not self._only_permanent:
             try:
@@ -80,6 +83,7 @@ class UpnpRouter:
                 if _PERMANENT not in str(error):
                     raise
                 self._only_permanent = True
+        # In UPnP a lease duration of 0 means that the mapping never expires.
         self._router.addportmapping(*arguments, 0)
 
     def _discover(self) -> Any:

@@ -122,46 +122,50 @@ class BlockFiles:
 
         Raises StoreFullError if there is no space, and StoreError if writing fails for another reason.
         """
-        places: dict[bytes, BodyLocation] = {}
+        locations: dict[bytes, BodyLocation] = {}
         records: list[bytes] = []
         """Alternating record headers and bodies, to be written to `file` at offset `start`."""
         file, start = end
         offset = start
         try:
             for block_hash, body in bodies.items():
+                # Start a new file if the record does not fit. An empty file accepts any record, however large.
                 if offset and offset + _RECORD.size + len(body) > self._roll_bytes:
                     self._write(file, start, records)
                     file, start, offset, records = file + 1, 0, 0, []
                 crc = zlib.crc32(body)
-                places[block_hash] = BodyLocation(file, offset, len(body), crc)
+                locations[block_hash] = BodyLocation(file, offset, len(body), crc)
                 records += (_RECORD.pack(_MAGIC, len(body), crc), body)
                 offset += _RECORD.size + len(body)
             self._write(file, start, records)
         except OSError as error:
             kind = StoreFullError if error.errno in NO_ROOM else StoreError
             raise kind(f"cannot write blocks in {self._directory}: {error.strerror}", error.errno) from error
-        return AppendResult(places, Position(file, offset))
+        return AppendResult(locations, Position(file, offset))
 
-    def read(self, block_hash: bytes, place: BodyLocation) -> bytes:
-        """Read the body at `place`. Raises DamagedBlockError if it is unreadable or fails its checksum."""
+    def read(self, block_hash: bytes, location: BodyLocation) -> bytes:
+        """Read the body at `location`. Raises DamagedBlockError if it is unreadable or fails its checksum."""
 
         def damaged(fault: str) -> DamagedBlockError:
-            return DamagedBlockError(block_hash, fault, f" in {self.path(place.file)} at offset {place.offset}")
+            return DamagedBlockError(block_hash, fault, f" in {self.path(location.file)} at offset {location.offset}")
 
         try:
             # A `Path` and a buffered file would cost several times as much as reading a small block.
-            descriptor = os.open(f"{self._directory}/{_name(place.file)}", os.O_RDONLY)
+            descriptor = os.open(f"{self._directory}/{_name(location.file)}", os.O_RDONLY)
             try:
-                if os.pread(descriptor, _RECORD.size, place.offset) != _RECORD.pack(_MAGIC, place.length, place.crc):
+                if os.pread(descriptor, _RECORD.size, location.offset) != _RECORD.pack(
+                    _MAGIC, location.length, location.crc
+                ):
                     raise damaged("the record header does not match the index")
-                body = os.pread(descriptor, place.length, place.offset + _RECORD.size)
+                body = os.pread(descriptor, location.length, location.offset + _RECORD.size)
             finally:
                 os.close(descriptor)
+        # DamagedBlockError is an OSError too, so it must not reach the next clause and be wrapped again.
         except DamagedBlockError:
             raise
         except OSError as error:
             raise damaged(f"it cannot be read ({error.strerror})") from error
-        if zlib.crc32(body) != place.crc:
+        if zlib.crc32(body) != location.crc:
             raise damaged("its checksum does not match")
         return body
 

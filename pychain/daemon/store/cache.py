@@ -56,6 +56,8 @@ class AccountCache:
     def _insert(self, rows: bytes) -> None:
         """Add rows to the young generation, and rotate the generations if it is full. The caller holds the lock."""
         young = self.generations[0]
+        # Only the young generation receives rows. When it is full it becomes the old one, unless the cache has no
+        # capacity.
         young.table.put(rows)
         if len(young) > self._half:
             self.generations = AccountTable(), young if self._half else AccountTable()

@@ -98,6 +98,7 @@ class Snapshot:
         """Return up to `limit` rows (key, value) with keys below `key`, in descending order."""
         try:
             with self.lock, self._transaction.cursor(database) as cursor:
+                # `set_range` finds the first row at or above `key`. If there is none, every row is below `key`.
                 found = cursor.prev() if cursor.set_range(key) else cursor.last()
                 return list(islice(cursor.iterprev(), limit)) if found else []
         except lmdb.Error as error:
@@ -257,6 +258,7 @@ class Environment:
                 line = f"no address space is left to map more than {size} bytes of {self._directory}"
                 raise StoreFullError(line, errno.ENOMEM)
             extra //= 2
+        # Round the new size up to a multiple of `_MAP_STEP`.
         self._move_map(-(-(size + extra) // _MAP_STEP) * _MAP_STEP)
 
     def _move_map(self, size: int) -> None:
@@ -292,6 +294,7 @@ def to_store_error(error: lmdb.Error, directory: Path) -> StoreError:
     line = f"the index in {directory} failed: {error}"
     if isinstance(error, _DAMAGE):
         return DamagedStoreError(f"{line}; move it and the blocks directory away to sync again")
+    # py-lmdb's errors have no errno, so the cause is recognised by its text.
     code = next((code for code in (*NO_ROOM, errno.EIO) if os.strerror(code) in str(error)), None)
     if code == errno.EIO and _is_out_of_space(directory):
         code = errno.ENOSPC

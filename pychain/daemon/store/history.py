@@ -1,10 +1,12 @@
 """The address index: for each account, the transactions that it sent or received.
 
-An *entry* is a transaction's location as one number (see `entry_of`). A *touch* is a record of an account key followed
-by an entry, for an account that the transaction touches.
+A *transaction number* packs the connection number of a transaction's block and its position in that block into 64 bits
+(see `pack_tx_number`). A *history record* is an account key followed by the number of a transaction that the account
+sent or received.
 
-A table row holds up to `ROW_ENTRIES` entries of one account, and its key is the first touch. Rows are never deleted.
-The entries of a disconnected block have a connection number that no longer exists, so readers skip them.
+A table row holds up to `ROW_TX_NUMBERS` transaction numbers of one account, and its key is the first history record.
+Rows are never deleted. The transactions of a disconnected block have a connection number that no longer exists, so
+readers skip them.
 """
 
 from __future__ import annotations
@@ -20,7 +22,10 @@ from pychain.ledger.store import TransactionPlace
 ENTRY_BYTES = 8
 TOUCH_BYTES = KEY_BYTES + ENTRY_BYTES
 ROW_ENTRIES = 128
-"""The most entries in a row. At one kilobyte, several rows fit in a page and reading the newest entries is cheap."""
+"""The most transaction numbers in a row.
+
+At one kilobyte, several rows fit in a page and the newest are cheap to read.
+"""
 
 MAX_ENTRY = 2**64 - 1
 
@@ -28,50 +33,56 @@ _READ_ROWS = 16
 """Rows read at a time."""
 
 
-def history_rows(touches: bytes | memoryview) -> Iterator[tuple[bytes, bytes]]:
-    """Group sorted, concatenated touches into sorted rows (key, value) of the history table.
+def history_rows(records: bytes | memoryview) -> Iterator[tuple[bytes, bytes]]:
+    """Group sorted, concatenated history records (account key, transaction number) into sorted table rows (key, value).
 
-    Adding later touches does not change the keys of the earlier rows. So a sweep that is repeated after a crash
+    Adding later records does not change the keys of the earlier rows. So a sweep that is repeated after a crash
     overwrites its rows and does not duplicate them.
     """
-    whole = memoryview(touches)
-    entries = whole.cast("Q")[KEY_BYTES // ENTRY_BYTES :: TOUCH_BYTES // ENTRY_BYTES]
-    starts = native.record_runs(touches, TOUCH_BYTES, KEY_BYTES, ROW_ENTRIES)
-    for first, end in pairwise((*starts, len(entries))):
+    whole = memoryview(records)
+    # View the records as 8-byte words, and select the last word of each, which is its transaction number.
+    tx_numbers = whole.cast("Q")[KEY_BYTES // ENTRY_BYTES :: TOUCH_BYTES // ENTRY_BYTES]
+    # A new row starts wherever the account changes or the previous row is full.
+    starts = native.record_runs(records, TOUCH_BYTES, KEY_BYTES, ROW_ENTRIES)
+    for first, end in pairwise((*starts, len(tx_numbers))):
         at = first * TOUCH_BYTES
-        yield bytes(whole[at : at + TOUCH_BYTES]), entries[first + 1 : end].tobytes()
+        # The first record is the row's key, so the value holds only the transaction numbers after it.
+        yield bytes(whole[at : at + TOUCH_BYTES]), tx_numbers[first + 1 : end].tobytes()
 
 
 def stored_entries(
     rows_before: Callable[[bytes, int], Sequence[tuple[bytes, bytes]]], key: bytes, before: int
 ) -> Iterator[int]:
-    """Yield the entries of account `key` in the history table that are below `before`, newest first.
+    """Yield the transaction numbers of account `key` in the history table that are below `before`, newest first.
 
     rows_before: called with a key and a limit. Returns the rows below that key in descending order.
     """
     start = history_key(key, before)
     while rows := rows_before(start, _READ_ROWS):
         for row_key, row in rows:
+            # Rows are sorted by account, so the first row of another account ends this account's history.
             if not row_key.startswith(key):
                 return
-            for entry in reversed(decode_history(row_key, row)):
-                if entry < before:
-                    yield entry
+            for tx_number in reversed(decode_history(row_key, row)):
+                if tx_number < before:
+                    yield tx_number
+        # Continue below the key of the last row that was read.
         start = rows[-1][0]
 
 
 def connected_locations(
-    entries: Iterable[int], limit: int, block_of: Callable[[int], bytes | None]
+    tx_numbers: Iterable[int], limit: int, block_of: Callable[[int], bytes | None]
 ) -> Iterator[TransactionPlace]:
-    """Yield the block hash and position of the first `limit` entries whose block is still in the active chain.
+    """Convert transaction numbers to locations (block hash, position), and yield the first `limit` that are in the
+    active chain.
 
     block_of: returns the block hash for a connection number, or None if that block was disconnected.
     """
     blocks: dict[int, bytes | None] = {}
-    for entry in entries:
+    for tx_number in tx_numbers:
         if not limit:
             return
-        number, position = entry >> 32, entry & 0xFFFFFFFF
+        number, position = tx_number >> 32, tx_number & 0xFFFFFFFF
         if number not in blocks:
             blocks[number] = block_of(number)
         block_hash = blocks[number]

@@ -76,6 +76,7 @@ def block_rows(blocks: Iterable[tuple[BlockAccounts, bytes]]) -> Iterator[bytes]
         size += len(head) + len(txids) + members.size
         if size >= ROW_BYTES:
             yield add_checksum(b"".join(parts))
+            # The next row starts with the same kind byte.
             parts, size = parts[:1], 0
     if size:
         yield add_checksum(b"".join(parts))
@@ -109,6 +110,7 @@ def _apply_row(layer: Layer, reader: Reader) -> None:
         count = reader.u32()
         keys = split_hashes(reader.read_bytes(count * KEY_BYTES))
         values = iter(from_little_endian("Q", reader.read_bytes(count * 16)))
+        # `values` alternates balances and sequences. Passing the one iterator twice makes `map` read them in pairs.
         layer.accounts.update(zip(keys, map(Account, values, values), strict=True))
         reader.finish()
     elif kind == _BLOCKS:

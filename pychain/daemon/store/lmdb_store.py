@@ -158,15 +158,18 @@ class LmdbStore:
         start = b"\0"
         while rows := self._environment.pinned.rows(self._databases.headers, start, _INDEX_SLICE):
             yield decode_index(rows)
+            # Appending a zero byte gives the smallest key after the last one that was read.
             start = rows[-1][0] + b"\0"
 
     def account(self, key: bytes) -> Account:
+        """Return the account with this public key, or `ABSENT` if there is none."""
         return self._state.account(key)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
         return decode_accounts(self.account_rows(b"".join(keys)))
 
     def account_rows(self, keys: bytes) -> bytes:
+        """Return the packed rows (key, balance, sequence) for concatenated public keys."""
         return self._state.account_rows(keys)
 
     def scan_accounts(self, prefix: bytes = b"") -> Iterator[Mapping[bytes, Account]]:
@@ -184,9 +187,13 @@ class LmdbStore:
         return None if row is None else decode_reward(row)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
+        """Return the block hash and position of a transaction, or None if it is not in the active chain."""
         return self._state.transaction(txid)
 
     def history(self, key: bytes, limit: int, before: bytes | None = None) -> list[TransactionPlace]:
+        """Return the locations of up to `limit` transactions of account `key`, newest first, older than the txid
+        `before`.
+        """
         return self._state.history(key, limit, before)
 
     def table(self, name: str) -> bytes | None:
@@ -207,6 +214,7 @@ class LmdbStore:
 
     @property
     def pruned_below(self) -> int:
+        """The height below which block bodies may have been pruned, or 0 if nothing was pruned."""
         return pruned_below(self._files, self._environment.newest, self._databases)
 
     def body(self, block_hash: bytes) -> bytes | None:
@@ -218,6 +226,7 @@ class LmdbStore:
         return self._environment.newest.get(self._databases.bodies, block_hash) is not None
 
     def prefetch(self, keys: Sequence[bytes]) -> None:
+        """Load accounts into the cache. Each item of `keys` is one or more concatenated public keys."""
         self._state.prefetch(keys)
 
     def commit(self, batch: Batch) -> None:
@@ -316,7 +325,7 @@ class LmdbStore:
         """Sweep all visible changes with the largest steps, stopping early after `within_s` seconds."""
         self._pace.hurried = True
         until = time.monotonic() + within_s
-        while self._sweep_step(1) and time.monotonic() < until:
+        while self._sweep_step(min_bytes=1) and time.monotonic() < until:
             pass
         self._pace.hurried = False
 
@@ -327,6 +336,7 @@ class LmdbStore:
         start = b"\0"
         while rows := self._environment.pinned.rows(self._databases.journal, start, _JOURNAL_SLICE):
             yield from rows
+            # Appending a zero byte gives the smallest key after the last one that was read.
             start = rows[-1][0] + b"\0"
 
     def _stored_end(self) -> tuple[Position, list[bytes]]:

@@ -45,13 +45,18 @@ class BlockAccounts(Struct, frozen=True, gc=False):
         return sorted({*_positions(self.senders, index), *_positions(self.recipients, index)}, reverse=True)
 
     def location_records(self, txids: bytes) -> bytes:
-        """Return a (txid, entry) record for each of the block's concatenated `txids`, also concatenated."""
+        """Return a (txid, transaction number) record for each of the block's concatenated `txids`, also
+        concatenated.
+        """
         first = entry_of(self.number, 0)
         return txids + first.to_bytes(8, "big") if len(self.senders) == 1 else native.numbered(txids, first)
 
     def touches(self) -> bytes:
-        """Return an (account key, entry) record for each account that each transaction touches, concatenated."""
+        """Return the block's history records, concatenated: an (account key, transaction number) for each sender and
+        recipient.
+        """
         first = entry_of(self.number, 0)
+        # A block with only its coinbase has one account and one record.
         if len(self.senders) == 1:
             return self.keys + first.to_bytes(8, "big")
         return native.touches(self.keys, self.senders, self.recipients, first)
@@ -63,6 +68,7 @@ def _positions(indexes: array[int], wanted: int) -> list[int]:
     try:
         while True:
             found.append(indexes.index(wanted, found[-1] + 1 if found else 0))
+    # `index` raises ValueError when there is no further occurrence.
     except ValueError:
         return found
 
@@ -74,6 +80,7 @@ def collect_block_accounts(number: int, block: Block) -> BlockAccounts:
     if block.count == 1:
         return BlockAccounts(number, paid, _COINBASE_ALONE, _COINBASE_ALONE)
     columns = block.columns
+    # The block's columns cover only its transfers, so the coinbase's recipient may have to be added.
     keys = columns.keys if find_hash_index(columns.keys, paid) >= 0 else columns.keys + paid
     coinbase, (senders, recipients) = array("I", (find_hash_index(keys, paid),)), columns.parties()
     return BlockAccounts(number, keys, coinbase + senders, coinbase + recipients)

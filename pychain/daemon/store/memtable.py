@@ -35,7 +35,7 @@ class Layer:
     """The changes of one commit, or of several consecutive commits.
 
     accounts: the new state of each changed account, `ABSENT` if it was deleted.
-    locations: the latest location (an entry, see `entry_of`) of each txid.
+    locations: the latest transaction number (see `pack_tx_number`) of each txid.
     blocks: the connected blocks, ordered by connection number.
     end: the number of the first journal row that is newer than this layer.
     """
@@ -87,6 +87,7 @@ class Memtable:
 
     @property
     def frozen(self) -> Layer | None:
+        """The layer that a sweep is writing to the tables, or None."""
         return self._frozen
 
     def advance(self) -> None:
@@ -120,6 +121,7 @@ class Memtable:
     def merge_visible(self) -> None:
         """Merge the visible layers into the active one."""
         layers = self.layers
+        # `layers` ends with the active layer, followed by the frozen layer if there is one. Those are not merged.
         kept = 1 if self._frozen is None else 2
         recent = layers[: len(layers) - kept]
         for layer in reversed(recent):
@@ -131,6 +133,7 @@ class Memtable:
 
     @property
     def active_size(self) -> int:
+        """The approximate memory in bytes of the active layer, which the next sweep will write."""
         return self._active.size
 
     def freeze(self) -> Layer:
@@ -139,6 +142,8 @@ class Memtable:
         self._frozen = self._active
         self._active = Layer()
         with self._lock:
+            # The last layer is the one being frozen. The new active layer goes before it, because it will hold newer
+            # changes.
             self.layers = (*self.layers[:-1], self._active, self._frozen)
         return self._frozen
 

@@ -7,8 +7,8 @@
 | undo | 32 block hash | checksummed undo record |
 | rewards | 32 block hash | 32 recipient, u64 amount |
 | connections | u32 number, big-endian | 32 block hash: the active chain, by connection number (see `writing`) |
-| transactions | 32 txid | u64 entry, big-endian (see `entry_of`) |
-| history | 32 public key; u64 entry, big-endian | the following entries, encoded the same way (see `history`) |
+| transactions | 32 txid | u64 transaction number, big-endian (see `pack_tx_number`) |
+| history | 32 public key; u64 transaction number, big-endian | the following transaction numbers (see `history`) |
 | journal | u64 number, big-endian | checksummed changes of the last commits (see `journal`) |
 | bodies | 32 block hash | u32 file, u64 offset, u32 length, u32 crc32 |
 | tables | name, UTF-8 | checksummed bytes |
@@ -83,6 +83,7 @@ def decode_index(rows: Sequence[tuple[bytes, bytes]]) -> IndexSlice:
     raw = native.record_fields(data, _INDEX_ROW_BYTES, _HEADER_FIELD)
     hashes = native.sha256d_records(raw, HEADER_BYTES)
     if hashes != native.record_fields(data, _INDEX_ROW_BYTES, _HASH_FIELD):
+        # Find the first header that does not match, to name its height in the error.
         pairs = zip(rows, range(0, len(hashes), HASH_BYTES), strict=True)
         first = next(key for (key, _), at in pairs if key[_HEIGHT_BYTES:] != hashes[at : at + HASH_BYTES])
         height = int.from_bytes(first[:_HEIGHT_BYTES], "big")
@@ -121,32 +122,34 @@ def decode_number_key(key: bytes) -> int:
 
 
 def entry_of(number: int, position: int) -> int:
-    """Pack a transaction's location into an *entry*: the connection number of its block, then its position.
+    """Return a *transaction number*: the connection `number` of a transaction's block in the high 32 bits, and its
+    `position` in the block in the low 32 bits.
 
-    Entries increase along the chain.
+    Transaction numbers increase along the chain.
     """
     return number << 32 | position
 
 
 def decode_entry(row: bytes) -> int:
-    (entry,) = _unpack(_ENTRY, row, "a transaction's location")
-    return entry
+    (tx_number,) = _unpack(_ENTRY, row, "a transaction's location")
+    return tx_number
 
 
-def history_key(key: bytes, entry: int) -> bytes:
-    return _HISTORY_KEY.pack(key, entry)
+def history_key(key: bytes, tx_number: int) -> bytes:
+    """Encode an account's public key and a transaction number as a key of the `history` table."""
+    return _HISTORY_KEY.pack(key, tx_number)
 
 
 def decode_history(key: bytes, row: bytes) -> list[int]:
-    """Decode a history row into its entries, starting with the one in its key."""
+    """Decode a history row into its transaction numbers, starting with the one in its key."""
     _, first = _unpack(_HISTORY_KEY, key, "an account's history")
     if len(row) % _ENTRY.size:
         raise DamagedStoreError(f"an account's history is damaged: its row has {len(row)} bytes")
-    return [first, *(entry for (entry,) in _ENTRY.iter_unpack(row))]
+    return [first, *(tx_number for (tx_number,) in _ENTRY.iter_unpack(row))]
 
 
-def encode_body_location(place: BodyLocation) -> bytes:
-    return _PLACE.pack(*place)
+def encode_body_location(location: BodyLocation) -> bytes:
+    return _PLACE.pack(*location)
 
 
 def decode_body_location(row: bytes) -> BodyLocation:

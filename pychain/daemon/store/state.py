@@ -75,6 +75,7 @@ class State:
         while rows := self._environment.newest.rows(self._databases.accounts, start, _SCANNED):
             keys, values = zip(*rows, strict=True)
             yield _filter_accounts(dict(decode_rows(keyed_accounts(keys, values))), prefix, seen)
+            # Keys are sorted, so no match can follow a key without the prefix.
             if not keys[-1].startswith(prefix):
                 return
             start = rows[-1][0] + b"\0"
@@ -87,8 +88,8 @@ class State:
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
         """Return the block and position of a transaction, or None if it is not in the active chain."""
-        entry = self._find_entry(txid)
-        return None if entry is None else next(connected_locations((entry,), 1, self._block_of), None)
+        tx_number = self._find_entry(txid)
+        return None if tx_number is None else next(connected_locations((tx_number,), 1, self._block_of), None)
 
     def history(self, key: bytes, limit: int, before: bytes | None) -> list[TransactionPlace]:
         """Return the locations of up to `limit` transactions of an account, newest first.
@@ -97,10 +98,11 @@ class State:
         """
         end = MAX_ENTRY
         if before is not None:
-            entry = self._find_entry(before)
-            if entry is None or self._block_of(entry >> 32) is None:
+            tx_number = self._find_entry(before)
+            # The high 32 bits of a transaction number are the connection number of its block.
+            if tx_number is None or self._block_of(tx_number >> 32) is None:
                 return []
-            end = entry
+            end = tx_number
         return list(connected_locations(self._history_entries(key, end), limit, self._block_of))
 
     def finish_sweep(self) -> None:
@@ -135,20 +137,27 @@ class State:
         return look_up(keys, [accounts.table for accounts in in_memory], stored)
 
     def _find_entry(self, txid: bytes) -> int | None:
-        """Return the latest entry of a transaction, even if its block was disconnected since. None if it is unknown."""
+        """Return the latest transaction number of a txid, even if its block was disconnected since.
+
+        None if it is unknown.
+        """
         for layer in self.memtable.layers:
-            place = layer.locations.get(txid)
-            if place is not None:
-                return decode_entry(place[len(txid) :])
+            record = layer.locations.get(txid)
+            if record is not None:
+                # The record is the txid followed by the transaction number.
+                return decode_entry(record[len(txid) :])
         row = self._environment.newest.get(self._databases.transactions, txid)
         return None if row is None else decode_entry(row)
 
     def _history_entries(self, key: bytes, before: int) -> Iterator[int]:
-        """Yield an account's history entries below `before`, newest first."""
+        """Yield an account's transaction numbers below `before`, newest first: from the memtable, and then from the
+        table.
+        """
         for members in self.memtable.blocks():
             if members.number <= before >> 32:
                 first = entry_of(members.number, 0)
-                yield from (entry for entry in (first + p for p in members.positions(key)) if entry < before)
+                tx_numbers = (first + position for position in members.positions(key))
+                yield from (tx_number for tx_number in tx_numbers if tx_number < before)
             # A sweep may already have written this block to the table. Lowering the bound avoids duplicates.
             before = min(before, entry_of(members.number, 0))
         rows_before = partial(self._environment.newest.rows_before, self._databases.history)

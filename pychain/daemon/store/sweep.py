@@ -91,12 +91,12 @@ def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pa
     for rows in _sorted_chunks(layer.locations, pace):
         write(databases.transactions, rows)
         yield
-    # A history row groups the entries of one account across blocks, so all of them are collected and sorted first.
-    touches: list[bytes] = []
+    # A history row groups one account's transactions across blocks, so all records are collected and sorted first.
+    records: list[bytes] = []
     for part in _collect_touches(layer.blocks):
-        touches.append(part)
+        records.append(part)
         yield
-    for rows in _chunks(history_rows(sort_records(touches, TOUCH_BYTES)), pace):
+    for rows in _chunks(history_rows(sort_records(records, TOUCH_BYTES)), pace):
         write(databases.history, rows)
         yield
     # This must come last. Until now the journal is the only complete durable copy of the layer.
@@ -104,7 +104,7 @@ def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pa
 
 
 def _collect_touches(blocks: Iterable[BlockAccounts]) -> Iterator[bytes]:
-    """Yield the (account key, entry) records of the blocks, about `_TOUCHES_PER_STEP` bytes at a time."""
+    """Yield the history records (account key, transaction number) of the blocks, in pieces that each take one step."""
     parts: list[bytes] = []
     size = 0
     for members in blocks:

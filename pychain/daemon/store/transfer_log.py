@@ -48,11 +48,13 @@ class FileLog:
             if self._open is None or self._open[0] != segment:
                 self._close_file()
                 self._open = segment, open_internal(self._path(segment), os.O_WRONLY | os.O_APPEND)
+            # `os.write` may write only a part of the data.
             while data:
                 data = data[os.write(self._open[1], data) :]
         except OSError as error:
             raise self._failure("write", error) from error
         with self._lock:
+            # Only the first append since the last sync starts a timer. Later appends share that sync.
             if not self._unsynced:
                 self._timer = threading.Timer(SYNC_DELAY_S, self._sync)
                 self._timer.start()

@@ -131,6 +131,7 @@ def _update_connections(
     """
     with transaction.cursor(databases.connections) as cursor:
         gone = set(leaving)
+        # Blocks leave the chain only at its tip, so their rows are the last ones in the table.
         while gone and cursor.last() and cursor.value() in gone:
             cursor.delete()
         if joining:

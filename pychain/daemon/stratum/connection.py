@@ -38,7 +38,9 @@ class Owner(Protocol):
         """Queue the connection, and call its `serve` when its turn comes."""
         ...
 
-    def on_block_solved(self, solved: Solved, connection: MinerConnection) -> None: ...
+    def on_block_solved(self, solved: Solved, connection: MinerConnection) -> None:
+        """Submit the block that this connection's miner has solved, and answer the miner afterwards."""
+        ...
 
     def release(self, connection: MinerConnection, reason: str) -> None:
         """Unregister a connection that has closed."""
@@ -80,7 +82,10 @@ class MinerConnection(asyncio.BufferedProtocol):
         return self._owner.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Split the bytes just read into lines, and queue the connection to have them served."""
+        """Split the bytes just read into lines, and queue the connection to have them served.
+
+        Closes the connection if it begins with a TLS handshake, or if its bytes cannot be split into lines.
+        """
         if self._reason is not None or self._transport is None:
             return
         data = bytes(self._owner.buffer[:nbytes])
@@ -100,6 +105,7 @@ class MinerConnection(asyncio.BufferedProtocol):
             self._owner.wait_turn(self)
 
     def eof_received(self) -> bool:
+        """Return False, so that asyncio closes the socket when the miner has closed its side."""
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:

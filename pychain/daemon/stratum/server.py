@@ -70,6 +70,7 @@ class StratumServer:
         self._max_connections = min(MAX_CONNECTIONS, room)
         self._jobs = JobCache(entropy)
         self._registry = Registry(clock.now().mono_ns)
+        # Each miner gets its own extranonce1, so that no two miners search the same headers.
         self._extranonces = itertools.count(int.from_bytes(entropy.bytes(EXTRANONCE1_BYTES), "big"))
         self._connections: dict[MinerConnection, Session] = {}
         self._slots: ConnectionSlots[MinerConnection] = ConnectionSlots()
@@ -152,9 +153,9 @@ class StratumServer:
         _log.debug("stratum: %s disconnected: %s", session.peer, reason)
 
     def _make_free_slot(self, host: str) -> bool:
-        """Make sure that there is a free slot for `host`, evicting another connection if allowed.
+        """Return True if there is a slot for a connection from `host`, after evicting another connection if needed.
 
-        Returns True if so.
+        Returns False if all slots are taken and no connection may be evicted.
         """
         if len(self._connections) < self._max_connections:
             return True
@@ -162,6 +163,7 @@ class StratumServer:
         if evicted is None:
             return False
         evicted.abort("its place was needed")
+        # Free the slot now, because asyncio reports the aborted connection only in a later iteration of its loop.
         self.release(evicted, "its place was needed")
         return True
 
@@ -170,6 +172,7 @@ class StratumServer:
         self._next_turn = None
         began_ns = now_ns = self.clock.mono_ns()
         while self._turns:
+            # `_loop_time` limits the miners' average share of the event loop, and `TURN_NS` limits a single run.
             if not self._loop_time.take(1, now_ns) or now_ns - began_ns > TURN_NS:
                 self._next_turn = asyncio.get_running_loop().call_later(TURN_NS / NS, self._serve_queued)
                 return
@@ -205,6 +208,7 @@ class StratumServer:
                     await self._template_wanted.wait()
             self._template_wanted.clear()
             mines = any(session.is_ready for session in self._connections.values())
+            # Without a miner nobody needs a template, and during a sync the template would build on an outdated tip.
             self._jobs.set_template(await self._fetch_template() if mines and not self._queries.sync().behind else None)
             await self._for_each_session(Session.offer)
             async with self._jobs_sent:
@@ -232,6 +236,7 @@ class StratumServer:
     async def _for_each_session(self, act: Callable[[Session, Now], list[Effect]]) -> None:
         """Call `act` on every session and execute its effects, yielding to the event loop between slices."""
         for served, connection in enumerate(list(self._connections), 1):
+            # A connection may have closed while this task yielded.
             if (session := self._connections.get(connection)) is not None:
                 connection.execute_effects(act(session, self.clock.now()))
             if served % SLICE_CONNECTIONS == 0:

@@ -84,17 +84,18 @@ class DevnetRecorder:
 
     async def _follow(self, index: int, client: Client) -> None:
         """Record a node's current tip, and then its new tips and accepted transfers until its event stream ends."""
-        await self._record_tip(index, client, (await client.chain_info()).bestblockhash, 0)
+        await self._record_tip(index, client, (await client.chain_info()).bestblockhash, left=0)
         async for kind, data in client.events("tip", "tx"):
             if kind == "tip":
                 await self._record_tip(index, client, data["hash"], data["disconnected"])
             elif data["status"] == "accepted":
-                self._record_arrival(index, data["txid"], None)
+                self._record_arrival(index, data["txid"], block=None)
 
     async def _record_tip(self, index: int, client: Client, block_hash: str, left: int) -> None:
         """Record that node `index` has a new tip, for which it disconnected `left` blocks."""
         if not self._recording.knows(block_hash):
             await self._fetch_blocks(index, client, block_hash)
+        # The block is recorded by now, so this only looks up its number. The height and parent are ignored.
         number = self._recording.block(self._now_s, block_hash, 0, "")
         self._record_arrival(index, block_hash, number)
         self._recording.add(TipChanged(self._now_s, index, number, left))
@@ -107,6 +108,8 @@ class DevnetRecorder:
         blocks: list[dict[str, Any]] = []
         wanted: str | None = block_hash
         while wanted is not None and not self._recording.knows(wanted) and len(blocks) < MAX_ANCESTORS:
+            # Verbosity 2 includes the decoded transactions. The first is the coinbase, whose recipient identifies the
+            # miner.
             blocks.append(await client.call("getblock", wanted, 2))
             wanted = blocks[-1].get("previousblockhash")
         for block in reversed(blocks):

@@ -103,9 +103,9 @@ class SimulationRecorder:
         for host in world.hosts.values():
             if host.is_running:
                 tip = host.node.queries.tip
-                self._record_tip(host, tip.header, tip.height, 0)
+                self._record_tip(host, tip.header, tip.height, left=0)
         for host, other in world.connected():
-            self._add_ends(host, other, 1)
+            self._add_ends(host, other, ends=1)
         world.watchers.append(self)
         world.tap = self
         world.network.changed = self._update_links
@@ -132,11 +132,11 @@ class SimulationRecorder:
 
     def opened(self, one: Host, other: Host) -> None:
         """Record a new connection between two hosts."""
-        self._add_ends(one, other, 2)
+        self._add_ends(one, other, ends=2)
 
     def closed(self, one: Host, other: Host) -> None:
         """Record that one end of a connection has closed."""
-        self._add_ends(one, other, -1)
+        self._add_ends(one, other, ends=-1)
 
     def sent(self, target: Host, end: int, size: int) -> None:
         """Count `size` bytes sent towards connection end `end` of `target`, and remember when they were sent."""
@@ -156,6 +156,7 @@ class SimulationRecorder:
             return
         stream.read_bytes += len(data)
         try:
+            # The first byte of a payload is its message type.
             payloads = [payload for payload in stream.reader.feed(data) if payload[0] in CARRIERS]
         except DecodeError:  # the recording began in the middle of a message
             del self._in_flight[target.name, end]

@@ -25,11 +25,13 @@ def routes(recording: Recording) -> Iterator[RouteDef]:
     """Yield the routes that serve the network view of `recording` at the root of a site."""
 
     def news(request: Request) -> Response:
+        """Respond with the events that follow the first `after` (a query parameter). An invalid value counts as 0."""
         after = parse_qs(request.target.partition(b"?")[2].decode("ascii", "replace")).get("after", ["0"])[0]
         count = int(after) if after.isascii() and after.isdecimal() and len(after) < 16 else 0
         return Response(HTTPStatus.OK, recording.since(count), (JSON, NO_SNIFF))
 
     async def save(request: Request) -> Response:
+        """Respond with the whole recording as one HTML file to download."""
         body = await asyncio.to_thread(document, recording.since(0))
         headers = (
             (b"content-type", b"text/html; charset=utf-8"),

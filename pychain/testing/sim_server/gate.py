@@ -87,6 +87,7 @@ class Gate:
         time.
         """
         heap = self.world.heap
+        # While the step would end after the allowed time, move the clock up to that time and let the caller run.
         while min(until_ns, until_ns if heap.next_ns is None else heap.next_ns) > self._allowed_ns:
             heap.step(self._allowed_ns)
             self._caller_may_run.release()
