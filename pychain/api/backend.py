@@ -76,7 +76,7 @@ class Stratum(Protocol):
         ...
 
 
-class Machine(Protocol):
+class ServerProcess(Protocol):
     """The process that runs the node: facts for the operator, pruning and shutdown.
 
     name: distinguishes the nodes on one computer.
@@ -173,7 +173,7 @@ class Backend(Protocol):
     def entropy(self) -> Entropy: ...
 
     @property
-    def machine(self) -> Machine: ...
+    def process(self) -> ServerProcess: ...
 
     @property
     def mocked_s(self) -> int | None:

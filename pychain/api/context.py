@@ -9,13 +9,13 @@ from pychain.api.dev.snapshots import Snapshots
 from pychain.api.events.broadcast import Broadcaster
 from pychain.api.events.ring import Ring
 from pychain.api.meters import CallMeter, EventMeter
-from pychain.api.services.block_summaries import BlockContents
+from pychain.api.services.block_summaries import BlockSummaryCache
 from pychain.api.services.fees import FeeEstimator
 from pychain.api.services.forecast import SyncForecast
 from pychain.api.services.projection import Projection
 from pychain.api.services.records import Records
-from pychain.api.services.richest import Richest
-from pychain.api.services.search import Finder
+from pychain.api.services.richest import RichestAccounts
+from pychain.api.services.search import AbbreviationSearch
 from pychain.api.services.txcounts import TransactionCounts
 from pychain.api.views.stratum import StratumInfo, stratum_info
 
@@ -30,7 +30,7 @@ class Context:
         self.backend = backend
         self.queries = backend.queries
         self.spec = backend.queries.spec
-        self.machine = backend.machine
+        self.process = backend.process
         self.clock = backend.clock
         self.ask = backend.ask
         self.calls = CallMeter()
@@ -40,15 +40,15 @@ class Context:
         self.projection = Projection(backend)
         self.records = Records(backend)
         self.snapshots = Snapshots(backend, self.records)
-        self.finder = Finder(backend)
-        self.richest = Richest(backend)
-        self.mined_on: bytes | None = None
+        self.finder = AbbreviationSearch(backend)
+        self.richest = RichestAccounts(backend)
+        self.last_template_parent: bytes | None = None
         """The parent hash of the last template given to an external miner.
 
         Dev networks may delay blocks on this parent.
         """
-        self.contents = BlockContents(backend)
-        self.transactions = TransactionCounts(backend)
+        self.block_summaries = BlockSummaryCache(backend)
+        self.transaction_counts = TransactionCounts(backend)
         self.automine = Automine(backend)
         self.faults = ApiFaults(backend)
         self.broadcaster = Broadcaster(backend, Ring(backend.entropy.bytes(RUN_ID_BYTES).hex()))
@@ -57,15 +57,15 @@ class Context:
 
     def uptime_ns(self) -> int:
         """Returns the nanoseconds since the node started."""
-        return self.clock.mono_ns() - self.machine.started_ns
+        return self.clock.mono_ns() - self.process.started_ns
 
     def warnings(self) -> list[str]:
         """Returns the current warnings for the operator, one line each. The API and the live view show them."""
-        return [*self.queries.warnings(), *self.machine.warnings]
+        return [*self.queries.warnings(), *self.process.warnings]
 
     def stratum_info(self) -> StratumInfo:
         """Returns a snapshot of the Stratum miners and their shares. It is empty if the server is off."""
-        return stratum_info(self.machine.stratum, self.clock.now())
+        return stratum_info(self.process.stratum, self.clock.now())
 
     def start(self) -> None:
         """Start sending events to listeners."""

@@ -71,7 +71,7 @@ class Endpoint(msgspec.Struct, frozen=True):
         return ROOT + self.path.partition("{")[0]
 
     @property
-    def in_path(self) -> str | None:
+    def path_parameter(self) -> str | None:
         """The name of the path parameter, or None if the path has no parameter."""
         _, _, rest = self.path.partition("{")
         return rest.partition("}")[0] or None
@@ -174,11 +174,11 @@ def _resolve(by_suffix: dict[str, Endpoint], path: str) -> tuple[Endpoint, dict[
     path = path.removesuffix("/")
     # Longer suffixes come first (see `site._group_by_prefix`), so `{block}/raw` is tried before `{block}`.
     for suffix, endpoint in by_suffix.items():
-        if endpoint.in_path is None:
+        if endpoint.path_parameter is None:
             return endpoint, {}
         name = path[len(endpoint.prefix) : len(path) - len(suffix)]
         if path.endswith(suffix) and name and "/" not in name:
-            return endpoint, {endpoint.in_path: unquote(name)}
+            return endpoint, {endpoint.path_parameter: unquote(name)}
     raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "there is no resource at this path. See /docs")
 
 
@@ -189,7 +189,7 @@ def error_response(error: RpcError) -> Response:
     return Response(status, body, (JSON, NO_SNIFF, _NO_CACHE))
 
 
-def message_of(body: bytes) -> str:
+def extract_error_message(body: bytes) -> str:
     """Extract the message from the body of an error response, which is either JSON or plain text."""
     try:
         return msgspec.json.decode(body, type=ProblemView).error.message

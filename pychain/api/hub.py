@@ -57,7 +57,7 @@ class Subscription:
 
     def close(self) -> None:
         """Receive no more events."""
-        self._hub.forget(self)
+        self._hub.unsubscribe(self)
         self._ended = True
         self._wakeup.set()
 
@@ -99,7 +99,7 @@ class EventHub:
             self._subscriptions[subscription] = None
         return subscription
 
-    def forget(self, subscription: Subscription) -> None:
+    def unsubscribe(self, subscription: Subscription) -> None:
         """Stop passing events to a subscription."""
         self._subscriptions.pop(subscription, None)
 

@@ -35,7 +35,7 @@ MAX_BATCH_ANSWER_BYTES = 64_000_000
 """Once a batch's answers exceed this, no further calls are executed: the whole answer is held in memory."""
 UNKNOWN = "unknown"
 """The name under which the metrics count calls of unknown methods."""
-NEEDS_ERROR = b"AuthServiceProxy/"
+BITCOINRPC_USER_AGENT = b"AuthServiceProxy/"
 """The user agent of python-bitcoinrpc and its forks.
 
 They send `"jsonrpc": "2.0"` in batches, but fail if a response lacks `error`, which Bitcoin Core always included before
@@ -157,7 +157,7 @@ class JsonRpc:
 
     async def _serve_batch(self, http: HttpRequest) -> Response:
         """Serve a body that is not a single request object. Executes a batch in order, and rejects anything else."""
-        wants_error = http.headers.get(b"user-agent", b"").startswith(NEEDS_ERROR)
+        wants_error = http.headers.get(b"user-agent", b"").startswith(BITCOINRPC_USER_AGENT)
         try:
             document = _body_decoder.decode(http.body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

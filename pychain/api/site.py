@@ -18,7 +18,7 @@ from pychain.api.http.message import JSON, NO_SNIFF, Counters, Files, Handler, R
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import method_table
 from pychain.api.methods.control import GROUPS, help, openrpc
-from pychain.api.methods.core import as_core
+from pychain.api.methods.core import with_core_variants
 from pychain.api.rest.branches import branches
 from pychain.api.rest.chain import chain
 from pychain.api.rest.find import find
@@ -60,7 +60,7 @@ def _rpc(context: Context) -> Iterator[RouteDef]:
     methods = method_table(GROUPS, dev=context.spec.dev)
     servers = {
         RPC_PATH: JsonRpc(methods, context, context.calls, context.clock),
-        CORE_PATH: JsonRpc(as_core(methods), context, context.calls, context.clock, partial(help, context)),
+        CORE_PATH: JsonRpc(with_core_variants(methods), context, context.calls, context.clock, partial(help, context)),
     }
     # `submitblock` must accept the largest block in hex, with some room for the JSON around it.
     block_hex_bytes = 2 * context.spec.largest_block_bytes
@@ -73,7 +73,7 @@ def _rest(context: Context) -> Iterator[RouteDef]:
     """Yield one route for each path prefix of the REST resources."""
     rest = Rest(context, context.calls, context.clock)
     for prefix, endpoints in _group_by_prefix(RESOURCES).items():
-        below = any(endpoint.in_path is not None for endpoint in endpoints)
+        below = any(endpoint.path_parameter is not None for endpoint in endpoints)
         yield RouteDef("GET", prefix, context.faults.wrap_handler(rest.handler(endpoints)), below=below)
 
 

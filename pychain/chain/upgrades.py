@@ -113,7 +113,7 @@ class Upgrades:
         return tuple(lines)
 
     @cached_property
-    def judging(self) -> tuple[UpgradeDigest, ...]:
+    def validation_digests(self) -> tuple[UpgradeDigest, ...]:
         """`adopted`, plus an entry if shared accounts are active from block 1.
 
         This covers everything that affects validity, so stored blocks need revalidation if it changes.

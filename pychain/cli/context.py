@@ -52,7 +52,7 @@ class Context:
         import shlex
 
         given: dict[str, list[str]] = {}
-        for option, name in _REPEATED.items():
+        for option, name in _OPTIONS_IN_HINTS.items():
             value = self.options.get(name)
             values = value if isinstance(value, list) else [] if value is None else [value]
             given[option] = [word for each in values for word in (option, str(each))]
@@ -197,7 +197,7 @@ _PROBE_TIMEOUT_S = 3.0
 """Timeout for the call that probes a node which seems to have exited."""
 _NODE_OPTIONS = {"network", "datadir", "config"}
 """The options that select a node."""
-_REPEATED = {"--network": "network", "--datadir": "datadir", "--config": "config", "--plugin": "plugins"}
+_OPTIONS_IN_HINTS = {"--network": "network", "--datadir": "datadir", "--config": "config", "--plugin": "plugins"}
 _NAMED_COMMAND = re.compile(r"`(pychain (?!devnet|sim|bench|completion)(?![^`]*--help)[^`]*)`")
 """Matches a command in backticks, except for `--help` and the commands that use no data directory."""
 

@@ -9,7 +9,7 @@ from pychain.cli.output import coins, format_table_time, note, print_facts, prin
 from pychain.client import Client
 from pychain.client.results import MempoolEntry, MempoolInfo, MempoolPage
 
-PAGE, MOST = 500, 10_000
+PAGE, MAX_LISTED = 500, 10_000
 """The node's limits on the transfers in one page, and in all pages together."""
 
 
@@ -49,15 +49,15 @@ def command(context: Context, limit: int) -> None:
         ]
         numbers = ["units/kB", "fee", "bytes", "sequence"]
         print_table(["txid", *numbers, "since"], rows, right=numbers, ids=["txid"], spare=["sequence"])
-    if min(limit, page.size) > MOST:
-        note(f"Only the best {MOST:,} transfers are listed. --json lists all {page.size:,}.")
+    if min(limit, page.size) > MAX_LISTED:
+        note(f"Only the best {MAX_LISTED:,} transfers are listed. --json lists all {page.size:,}.")
 
 
 async def fetch_top_transfers(node: Client, count: int) -> MempoolPage:
     """Fetch up to `count` transfers with the highest fee rates, page by page, and return them as one page."""
     page = await node.mempool_page(0, min(count, PAGE))
     # A first page that is not full means that the mempool has no more transfers.
-    while PAGE <= len(page.transactions) < min(count, MOST):
+    while PAGE <= len(page.transactions) < min(count, MAX_LISTED):
         more = await node.mempool_page(len(page.transactions), min(count - len(page.transactions), PAGE))
         if not more.transactions:
             break

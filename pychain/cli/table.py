@@ -14,9 +14,9 @@ import click
 
 GAP = 2
 """Spaces between columns."""
-LEAST_ID = 13
+MIN_ID_WIDTH = 13
 """Minimum length of a shortened id, which is enough to distinguish the ids in one table."""
-LEAST_TEXT = 16
+MIN_TEXT_WIDTH = 16
 """Minimum width to which text is wrapped."""
 
 
@@ -68,7 +68,7 @@ def table_lines(columns: Sequence[Column], width: int | None) -> Iterator[str]:
         yield click.style(heading, bold=True)
     notes = [column for column in columns if column.is_note and column not in widths]
     for row in rows:
-        wrapped = {column: _wrap(column, column.cells[row], size) for column, size in widths.items()}
+        wrapped = {column: _cell_lines(column, column.cells[row], size) for column, size in widths.items()}
         for number in range(max(map(len, wrapped.values()))):
             part = slice(number, number + 1)
             yield _format_line({column: "".join(lines[part]) for column, lines in wrapped.items()}, widths)
@@ -80,7 +80,7 @@ def facts_lines(facts: Iterable[tuple[str, str]], width: int | None) -> Iterator
     facts = list(facts)
     begin = max((cell_len(name) for name, _ in facts), default=0) + GAP
     for name, value in facts:
-        first, *more = [value] if width is None else wrap(value, max(width - begin, LEAST_TEXT))
+        first, *more = [value] if width is None else wrap(value, max(width - begin, MIN_TEXT_WIDTH))
         yield click.style(name, dim=True) + (" " * (begin - cell_len(name)) + first if first else "")
         for line in more:
             yield " " * begin + line
@@ -109,7 +109,7 @@ def wrap(text: str, width: int) -> list[str]:
     return lines if lines[0] or len(lines) == 1 else lines[1:]
 
 
-def _wrap(column: Column, text: str, width: int) -> list[str]:
+def _cell_lines(column: Column, text: str, width: int) -> list[str]:
     """Returns the lines of one cell. An id is shortened to one line, and other text is wrapped."""
     if column.is_id:
         return [shorten(text, width)]
@@ -130,11 +130,11 @@ def _fit_columns(columns: Sequence[Column], width: int) -> Widths | None:
     widths: Widths = {}
     for shown in _column_sets(columns):
         widths = {column: column.width for column in shown}
-        ids = [column for column in shown if column.is_id and column.width > LEAST_ID]
+        ids = [column for column in shown if column.is_id and column.width > MIN_ID_WIDTH]
         # Shorten the longest id by one character at a time, so that the id columns shrink evenly.
         while _excess(widths, width) > 0 and ids:
             longest = max(ids, key=lambda column: widths[column])
-            if widths[longest] == LEAST_ID:
+            if widths[longest] == MIN_ID_WIDTH:
                 break
             widths[longest] -= 1
         if _excess(widths, width) <= 0:
@@ -145,7 +145,7 @@ def _fit_columns(columns: Sequence[Column], width: int) -> Widths | None:
         return None
     widest = max(texts, key=lambda column: widths[column])
     widths[widest] -= _excess(widths, width)
-    return widths if widths[widest] >= LEAST_TEXT else None
+    return widths if widths[widest] >= MIN_TEXT_WIDTH else None
 
 
 def _column_sets(columns: Sequence[Column]) -> Iterator[list[Column]]:

@@ -75,7 +75,7 @@ class BlockConnection:
         self.coinbase = _checked_coinbase(block, height)
         self._spec = spec
         self._accounts = accounts
-        self._credit = _credit(spec, self.coinbase, matured)
+        self._credit = _reward_to_credit(spec, self.coinbase, matured)
         self._columns, self._transfers = block.columns, block.count - 1
         self._keys = self._columns.keys
         # The recipient of the maturing reward changes too, so it must be read and be part of the undo record.
@@ -160,7 +160,7 @@ class EmptyBlocks:
         """Apply the next coinbase-only block and return its undo record. Raises RuleError if the coinbase is wrong."""
         coinbase = _checked_coinbase(block, height)
         _check_coinbase_amount(self._spec, coinbase, 0)
-        credit = _credit(self._spec, coinbase, matured)
+        credit = _reward_to_credit(self._spec, coinbase, matured)
         if credit is None:
             return _NO_ROW
         key, amount = credit
@@ -184,7 +184,7 @@ def _check_coinbase_amount(spec: ChainSpec, coinbase: Coinbase, fees: int) -> No
         raise RuleError(Rule.COINBASE_AMOUNT, f"it claims {coinbase.amount} where {due} is due")
 
 
-def _credit(spec: ChainSpec, coinbase: Coinbase, matured: Reward | None) -> Reward | None:
+def _reward_to_credit(spec: ChainSpec, coinbase: Coinbase, matured: Reward | None) -> Reward | None:
     """Return the reward that matures in this block, or None if there is none or its amount is 0."""
     reward = reward_of(coinbase) if spec.maturity == 0 else matured
     return reward if reward is not None and reward.amount else None

@@ -47,7 +47,7 @@ class LoopSignal:
         return True
 
 
-class LocalMachine(Struct, frozen=True):
+class DaemonProcess(Struct, frozen=True):
     """What the API knows about the daemon's process and host.
 
     name: the name of the data directory.
@@ -105,12 +105,12 @@ class LocalMachine(Struct, frozen=True):
 class DaemonBackend:
     """Gives the API access to a running engine, its events and its host."""
 
-    def __init__(self, engine: Engine, events: EventHub, machine: LocalMachine) -> None:
+    def __init__(self, engine: Engine, events: EventHub, machine: DaemonProcess) -> None:
         self.queries = engine.node.queries
         self.store = engine.store
         self.clock = engine.clock
         self.entropy = SystemEntropy()
-        self.machine = machine
+        self.process = machine
         self.ask = engine.driver.ask
         self.body = engine.workers.body
         self.read_body = engine.workers.read_body

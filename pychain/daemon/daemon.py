@@ -23,7 +23,7 @@ from pychain.api.meters import Meters
 from pychain.base.errors import ConfigError, PychainError, format_os_error
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
-from pychain.daemon.backend import DaemonBackend, LocalMachine, LoopSignal, prune_height_getter
+from pychain.daemon.backend import DaemonBackend, DaemonProcess, LoopSignal, prune_height_getter
 from pychain.daemon.datadir import DataDirectory, Ready
 from pychain.daemon.discovery.service import find_local_peers, follow_addresses, map_port
 from pychain.daemon.engine import Engine, disk_limits
@@ -227,7 +227,7 @@ class Daemon:
         self._miner = Miner(settings.options.threads, engine.clock, self._on_block_mined, self._on_miner_failure)
         self._watchdog = LoopWatchdog(self._loop, meters.lag.observe)
         self._stratum = self._create_stratum_server(descriptors // STRATUM_SHARE)
-        machine = LocalMachine(
+        machine = DaemonProcess(
             name=settings.datadir.name,
             node_id=identity.peer_id,
             agent=config.agent,
@@ -310,7 +310,7 @@ class Daemon:
 
         None of this runs behind a proxy, because it would reveal the node's address.
         """
-        options, machine = self._settings.options, self.context.machine
+        options, machine = self._settings.options, self.context.process
         if self._settings.proxy is not None:
             for name in ("map_port", "mdns"):
                 if getattr(options, name):
@@ -408,7 +408,7 @@ class Daemon:
 
     def _ready_info(self) -> Ready:
         """Return the contents of `ready.json`."""
-        machine = self.context.machine
+        machine = self.context.process
         listening = dialable_addresses(self._bound)
         external = self._engine.node.config.external
         return Ready(

@@ -42,7 +42,7 @@ TIMER_GRAIN_S = 0.001
 """Added to every timer. Event loops count in whole milliseconds, and would otherwise fire before the deadline."""
 
 
-class Machine(Protocol):
+class StateMachine(Protocol):
     """What the driver needs from the node's state machine."""
 
     def handle(self, event: Input, now: Now, /) -> list[Effect]:
@@ -59,7 +59,7 @@ class Driver:
 
     def __init__(
         self,
-        node: Machine,
+        node: StateMachine,
         clock: Clock,
         execute_effect: Callable[[Effect], None],
         advance: Callable[[], None],

@@ -13,7 +13,7 @@ from pychain.chain.spec import ChainSpec
 from pychain.daemon.datadir import Ready
 from pychain.daemon.log import LOG_FILE
 from pychain.daemon.settings import Settings
-from pychain.wallet.keys import DEV_KEYS, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 
 
 def startup_lines(ready: Ready, datadir: Path) -> Iterator[str]:
@@ -33,7 +33,7 @@ def funded_accounts(spec: ChainSpec) -> list[tuple[int, str, int]]:
     if not spec.dev:
         return []
     funded = dict(spec.allocations)
-    keys = [(number, dev_key(number).public_key) for number in range(DEV_KEYS)]
+    keys = [(number, dev_key(number).public_key) for number in range(DEV_KEY_COUNT)]
     return [(number, encode_address(spec.hrp, key), funded[key]) for number, key in keys if key in funded]
 
 

@@ -123,7 +123,7 @@ class LiveView:
 
     def _address_rows(self) -> list[Fact]:
         """Return the dashboard rows with the explorer, Stratum and P2P addresses and the log file."""
-        machine = self._context.machine
+        machine = self._context.process
         places: list[Fact] = [("explorer", self._ready.api)]
         if machine.stratum is not None:
             miners = len(machine.stratum.sessions)
@@ -183,7 +183,7 @@ class LiveView:
 
     def _mining_status(self) -> str:
         """Describe what the miner is doing, in one line."""
-        miner = self._context.machine.miner
+        miner = self._context.process.miner
         if self._context.queries.mining_to is not None and self._interval_s:
             return f"a block every {self._interval_s:g} s on average"
         if miner.template is None:

@@ -17,7 +17,7 @@ from pychain.chain.transaction import Transaction, Transfer
 from pychain.node.events import Event, NewTip, TransferAccepted
 from pychain.system.shell import start_command, stop_command, wait_for_exit
 
-NAME = "%s"
+PLACEHOLDER = "%s"
 """The placeholder in a command for the block hash or txid."""
 MAX_RUNNING = 4
 """The most commands that run at a time, not counting slow ones."""
@@ -147,7 +147,7 @@ class Notifier:
         while self._waiting and self._running < MAX_RUNNING:
             command, name = self._waiting.popleft()
             self._running += 1
-            self._backend.spawn(self._run(_Command(command.setting, command.line.replace(NAME, hash_hex(name)))))
+            self._backend.spawn(self._run(_Command(command.setting, command.line.replace(PLACEHOLDER, hash_hex(name)))))
 
     async def _run(self, command: _Command) -> None:
         """Run one command, and kill it at the timeout.

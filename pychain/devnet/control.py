@@ -50,7 +50,7 @@ class RelayProcess(Process):
                 return
             except DevnetError:
                 if not self.is_running or time.monotonic() > give_up:
-                    raise DevnetError(f"the relay of {directory} does not run: {self.last_words()}") from None
+                    raise DevnetError(f"the relay of {directory} does not run: {self.describe_exit()}") from None
             await asyncio.sleep(_POLL_S)
 
 

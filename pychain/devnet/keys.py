@@ -9,14 +9,14 @@ from hashlib import sha256
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import ChainSpec
-from pychain.wallet.keys import DEV_KEYS, PrivateKey, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 
 
 def node_key(index: int) -> PrivateKey:
     """Return the private key of node `index`: the funded development key of that number, or a derived key for higher
     indexes.
     """
-    if index < DEV_KEYS:
+    if index < DEV_KEY_COUNT:
         return dev_key(index)
     return PrivateKey(sha256(b"pychain/devnet/" + str(index).encode()).digest())
 

@@ -260,7 +260,7 @@ class Devnet:
         async with self._locked():
             await self._revive_relay()
             link = wiring.find(await self.links(), one, other)
-            await self._wire([msgspec.structs.replace(link, cut=True)])
+            await self._set_and_record_links([msgspec.structs.replace(link, cut=True)])
 
     async def partition(self, groups: Iterable[Iterable[int]]) -> wiring.Groups:
         """Cut all links between groups of nodes, and restore the links within each group.
@@ -296,7 +296,7 @@ class Devnet:
             wiring.check_index(index, self.plan.count)
         async with self._locked():
             await self._revive_relay()
-            await self._wire(wiring.shape(await self.links(), quality, pairs))
+            await self._set_and_record_links(wiring.shape(await self.links(), quality, pairs))
 
     async def lag(self, lag_ms: float, jitter_ms: float = 0.0, between: tuple[int, int] | None = None) -> None:
         """Delay all links, or the link `between` two nodes, by `lag_ms` plus up to `jitter_ms` in each direction.
@@ -449,7 +449,7 @@ class Devnet:
         await self._start_relay().ready(self.plan.directory)
         await set_links(self.plan.directory, self.record.links)
 
-    async def _wire(self, links: Iterable[Link]) -> list[Link]:
+    async def _set_and_record_links(self, links: Iterable[Link]) -> list[Link]:
         """Apply link settings on the relay and save them in the record. Returns all links."""
         after = await set_links(self.plan.directory, links)
         change_record(self.plan.directory, lambda record: msgspec.structs.replace(record, links=after))
@@ -459,7 +459,7 @@ class Devnet:
         """Create or restore the links between these pairs, and make the nodes dial them."""
         there = {link.nodes: link for link in await self.links()}
         wanted = [there.get(pair) or Link(*pair, target=self.nodes[pair[0]].p2p) for pair in pairs]
-        after = await self._wire(msgspec.structs.replace(link, cut=False) for link in wanted)
+        after = await self._set_and_record_links(msgspec.structs.replace(link, cut=False) for link in wanted)
         await self._dial(link for link in after if link.nodes in pairs)
         # A restored link is already a manual peer of its dialling node, which may be backing off.
         await self._redial(there[pair] for pair in pairs if pair in there)
@@ -469,7 +469,7 @@ class Devnet:
 
         Both lists must have the same links in the same order.
         """
-        await self._wire(after)
+        await self._set_and_record_links(after)
         await self._redial(link for link, was in zip(after, before, strict=True) if was.cut and not link.cut)
 
     async def _dial(self, links: Iterable[Link]) -> None:

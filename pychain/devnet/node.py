@@ -54,7 +54,7 @@ class DevnetNode:
     def is_awake(self) -> bool:
         """True if the node is running, has finished starting, and is not paused."""
         process = self.process
-        return process.is_running and process.where() is not None and not process.identity.is_paused
+        return process.is_running and process.read_ready_file() is not None and not process.identity.is_paused
 
     def absence(self) -> str | None:
         """Return a sentence that says why the node is paused or not running, or None if it is running."""
@@ -63,7 +63,7 @@ class DevnetNode:
         if self.process.is_running:
             return None
         if self.record.absent is None:
-            return f"node{self.index} ended: {self.process.last_words()}"
+            return f"node{self.index} ended: {self.process.describe_exit()}"
         return f"node{self.index} " + ("was killed" if self.record.killed else "is being restarted")
 
     def follow(self, record: NodeRecord) -> bool:

@@ -57,8 +57,8 @@ class PooledDevnet(Devnet):
             )
             await self._start_nodes(indexes, [])
 
-    async def _wire(self, links: Iterable[Link]) -> list[Link]:
-        after = await super()._wire(links)
+    async def _set_and_record_links(self, links: Iterable[Link]) -> list[Link]:
+        after = await super()._set_and_record_links(links)
         self._known = {link.nodes: link for link in after}
         return after
 
@@ -80,7 +80,7 @@ class PooledDevnet(Devnet):
         healthy = heal(self._known.values())
         new = [Link(*pair, target=self.nodes[pair[0]].p2p) for pair in pairs if pair not in self._known]
         if new or healthy != list(self._known.values()):
-            await self._wire([*healthy, *new])
+            await self._set_and_record_links([*healthy, *new])
         for pair in [pair for pair in self._dialled if pair not in pairs]:
             link = self._dialled.pop(pair)
             await self.nodes[link.other].client.call("addnode", link.dialled, "remove")

@@ -97,7 +97,7 @@ class Process:
         """True if the process has not exited. Reading this reaps a child that has exited."""
         return self.identity.is_running if self._child is None else self._child.poll() is None
 
-    def last_words(self) -> str:
+    def describe_exit(self) -> str:
         """Return the last line that the process printed, and the signal that killed it if that is known, for an error
         message.
         """
@@ -179,13 +179,13 @@ class NodeProcess(Process):
             own = [*arguments, *program.options([*options, *_stop_on_eof_option(pipe)])]
             identity, child = start_process([program.path, *own], log, pipe)
             # An old version does not exit when the pipe closes, so a watchdog has to kill it.
-            if not program.is_guarded and pipe != DETACHED:
+            if not program.exits_with_owner and pipe != DETACHED:
                 guard = isolated_python("pychain.devnet.guard")
                 _, started = start_process([*guard, str(identity.pid), identity.started], log, pipe)
                 started.wait()  # returns at once, because the watchdog forks
         return cls(identity, datadir, log.start, child)
 
-    def where(self) -> Ready | None:
+    def read_ready_file(self) -> Ready | None:
         """Return the addresses from the node's `ready.json`, or None if this process has not written the file yet."""
         try:
             ready = msgspec.json.decode((self.datadir / READY_FILE).read_bytes(), type=Ready)
@@ -201,13 +201,13 @@ class NodeProcess(Process):
         give_up = time.monotonic() + timeout_s
         while time.monotonic() < give_up:
             is_running = self.is_running  # read first, so a node that got ready and then exited counts as ready
-            ready = self.where()
+            ready = self.read_ready_file()
             if ready is not None:
                 return ready
             if not is_running:
-                raise DevnetError(f"{self.datadir.name} ended: {self.last_words()}")
+                raise DevnetError(f"{self.datadir.name} ended: {self.describe_exit()}")
             await asyncio.sleep(_POLL_S)
-        raise DevnetError(f"{self.datadir.name} was not ready within {timeout_s:g} s: {self.last_words()}")
+        raise DevnetError(f"{self.datadir.name} was not ready within {timeout_s:g} s: {self.describe_exit()}")
 
     def client(self) -> Client:
         """Return a new client for the node's API."""

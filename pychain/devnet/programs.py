@@ -47,7 +47,7 @@ class Program(msgspec.Struct, frozen=True):
         return PLAIN in self.lacks
 
     @property
-    def is_guarded(self) -> bool:
+    def exits_with_owner(self) -> bool:
         """True if this installation's node exits by itself when the devnet's owner exits."""
         return STOP_ON_EOF not in self.lacks
 

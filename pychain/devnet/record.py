@@ -30,9 +30,9 @@ from pychain.system.files import atomic_replace, make_directory, open_internal
 RECORD_FILE = "devnet.json"
 LOCK_FILE = "devnet.lock"
 """The lock that is held briefly while the record is rewritten."""
-TURN_FILE = "devnet.turn"
+EXCLUSIVE_LOCK_FILE = "devnet.turn"
 """The lock that is held while processes are started or stopped."""
-TURN_TIMEOUT_S = 120.0
+EXCLUSIVE_TIMEOUT_S = 120.0
 """How long to wait for another command.
 
 At worst that command kills a node that does not stop, and waits for a new one to start.
@@ -142,9 +142,9 @@ async def exclusive(directory: Path) -> AsyncIterator[None]:
 
     Raises DevnetError after EXCLUSIVE_TIMEOUT_S. The operating system releases the lock if its holder dies.
     """
-    lock = open_internal(directory / TURN_FILE, os.O_RDWR)
+    lock = open_internal(directory / EXCLUSIVE_LOCK_FILE, os.O_RDWR)
     try:
-        give_up = time.monotonic() + TURN_TIMEOUT_S
+        give_up = time.monotonic() + EXCLUSIVE_TIMEOUT_S
         while not _try_lock(lock):
             if time.monotonic() > give_up:
                 raise DevnetError(f"another command is still changing the devnet in {directory}")

@@ -225,7 +225,7 @@ class _Connection:
     node.
     """
 
-    def __init__(self, wire: _Wire) -> None:
+    def __init__(self, wire: _ProxiedLink) -> None:
         self._wire = wire
         self._connecting: asyncio.Task[None] | None = None
         self._pipes: tuple[_Pipe, _Pipe] | None = None
@@ -296,7 +296,7 @@ class _Connection:
             self.far.close()
 
 
-class _Wire:
+class _ProxiedLink:
     """One link in the relay, with its listening socket and its open connections."""
 
     def __init__(self, link: Link, server: asyncio.Server) -> None:
@@ -328,7 +328,7 @@ class Relay:
     """Proxies all links of a devnet."""
 
     def __init__(self) -> None:
-        self._wires: dict[tuple[int, int], _Wire] = {}
+        self._wires: dict[tuple[int, int], _ProxiedLink] = {}
 
     @property
     def links(self) -> list[Link]:
@@ -353,7 +353,7 @@ class Relay:
             accept, "127.0.0.1", link.port, reuse_address=True, start_serving=False
         )
         port: int = server.sockets[0].getsockname()[1]
-        self._wires[link.nodes] = _Wire(msgspec.structs.replace(link, port=port), server)
+        self._wires[link.nodes] = _ProxiedLink(msgspec.structs.replace(link, port=port), server)
         await server.start_serving()
 
     def close(self) -> None:

@@ -18,7 +18,7 @@ from pychain.system.terminal.layout import Section, facts, title
 
 COLOURS = ("cyan", "magenta", "yellow", "green", "blue", "red", "bright_cyan", "bright_magenta")
 """The nodes' colours. Beyond eight nodes they repeat, but the MINER_CHARACTERS still differ."""
-SIGNS = string.digits + string.ascii_letters + "+*"
+MINER_CHARACTERS = string.digits + string.ascii_letters + "+*"
 """One character for each of up to MAX_NODES nodes. A block is drawn with the character of its miner."""
 UNKNOWN_MINER = Block("?", "dim")
 SHORT_HASH = 12
@@ -43,7 +43,7 @@ class Moment:
     faults: a line for each fault of a link or node.
     """
 
-    picture: NetworkSnapshot
+    snapshot: NetworkSnapshot
     elapsed_s: float
     remaining_s: float | None
     transfers: int
@@ -65,7 +65,7 @@ class DevnetView:
 
     def remember_news(self, moment: Moment) -> None:
         """Keep this frame's messages for later frames, because each message is reported only once."""
-        self._news.extend(f"{_clock(moment.elapsed_s)}  {line}" for line in moment.picture.news)
+        self._news.extend(f"{_clock(moment.elapsed_s)}  {line}" for line in moment.snapshot.news)
 
     # --- for a terminal
 
@@ -75,20 +75,20 @@ class DevnetView:
         end = "Ctrl-C stops all nodes" if left is None else f"{max(0, left):.0f} s to go"
         return [
             title(f"{self._heading} · {_clock(moment.elapsed_s)}", end, columns),
-            Section(0, self._standing(moment)),
+            Section(0, self._render_summary(moment)),
             Section(0, Text("\n".join(f"! {fault}" for fault in moment.faults), "bold red"), wraps=True),
-            Section(1, self._table(moment.picture, columns)),
-            Section(2, self._tree(moment.picture, columns, BRANCHES_IF_TALL if rows >= TALL_ROWS else BRANCHES)),
-            Section(3, self._shares(moment.picture)),
+            Section(1, self._table(moment.snapshot, columns)),
+            Section(2, self._tree(moment.snapshot, columns, BRANCHES_IF_TALL if rows >= TALL_ROWS else BRANCHES)),
+            Section(3, self._render_mined_counts(moment.snapshot)),
             Section(5, Text("\n".join(self._news), "dim")),
             Section(4, facts(self._hints)),
         ]
 
-    def _standing(self, moment: Moment) -> Text:
+    def _render_summary(self, moment: Moment) -> Text:
         """Render the summary line: whether the nodes agree, the total hash rate, the difficulty and the transfer
         count.
         """
-        snapshot = moment.picture
+        snapshot = moment.snapshot
         colour = {"agree": "bold green", "behind": "green", "fork": "bold yellow"}[snapshot.standing]
         text = Text(describe_agreement(snapshot), style=colour)
         leader = snapshot.leader
@@ -139,15 +139,15 @@ class DevnetView:
     def _blocks(self, blocks: Sequence[MinedBlock]) -> list[Block]:
         """Return the character and colour of each block's miner."""
         return [
-            UNKNOWN_MINER if index is None else Block(SIGNS[index], _colour(index))
+            UNKNOWN_MINER if index is None else Block(MINER_CHARACTERS[index], _colour(index))
             for index in (self._miners.get(block.miner) for block in blocks)
         ]
 
-    def _shares(self, snapshot: NetworkSnapshot) -> Text:
+    def _render_mined_counts(self, snapshot: NetworkSnapshot) -> Text:
         """Render how many of the recent blocks each node has mined."""
         text = Text("mined  ", style="dim")
         for address, index in self._miners.items():
-            text.append(f"{SIGNS[index]} ", style=_colour(index))
+            text.append(f"{MINER_CHARACTERS[index]} ", style=_colour(index))
             text.append(f"node{index}: {snapshot.mined.get(address, 0):,}   ", style="dim")
         return text
 
@@ -155,7 +155,7 @@ class DevnetView:
 
     def line(self, moment: Moment) -> str:
         """Return the network's state as one line, preceded by a line for each new message."""
-        snapshot, clock = moment.picture, _clock(moment.elapsed_s)
+        snapshot, clock = moment.snapshot, _clock(moment.elapsed_s)
         leader = snapshot.leader
         parts = [clock, describe_agreement(snapshot), *moment.faults]
         if leader is not None:

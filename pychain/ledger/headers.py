@@ -121,11 +121,11 @@ class HeaderIntake:
             budget -= max(1, end - current.checked)
             if self._check_list(current, end, now.wall_s):
                 queue.popleft()
-                self._uncount(current)
+                self._reduce_queued_count(current)
                 self._outcomes.headers.append(current)
         self._plan_retry(now)
 
-    def _uncount(self, headers: HeaderList) -> None:
+    def _reduce_queued_count(self, headers: HeaderList) -> None:
         """Subtract a finished list from its peer's count of queued headers."""
         if headers.peer is not None:
             self._queued[headers.peer] -= len(headers.headers)
@@ -211,7 +211,7 @@ class HeaderIntake:
         The headers go into the tree, or into the peer's presync if their chain has not proved enough work. A fault is
         recorded in the list instead of being raised, and ends the peer's presync.
         """
-        presync = self._presync_of(headers, wall_s)
+        presync = self._find_or_start_presync(headers, wall_s)
         is_released = True
         try:
             if presync is None:
@@ -271,7 +271,7 @@ class HeaderIntake:
 
     # --- long chains
 
-    def _presync_of(self, headers: HeaderList, wall_s: int) -> Presync | None:
+    def _find_or_start_presync(self, headers: HeaderList, wall_s: int) -> Presync | None:
         """Returns the presync that a list continues or starts, or None if the list needs none.
 
         A list with too little work and no continuation is marked as checked, so that it is ignored.
@@ -311,7 +311,7 @@ class HeaderIntake:
         """
         presync.process_headers(headers.headers[headers.checked : end])
         headers.checked = end
-        self._accept_all(headers, presync.release(HEADERS_A_TURN), wall_s)
+        self._accept_all(headers, presync.pop_ready_headers(HEADERS_A_TURN), wall_s)
         # `_accept_all` has counted the released headers, which are not positions in this list.
         headers.checked = end
         if end < len(headers.headers) or presync.ready:
@@ -454,7 +454,7 @@ class Presync:
         elif self._count > self._limit:
             raise PresyncError(f"over {self._limit} headers, more than time allows since genesis")
 
-    def release(self, count: int) -> Sequence[Header]:
+    def pop_ready_headers(self, count: int) -> Sequence[Header]:
         """Remove and return up to `count` of the headers that may be stored, oldest first."""
         return decode_headers([self._held.popleft() for _ in range(min(count, self.ready))])
 

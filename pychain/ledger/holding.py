@@ -42,7 +42,7 @@ class Holding:
         self._outcomes = outcomes
         self.own = OwnTransfers()
         self.waiting = WaitingTransfers()
-        self._short_of_coins: dict[bytes, None] = {}
+        self._funding_to_check: dict[bytes, None] = {}
         """Accounts whose funding `drop_unfundable` has yet to check."""
 
     def __bool__(self) -> bool:
@@ -101,7 +101,7 @@ class Holding:
         # After a replacement or conflict another transfer has this sequence, so the later transfers remain valid if
         # they are still funded. After any other reason they would be stuck behind a gap.
         if why in _SEQUENCE_STAYS_TAKEN:
-            self.check_funding_of(transfer.sender)
+            self.schedule_funding_check(transfer.sender)
         elif transfer.sender in self.own.deferred:
             dropped += [each for each in self.own.deferred_of(transfer.sender) if each.sequence > transfer.sequence]
         for each in dropped:
@@ -109,7 +109,7 @@ class Holding:
                 self.own.drop(each, why.value, wall_s)
             # The recipient's own held transfers may have counted on these coins.
             if why in _SEQUENCE_STAYS_TAKEN or why is Policy.UNFUNDED:
-                self.check_funding_of(each.recipient)
+                self.schedule_funding_check(each.recipient)
             self._outbox.publish(TransferDropped(each, why.value))
 
     def withdraw(self, txid: bytes, why: Policy, wall_s: int) -> bool:
@@ -143,9 +143,9 @@ class Holding:
 
     # --- funding
 
-    def check_funding_of(self, account: bytes) -> None:
+    def schedule_funding_check(self, account: bytes) -> None:
         """Schedule an account for `drop_unfundable`, because it may have lost coins that its held transfers need."""
-        self._short_of_coins[account] = None
+        self._funding_to_check[account] = None
 
     def drop_unfundable(self, wall_s: int) -> None:
         """Drop the held transfers that a replacement or a conflict has left without funding.
@@ -154,8 +154,8 @@ class Holding:
         block, where it cannot be seen.
         """
         incoming: dict[bytes, dict[bytes, int]] | None = None
-        while self._short_of_coins:
-            account, _ = self._short_of_coins.popitem()
+        while self._funding_to_check:
+            account, _ = self._funding_to_check.popitem()
             held = self._held_of(account)
             if not held:
                 continue
@@ -176,7 +176,7 @@ class Holding:
             self.drop(transfer, Policy.UNFUNDED, wall_s)
         if (waiting := self.waiting.by_txid.get(transfer.txid)) is not None:
             self.waiting.remove(waiting)  # it was reported when it left the mempool
-            self.check_funding_of(transfer.recipient)
+            self.schedule_funding_check(transfer.recipient)
 
     def _held_of(self, sender: bytes) -> list[Transfer]:
         """Returns an account's deferred transfers, and its orphans that no peer sent, ordered by sequence.

@@ -134,7 +134,7 @@ class MemoryStore:
         """The height below which bodies have been pruned, or 0."""
         self._newest: tuple[bytes, ...] = ()
         """Bodies of the last commit that had any: these are checked on opening."""
-        self._shown = _Rows()
+        self._visible_rows = _Rows()
         self._failure: StoreError | None = None
         self._closed = False
 
@@ -143,7 +143,7 @@ class MemoryStore:
     @property
     def _rows(self) -> _Rows:
         self._require_open()
-        return self._shown
+        return self._visible_rows
 
     def tip(self) -> bytes | None:
         """Returns the hash of the active tip, or None if the store is empty."""
@@ -159,7 +159,7 @@ class MemoryStore:
     def account(self, key: bytes) -> Account:
         """Returns the account of a public key, or `ABSENT` if there is none."""
         self._require_open()
-        return self._shown.accounts.get(key, ABSENT)
+        return self._visible_rows.accounts.get(key, ABSENT)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
         accounts = self._rows.accounts
@@ -273,7 +273,7 @@ class MemoryStore:
             total -= len(self._bodies.pop(block_hash))
             self.pruned_below = max(self.pruned_below, _height(raw) + 1)
             self._broken.pop(block_hash, None)
-            self._shown.undo.pop(block_hash, None)
+            self._visible_rows.undo.pop(block_hash, None)
             removed += 1
         return removed
 
@@ -316,7 +316,7 @@ class MemoryStore:
         copied = copy(self)
         copied._started, copied._finished = deque(self._started), deque(self._finished)
         copied._bodies, copied._broken = dict(self._bodies), dict(self._broken)
-        copied._shown = self._shown.copy()
+        copied._visible_rows = self._visible_rows.copy()
         copied.transfer_log = MemoryLog(self.transfer_log.segments())
         return copied
 
@@ -329,7 +329,7 @@ class MemoryStore:
     def _apply_finished(self) -> None:
         """Apply the finished commits to the state that reads see."""
         while self._finished:
-            self._shown.apply(self._finished.popleft())
+            self._visible_rows.apply(self._finished.popleft())
 
     def _write(self, bodies: Collection[tuple[bytes, bytes]]) -> None:
         for block_hash, raw in bodies:

@@ -203,7 +203,7 @@ class Mempool:
         """Accounts to rebuild since the tip moved, with their transfers from disconnected blocks, by sequence."""
         self._mined: dict[bytes, None] = {}
         """Txids mined since the queues became stale. These transfers leave without being reported as dropped."""
-        self._unexamined: list[bytes] = []
+        self._expiry_backlog: list[bytes] = []
         """The accounts that the current round of `expire` has not checked yet."""
 
     def __len__(self) -> int:
@@ -397,13 +397,13 @@ class Mempool:
 
         The next call continues with the remaining queues. Returns True once all queues have been checked.
         """
-        if not self._unexamined:
-            self._unexamined = list(self._queues)
-        for _ in range(min(budget, len(self._unexamined))):
-            sender = self._unexamined.pop()
+        if not self._expiry_backlog:
+            self._expiry_backlog = list(self._queues)
+        for _ in range(min(budget, len(self._expiry_backlog))):
+            sender = self._expiry_backlog.pop()
             while (queue := self.queue(sender)) and queue[-1].since + self.limits.expiry_s < wall_s:
                 self._drop_last(queue[-1], Policy.EXPIRED)
-        return not self._unexamined
+        return not self._expiry_backlog
 
     def drop(self, accounts: int) -> None:
         """Drop all pending transfers of up to `accounts` accounts, and all that came from disconnected blocks."""

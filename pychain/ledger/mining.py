@@ -61,7 +61,7 @@ class Mining:
         """Public key that blocks pay to, None while this node does not mine."""
         self._mining_on: tuple[Entry, int | None] | None = None
         """Tip and mempool revision of the template being mined; no revision for a block without transfers."""
-        self._made_ns = 0
+        self._template_made_ns = 0
         self._template_requests: list[int] = []
         """Requests that wait for a template."""
         self._last_request_ns: int | None = None
@@ -171,7 +171,7 @@ class Mining:
         if on is None or on[0] is not self._tree.tip or on[1] is None or outcomes.headers:
             self._wake(0)
         elif self._has_newer_transfers(on[1]):
-            self._wake(self._made_ns + REFRESH_NS)
+            self._wake(self._template_made_ns + REFRESH_NS)
 
     def _drop_invalid_transfers(self, invalid: InvalidBlock, now: Now) -> None:
         """Drop the template's invalid transfers after a local block was rejected, so that later blocks are valid."""
@@ -220,7 +220,7 @@ class Mining:
         """Whether the template being mined is missing, on an old tip, or due for a refresh of its transfers."""
         if self._mining_on is None or self._mining_on[0] is not self._tree.tip or self._mining_on[1] is None:
             return True
-        return self._has_newer_transfers(self._mining_on[1]) and now.mono_ns >= self._made_ns + REFRESH_NS
+        return self._has_newer_transfers(self._mining_on[1]) and now.mono_ns >= self._template_made_ns + REFRESH_NS
 
     def _has_newer_transfers(self, revision: int) -> bool:
         """Whether templates are refreshed, and the mempool has changed since `revision`."""
@@ -233,7 +233,7 @@ class Mining:
         """
         assert self.recipient is not None
         template = self._template(selection, now)
-        self._made_ns = now.mono_ns
+        self._template_made_ns = now.mono_ns
         was_late, self._is_late = self._is_late, template.early_s > LATE_S
         if template.early_s:  # the chain is ahead of our clock: wait for it
             if self._is_late and not was_late:
@@ -258,7 +258,7 @@ class Mining:
         if self._mining_on is None:
             return self._now_ns + REFRESH_NS
         return (
-            self._made_ns + REFRESH_NS
+            self._template_made_ns + REFRESH_NS
             if self._mining_on[1] is None or self._has_newer_transfers(self._mining_on[1])
             else None
         )
@@ -294,8 +294,8 @@ class Pace:
             block per second on a development network with fixed difficulty, and no pacing elsewhere.
         """
         is_paced = spec.dev and spec.retarget == "fixed" and interval_s is None
-        self._least_ns = DEFAULT_INTERVAL_NS - DEFAULT_DELAY_NS if is_paced else 0
-        self._drawn_ns = DEFAULT_DELAY_NS if is_paced else seconds(interval_s or 0)
+        self._min_interval_ns = DEFAULT_INTERVAL_NS - DEFAULT_DELAY_NS if is_paced else 0
+        self._mean_random_delay_ns = DEFAULT_DELAY_NS if is_paced else seconds(interval_s or 0)
         self._random = random
         self.due_ns = 0
         """Monotonic time at which the next block is due."""
@@ -303,12 +303,12 @@ class Pace:
     @property
     def interval_s(self) -> float | None:
         """The mean seconds between blocks, or None if blocks are not paced."""
-        return (self._least_ns + self._drawn_ns) / NS or None
+        return (self._min_interval_ns + self._mean_random_delay_ns) / NS or None
 
     def on_tip_change(self, now: Now) -> None:
         """Draw the time at which the next block is due. Called at the start, and whenever the tip changes."""
-        if self._drawn_ns:
-            self.due_ns = now.mono_ns + self._least_ns + exponential(self._random, self._drawn_ns)
+        if self._mean_random_delay_ns:
+            self.due_ns = now.mono_ns + self._min_interval_ns + exponential(self._random, self._mean_random_delay_ns)
 
     def is_due(self, now: Now) -> bool:
         return now.mono_ns >= self.due_ns

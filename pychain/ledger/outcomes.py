@@ -112,7 +112,7 @@ class Candidate(Struct):
     request: int | None = None
     is_own: bool = False
     waiting_since: int | None = None
-    place: int = 0
+    queue_index: int = 0
     losses: int = -1
 
 

@@ -42,7 +42,7 @@ class Overlay:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._under_way = Batch()
+        self._committing = Batch()
         self._layers: list[AccountTable] = []
         """The account changes of the working batch and of the batch being committed, newest first, if they have any."""
         self._reset()
@@ -82,21 +82,21 @@ class Overlay:
 
     def undo(self, block_hash: bytes) -> bytes | None:
         """Returns a block's undo record from the uncommitted changes or the store, or None if there is none."""
-        return self._undo.get(block_hash) or self._under_way.undo.get(block_hash) or self._store.undo(block_hash)
+        return self._undo.get(block_hash) or self._committing.undo.get(block_hash) or self._store.undo(block_hash)
 
     def reward(self, block_hash: bytes) -> Reward | None:
         """Returns a block's coinbase reward from the uncommitted changes or the store, or None if there is none."""
         return (
-            self._rewards.get(block_hash) or self._under_way.rewards.get(block_hash) or self._store.reward(block_hash)
+            self._rewards.get(block_hash) or self._committing.rewards.get(block_hash) or self._store.reward(block_hash)
         )
 
     def body(self, block_hash: bytes) -> bytes | None:
         """Returns a body that is waiting to be written, or None if the body must be read from disk."""
-        return self._bodies.get(block_hash) or self._under_way.bodies.get(block_hash)
+        return self._bodies.get(block_hash) or self._committing.bodies.get(block_hash)
 
     def has_table(self, name: str) -> bool:
         """Whether a change of the named table is waiting to be written."""
-        return name in self._tables or name in self._under_way.tables
+        return name in self._tables or name in self._committing.tables
 
     # --- writes
 
@@ -159,7 +159,7 @@ class Overlay:
 
     def seal(self) -> Batch:
         """Return the working changes as a batch to commit, and start a new set. Reads still see the sealed batch."""
-        self._under_way = Batch(
+        self._committing = Batch(
             self._bodies,
             tuple(self._index.values()),
             self._accounts or {},
@@ -172,13 +172,13 @@ class Overlay:
             tuple(self._forgotten),
         )
         self._reset()
-        return self._under_way
+        return self._committing
 
     def on_committed(self) -> None:
         """Drop the sealed batch, because the store now shows its changes."""
         # The store has finished with the blocks' unpacked transfers, which take several times the memory of the raw
         # blocks.
-        for block in self._under_way.connected.values():
+        for block in self._committing.connected.values():
             block.forget_moves()
-        self._under_way = Batch()
+        self._committing = Batch()
         self._layers = [] if self._accounts is None else [self._accounts]

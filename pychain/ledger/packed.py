@@ -50,7 +50,7 @@ class PackedHeaders:
     """All known headers, addressed by row number. Genesis is row 0."""
 
     def __init__(self, genesis: Header) -> None:
-        self._own = bytearray(_own(genesis.raw))
+        self._stripped_headers = bytearray(_strip_parent_hash(genesis.raw))
         """Each row's header without its parent's hash, concatenated."""
         self._hashes = bytearray(genesis.hash)
         self._state = bytearray(1)
@@ -69,9 +69,9 @@ class PackedHeaders:
         """The chain work of each row that has no children."""
         self._leaves_by_height = [(0, 0)]
         """Height and row of each leaf, sorted. Stale branches stay for ever, and most readers want only the highest."""
-        self._marks: dict[int, int] = {0: work}
+        self._work_checkpoints: dict[int, int] = {0: work}
         """Chain work of the rows at every `_MARK_EVERY` heights."""
-        self._works: dict[int, int] = {}
+        self._work_cache: dict[int, int] = {}
         """Chain work of recently read rows, as their neighbours are read next."""
         self._rows = HashTable(self._hashes)
         self._rows.add(genesis.hash)
@@ -104,13 +104,13 @@ class PackedHeaders:
         for row, header in zip(rows, headers, strict=True):
             work += work_from_bits(header.bits)
             if not (height + row - first) % _MARK_EVERY:
-                self._marks[row] = work
+                self._work_checkpoints[row] = work
         if self._leaves.pop(parent, None) is not None:
             del self._leaves_by_height[bisect_left(self._leaves_by_height, (height - 1, parent))]
         self._leaves[rows[-1]] = work
         insort(self._leaves_by_height, (height + len(rows) - 1, rows[-1]))
         hashes = [header.hash for header in headers]
-        self._own += b"".join([_own(header.raw) for header in headers])
+        self._stripped_headers += b"".join([_strip_parent_hash(header.raw) for header in headers])
         self._hashes += b"".join(hashes)
         # New headers inherit the invalidity of their parent's branch.
         self._state += bytes((self._state[parent] & (INVALID_BRANCH | NEWER_BRANCH),)) * len(headers)
@@ -130,7 +130,7 @@ class PackedHeaders:
         """
         assert len(self) == 1
         count = len(state)
-        self._own, self._hashes, self._state = own, hashes, state
+        self._stripped_headers, self._hashes, self._state = own, hashes, state
         self._arrivals = array("I", (0,)) * count
         self._base = count
         with memoryview(own) as view:
@@ -141,7 +141,7 @@ class PackedHeaders:
         for height in range(0, count, _MARK_EVERY):
             end = _U32.size * (height + 1)
             work += _total_work(bits[done:end])
-            self._marks[height], done = work, end
+            self._work_checkpoints[height], done = work, end
         self._leaves = {count - 1: work + _total_work(bits[done:])}
         self._leaves_by_height = [(count - 1, count - 1)]
         self._rows = HashTable(self._hashes)
@@ -155,14 +155,14 @@ class PackedHeaders:
         for column in (self._parents, self._heights, self._skips):
             del column[beyond:]
         self._base = min(self._base, count)
-        del self._own[OWN_BYTES * count :], self._hashes[HASH_BYTES * count :]
+        del self._stripped_headers[OWN_BYTES * count :], self._hashes[HASH_BYTES * count :]
         del self._state[count:], self._arrivals[count:]
         self._branches = {
             parent: kept
             for parent, children in self._branches.items()
             if (kept := [child for child in children if child < count])
         }
-        for known in (self._leaves, self._marks, self._works):
+        for known in (self._leaves, self._work_checkpoints, self._work_cache):
             for row in [row for row in known if row >= count]:
                 del known[row]
         self._leaves.update({row: self.work(row) for row in orphaned if not self.children(row)})
@@ -189,14 +189,14 @@ class PackedHeaders:
 
     def raw(self, row: int) -> bytes:
         """The header's 80 bytes."""
-        return restore_header(self._own[OWN_BYTES * row : OWN_BYTES * (row + 1)], self.prev_hash(row))
+        return restore_header(self._stripped_headers[OWN_BYTES * row : OWN_BYTES * (row + 1)], self.prev_hash(row))
 
     def header(self, row: int) -> Header:
         return decode_header_with_hash(self.raw(row), self.hash(row))
 
     def records(self, rows: Iterable[int]) -> list[IndexRecord]:
         """Returns the index records of these rows, in the form that the store keeps."""
-        own, hashes, state, base = self._own, self._hashes, self._state, self._base
+        own, hashes, state, base = self._stripped_headers, self._hashes, self._state, self._base
         found = []
         last, block_hash = -1, ZERO_HASH
         for row in rows:  # inlined, because this runs for every header of a sync
@@ -208,13 +208,13 @@ class PackedHeaders:
         return found
 
     def bits(self, row: int) -> int:
-        (bits,) = _U32.unpack_from(self._own, OWN_BYTES * row + _BITS_AT)
+        (bits,) = _U32.unpack_from(self._stripped_headers, OWN_BYTES * row + _BITS_AT)
         return int(bits)
 
     def times(self, row: int, count: int) -> list[int]:
         """Returns the timestamps of up to `count` headers that end at this row, oldest first."""
         times: list[int] = []
-        own, base, parents = self._own, self._base, self._parents
+        own, base, parents = self._stripped_headers, self._base, self._parents
         for _ in range(min(count, self.height(row) + 1)):
             times += _U32.unpack_from(own, OWN_BYTES * row + _TIME_AT)
             row = row - 1 if row < base else parents[row - base]
@@ -229,7 +229,7 @@ class PackedHeaders:
 
     def work(self, row: int) -> int:
         """Returns the cumulative chain work up to and including this row."""
-        found = self._leaves.get(row) or self._marks.get(row) or self._works.get(row)
+        found = self._leaves.get(row) or self._work_checkpoints.get(row) or self._work_cache.get(row)
         if found is not None:
             return found
         # Walk back to a row whose work is stored, which is at most `_MARK_EVERY` steps away.
@@ -237,10 +237,10 @@ class PackedHeaders:
         while found is None:
             work += work_from_bits(self.bits(below))
             below = self.parent(below)
-            found = self._marks.get(below) or self._works.get(below)
-        if len(self._works) >= _HELD_WORKS:
-            self._works.clear()
-        self._works[row] = found + work
+            found = self._work_checkpoints.get(below) or self._work_cache.get(below)
+        if len(self._work_cache) >= _HELD_WORKS:
+            self._work_cache.clear()
+        self._work_cache[row] = found + work
         return found + work
 
     def children(self, row: int) -> list[int]:
@@ -383,7 +383,7 @@ class PackedHeaders:
             waiting.extend(self.children(current))
 
 
-def _own(raw: bytes) -> bytes:
+def _strip_parent_hash(raw: bytes) -> bytes:
     """Returns a serialised header without its parent's hash."""
     return raw[: PREV_HASH.start] + raw[PREV_HASH.stop :]
 
@@ -426,9 +426,9 @@ class HashTable:
     def __init__(self, hashes: bytearray) -> None:
         """`hashes` are those of all rows, concatenated; a row is appended there before it is added here."""
         self._hashes = hashes
-        self._slots = _empty(_LEAST_SLOTS)
+        self._slots = _new_slot_array(_LEAST_SLOTS)
         """Row number + 1 in its slot or, if that was taken, in the next free one; 0 in free slots."""
-        self._smaller: array[int] | None = None
+        self._previous_slots: array[int] | None = None
         """The previous table, until all its rows have moved."""
         self._moved = self._to_move = 0
         self._rows = 0
@@ -441,7 +441,9 @@ class HashTable:
     def find(self, block_hash: bytes) -> int | None:
         """Returns the row with this 32-byte hash, or None."""
         row = self._find_in(self._slots, block_hash)
-        return row if row is not None or self._smaller is None else self._find_in(self._smaller, block_hash)
+        return (
+            row if row is not None or self._previous_slots is None else self._find_in(self._previous_slots, block_hash)
+        )
 
     def add(self, block_hash: bytes) -> None:
         """Add the next row, whose hash no other row has."""
@@ -451,11 +453,11 @@ class HashTable:
         """Add the next rows, and move some old rows if the table is being resized."""
         for start in range(0, len(hashes), _ADDED_TOGETHER):
             some = hashes[start : start + _ADDED_TOGETHER]
-            if self._smaller is None and 2 * self._used >= len(self._slots):
-                self._smaller, self._moved, self._to_move, self._used = self._slots, 0, self._rows, 0
+            if self._previous_slots is None and 2 * self._used >= len(self._slots):
+                self._previous_slots, self._moved, self._to_move, self._used = self._slots, 0, self._rows, 0
                 # If most used slots belong to removed rows, a new table of the same size is enough.
-                self._slots = _empty(len(self._slots) * (2 if 4 * self._rows >= len(self._slots) else 1))
-            if self._smaller is not None:
+                self._slots = _new_slot_array(len(self._slots) * (2 if 4 * self._rows >= len(self._slots) else 1))
+            if self._previous_slots is not None:
                 self._migrate_rows(_MOVED_PER_ROW * len(some))
             self._insert_rows(some, self._rows)
             self._rows += len(some)
@@ -508,8 +510,8 @@ class HashTable:
         self._insert_rows(split_hashes(bytes(self._hashes[HASH_BYTES * self._moved : HASH_BYTES * end])), self._moved)
         self._moved = end
         if end == self._to_move:
-            self._smaller = None
+            self._previous_slots = None
 
 
-def _empty(slots: int) -> array[int]:
+def _new_slot_array(slots: int) -> array[int]:
     return array("I", (0,)) * slots

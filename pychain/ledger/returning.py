@@ -19,9 +19,9 @@ class Returning:
     """Tracks disconnected and connected blocks in order, to find the transfers that are no longer in the chain."""
 
     def __init__(self) -> None:
-        self._moves: deque[tuple[Block, bool]] = deque()
+        self._unprocessed_blocks: deque[tuple[Block, bool]] = deque()
         """Blocks that were disconnected (True) or connected (False), and are not yet in `_disconnected` or `_mined`."""
-        self._undone: dict[bytes, Block] = {}
+        self._disconnected: dict[bytes, Block] = {}
         """Disconnected blocks whose transfers may return, those of one reorganisation lowest first."""
         self._position = 1
         """Position of the next transfer in the first of them."""
@@ -29,15 +29,15 @@ class Returning:
         """Txids mined since the first of these blocks was disconnected."""
 
     def __bool__(self) -> bool:
-        return bool(self._moves or self._undone)
+        return bool(self._unprocessed_blocks or self._disconnected)
 
     def on_tip_change(self, disconnected: Sequence[Block], connected: Sequence[Block]) -> None:
         """Queue the blocks of a tip change. `disconnected` has the old tip first."""
         # Connected blocks matter only while there are disconnected transfers to compare them with.
         if not self and not disconnected:
             return
-        self._moves.extend([(block, True) for block in reversed(disconnected)])
-        self._moves.extend([(block, False) for block in connected])
+        self._unprocessed_blocks.extend([(block, True) for block in reversed(disconnected)])
+        self._unprocessed_blocks.extend([(block, False) for block in connected])
 
     def pop_transfers(self, budget: int, accounts: BulkAccountReader) -> tuple[list[Transfer], list[Transfer]]:
         """Process about `budget` transfers of disconnected blocks. `accounts` is the state after the working tip.
@@ -45,29 +45,29 @@ class Returning:
         Returns two lists: the transfers that may return to the mempool, and those whose sequence another transfer has
         used. Transfers that were mined again are in neither list.
         """
-        while self._moves and budget > 0:
-            block, has_left = self._moves.popleft()
+        while self._unprocessed_blocks and budget > 0:
+            block, has_left = self._unprocessed_blocks.popleft()
             budget -= block.count
             if has_left:
                 self._forget_mined(block)
-                self._undone[block.hash] = block
+                self._disconnected[block.hash] = block
             else:
                 self._mined.update(dict.fromkeys(block.txid_list()))
         returned: list[Transfer] = []
         lost: list[Transfer] = []
         # All tip changes must be processed first, or a transfer that was mined again would look like a conflict.
-        while not self._moves and self._undone and budget > 0:
-            budget -= self._scan_block(next(iter(self._undone.values())), budget, accounts, returned, lost)
+        while not self._unprocessed_blocks and self._disconnected and budget > 0:
+            budget -= self._scan_block(next(iter(self._disconnected.values())), budget, accounts, returned, lost)
         if not self:
             self._mined.clear()
         return returned, lost
 
     def raws(self) -> Iterator[bytes]:
         """Yields the raw transfers of disconnected blocks that have not been processed yet."""
-        undone = [*self._undone.values(), *[block for block, has_left in self._moves if has_left]]
+        undone = [*self._disconnected.values(), *[block for block, has_left in self._unprocessed_blocks if has_left]]
         for number, block in enumerate(undone):
             # Only the first block can be partly processed. The others start at position 1, after the coinbase.
-            for position in range(self._position if number == 0 and self._undone else 1, block.count):
+            for position in range(self._position if number == 0 and self._disconnected else 1, block.count):
                 yield block.raw[block.offsets[position] : block.offsets[position + 1]]
 
     def _forget_mined(self, block: Block) -> None:
@@ -105,6 +105,6 @@ class Returning:
             (lost if sequence < due[sender] else returned).append(transfer)
         self._position += len(moves)
         if self._position >= block.count:
-            del self._undone[block.hash]
+            del self._disconnected[block.hash]
             self._position = 1
         return 1 + len(moves)

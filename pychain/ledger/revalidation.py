@@ -75,8 +75,8 @@ class StoredRules:
         self._saved = stored or msgspec.msgpack.encode(self._record)
         is_of_0_3 = self._saved != msgspec.msgpack.encode(self._record)
         before = [UpgradeDigest(*line) for line in self._record.lines]
-        if before != list(self._upgrades.judging):
-            self._adopt(before)
+        if before != list(self._upgrades.validation_digests):
+            self._revalidate_for_new_upgrades(before)
         else:
             # A version without upgrades ignores the table, and may have extended the chain since it was written.
             self._refuse_unmarked(before, [self._active_at(height) for height in self._upgrades.required_marks])
@@ -84,7 +84,7 @@ class StoredRules:
             self._refuse_headers(self._upgrades.retargets[-1].height)
         self._record_unmarked(before)
         self._disconnected = self._describe_disconnected()
-        self._cut = self._review_cut()
+        self._cut = self._review_branches_cut_by_0_3()
         self._save()
 
     def warnings(self) -> list[str]:
@@ -146,13 +146,13 @@ class StoredRules:
 
     # --- a changed table of upgrades
 
-    def _adopt(self, before: Sequence[UpgradeDigest]) -> None:
+    def _revalidate_for_new_upgrades(self, before: Sequence[UpgradeDigest]) -> None:
         """Revalidate the stored blocks for the spec's upgrades. `before` are those under which they were stored.
 
         Raises ConfigError if the active chain depends on an upgrade that was removed.
         """
         upgrades, tree = self._upgrades, self._tree
-        removed = [line for line in before if line not in upgrades.judging]
+        removed = [line for line in before if line not in upgrades.validation_digests]
         added = [line for line in upgrades.adopted if line not in before]
         for line in removed:
             if line == SHARED_FROM_THE_START:
@@ -169,7 +169,7 @@ class StoredRules:
             self._refuse_headers(lowest)
         if lowest is not None and any(upgrade.height == 1 for upgrade in upgrades.block_sizes):
             self._refuse_too_large(lowest, before)
-        self._record.lines = [(height, digest) for height, digest in upgrades.judging]
+        self._record.lines = [(height, digest) for height, digest in upgrades.validation_digests]
 
     def _require_not_passed(self, line: UpgradeDigest, before: Sequence[UpgradeDigest]) -> None:
         """Raise ConfigError if the active chain has followed an upgrade that the spec no longer has."""
@@ -212,7 +212,9 @@ class StoredRules:
         forgiven = []
         for entry in self._tree.marked_invalid():
             is_at_mark = entry.height > 1 and entry.height in (*changed, optional)
-            if entry.hash in kept or not (entry in refused or (is_at_mark and self._may_be_for_mark(entry, before))):
+            if entry.hash in kept or not (
+                entry in refused or (is_at_mark and self._may_lack_upgrade_mark(entry, before))
+            ):
                 continue
             # Restoring a block that was once active could move the tip away from the blocks mined since.
             # The operator gets a warning instead.
@@ -223,7 +225,7 @@ class StoredRules:
         self._tree.clear_invalid(forgiven)
         record.refused = []
 
-    def _may_be_for_mark(self, entry: Entry, before: Sequence[UpgradeDigest]) -> bool:
+    def _may_lack_upgrade_mark(self, entry: Entry, before: Sequence[UpgradeDigest]) -> bool:
         """Whether a missing upgrade mark could be the reason why a block is stored as invalid.
 
         The reason must be inferred, because version 0.3 did not record which blocks the operator had invalidated. The
@@ -233,7 +235,7 @@ class StoredRules:
         """
         block = self._block(entry)
         digest = dict(before).get(entry.height)
-        return block is None or (digest is not None and not _begins_with(block, digest))
+        return block is None or (digest is not None and not _has_upgrade_mark(block, digest))
 
     def _refuse_unmarked(self, before: Sequence[UpgradeDigest], entries: Iterable[Entry | None]) -> None:
         """Mark as invalid each of these blocks that is stored as valid but lacks the upgrade mark of its height."""
@@ -250,7 +252,7 @@ class StoredRules:
         digest = digest or self._upgrades.marks[entry.height]
         block = self._block(entry)
         if block is not None:
-            return _begins_with(block, digest)
+            return _has_upgrade_mark(block, digest)
         # The body is pruned or damaged. If the earlier spec had this mark, the block was checked for it then.
         return UpgradeDigest(entry.height, digest) in before and entry.hash != self._record.unmarked
 
@@ -327,13 +329,14 @@ class StoredRules:
         described = [each for each in self._upgrades.described() if each["height"] == upgrade]
         keys = ", ".join([key for each in described for key in each if key != "height"])
         text = (
-            f"the chain spec has disconnected {_blocks(height, tip.height)}, because block {height} does not follow "
+            f"the chain spec has disconnected {_describe_block_range(height, tip.height)}, "
+            f"because block {height} does not follow "
             f"its upgrade at block {upgrade} ({keys}). If that line of [upgrades] is a mistake, stop mining and "
             "restart with the right spec, which restores the blocks"
         )
         return [text]
 
-    def _review_cut(self) -> list[tuple[Entry, str]]:
+    def _review_branches_cut_by_0_3(self) -> list[tuple[Entry, str]]:
         """Returns a warning for each branch that 0.3 disconnected for a missing mark that is optional now.
 
         Such a branch becomes valid again if it is too light to move the tip.
@@ -342,7 +345,8 @@ class StoredRules:
         for entry in self._marked_invalid(self._record.cut):
             last = max([leaf for leaf in tree.leaves() if leaf.descends_from(entry)], key=tree.weight)
             text = (
-                f"pychain 0.3 disconnected {_blocks(entry.height, last.height)}, because block {entry.height} had no "
+                f"pychain 0.3 disconnected {_describe_block_range(entry.height, last.height)}, "
+                f"because block {entry.height} had no "
                 "mark. The mark is optional now, but this node keeps its tip, because other blocks were mined since"
             )
             if tree.outweighs_tip(last):
@@ -391,12 +395,12 @@ class StoredRules:
             self._overlay.put_table(TABLE, content)
 
 
-def _begins_with(block: Block, digest: bytes) -> bool:
+def _has_upgrade_mark(block: Block, digest: bytes) -> bool:
     """Whether a block has the mark with this digest."""
     return block.is_marked and block.coinbase is not None and block.coinbase.extra.startswith(digest)
 
 
-def _blocks(first: int, last: int) -> str:
+def _describe_block_range(first: int, last: int) -> str:
     """Describe a range of block heights for a message."""
     return f"1 block (block {first})" if first == last else f"{last - first + 1} blocks ({first} to {last})"
 

@@ -11,14 +11,14 @@ from collections.abc import Iterable
 
 from pychain.base.rolling import RollingSet
 
-KNOWN = 100_000
+DEFAULT_CAPACITY = 100_000
 """At least this many of the newest txids are kept, and at most twice as many (20 MB). That covers several blocks."""
 
 
 class SignatureCache:
     """The txids of transfers with verified signatures. The oldest are dropped first. Lookups are thread-safe."""
 
-    def __init__(self, capacity: int = KNOWN) -> None:
+    def __init__(self, capacity: int = DEFAULT_CAPACITY) -> None:
         self._txids: RollingSet[bytes] = RollingSet(capacity)
 
     def __contains__(self, txid: object) -> bool:

@@ -26,7 +26,7 @@ class StoredIndex:
     """All headers of a store, addressed by their position in the store's order."""
 
     def __init__(self, slices: Iterable[IndexSlice]) -> None:
-        self.own = bytearray()
+        self.stripped_headers = bytearray()
         """Headers without the hashes of their parents."""
         self.hashes = bytearray()
         self.statuses = bytearray()
@@ -52,7 +52,7 @@ class StoredIndex:
                 if parent != previous:
                     self._starts.append(at)
                     self._parents.append(parent)
-        self.own += strip_parent_hashes(part.raw)
+        self.stripped_headers += strip_parent_hashes(part.raw)
         self.hashes += part.hashes
         self.statuses += part.statuses
 
@@ -65,7 +65,7 @@ class StoredIndex:
         is_start = run < len(self._starts) and self._starts[run] == at
         parent = self._parents[run] if is_start else self.hash(at - 1)
         return decode_header_with_hash(
-            restore_header(self.own[OWN_BYTES * at : OWN_BYTES * (at + 1)], parent), self.hash(at)
+            restore_header(self.stripped_headers[OWN_BYTES * at : OWN_BYTES * (at + 1)], parent), self.hash(at)
         )
 
     def path(self, tip_hash: bytes) -> list[range]:
@@ -89,9 +89,9 @@ class StoredIndex:
         """Returns the stripped headers, the hashes and the statuses for the positions in `pieces`."""
         # Without side branches the chain is the whole index, so the columns need not be copied.
         if len(pieces) == 1 and len(pieces[0]) == len(self):
-            return self.own, self.hashes, self.statuses
+            return self.stripped_headers, self.hashes, self.statuses
         return (
-            _select_ranges(self.own, pieces, OWN_BYTES),
+            _select_ranges(self.stripped_headers, pieces, OWN_BYTES),
             _select_ranges(self.hashes, pieces, HASH_BYTES),
             _select_ranges(self.statuses, pieces, 1),
         )

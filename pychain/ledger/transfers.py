@@ -131,14 +131,14 @@ class TransferIntake:
         """The number of signatures of each transfer that is queued for verification or being verified, by txid."""
         self._unchecked = 0
         """The sum of the values of `_checking`."""
-        self._by_sender: dict[bytes, dict[int, Transfer]] = {}
+        self._unverified_by_sender: dict[bytes, dict[int, Transfer]] = {}
         """Transfers whose signatures are being checked: account -> sequence -> transfer."""
         self._contenders: dict[tuple[bytes, int], list[Candidate]] = {}
         """Transfers that wait for the signature check of another one with their account and sequence."""
         self._batch: deque[Candidate] = deque()
         """Transfers for the next jobs."""
         self._returning = Returning()
-        self._is_following = False
+        self._is_catching_up = False
         """Whether the mempool did not match the tip after the last turn."""
         self._is_busy = False
         """Whether there is new work since the last turn, or work left over from it."""
@@ -147,7 +147,7 @@ class TransferIntake:
         self._next_expiry_ns = 0
         """When the mempool is next checked for expired transfers, unless it is empty."""
 
-    def filter_unknown(self, txids: Iterable[bytes]) -> list[bytes]:
+    def select_unknown_txids(self, txids: Iterable[bytes]) -> list[bytes]:
         """Returns the txids worth requesting: those that are not pending, held, being verified or recently rejected."""
         unknown = []
         for txid in txids:
@@ -187,7 +187,7 @@ class TransferIntake:
         if self._holding:
             senders = [*self.own.deferred, *self._holding.waiting.senders()]
             self._to_offer_again.update(dict.fromkeys(reversed(senders)))
-            self._is_busy = self._is_following = True
+            self._is_busy = self._is_catching_up = True
             self._wake(self._next_expiry_ns)
 
     def forget_peer(self, peer: int) -> None:
@@ -254,7 +254,7 @@ class TransferIntake:
         """Run all checks except the signature's. Returns the transfer's index in its queue, or raises PolicyError."""
         if transfer.txid in self._checking:
             raise PolicyError(Policy.KNOWN, "its signature is being checked")
-        index = self.mempool.check(transfer, self._by_sender.get(transfer.sender, _NOTHING))
+        index = self.mempool.check(transfer, self._unverified_by_sender.get(transfer.sender, _NOTHING))
         if is_own:
             self._holding.check_submission(transfer)
         return index
@@ -272,9 +272,9 @@ class TransferIntake:
     def _start_admission(self, candidate: Candidate, now: Now) -> None:
         """Run the policy checks on a transfer, and then refuse it, admit it, or queue it for signature verification."""
         transfer = candidate.transfer
-        coming = self._by_sender.get(transfer.sender)
+        coming = self._unverified_by_sender.get(transfer.sender)
         try:
-            candidate.place = self._check(transfer, candidate.is_own)
+            candidate.queue_index = self._check(transfer, candidate.is_own)
         except PolicyError as error:
             self._refuse(candidate, error, now)
             return
@@ -284,7 +284,7 @@ class TransferIntake:
             if transfer.txid in self._verified:
                 self._add(candidate, now)
                 return
-            self._by_sender[transfer.sender] = {transfer.sequence: transfer}
+            self._unverified_by_sender[transfer.sender] = {transfer.sequence: transfer}
         elif transfer.sequence in coming:
             # The transfer that is being verified may be a forgery, so this one waits for the result.
             self._queue_contender(candidate, now)
@@ -342,7 +342,7 @@ class TransferIntake:
             return
         # A held transfer has lost its sequence, perhaps to another one, so its recipient may never get the coins.
         if policy is Policy.SEQUENCE_USED and candidate.peer is None and candidate.waiting_since is not None:
-            self._holding.check_funding_of(transfer.recipient)
+            self._holding.schedule_funding_check(transfer.recipient)
         # A submitted transfer never waits: its sender gets the reason, and must be able to rely on the refusal.
         waits = policy.is_temporary and candidate.request is None
         if waits:
@@ -352,7 +352,9 @@ class TransferIntake:
         elif policy is Policy.SEQUENCE_GAP and (deferred := self.own.deferred_of(transfer.sender)):
             kept = f"this node keeps sequence {deferred[0].sequence} until the mempool can accept it"
             error = PolicyError(policy, f"{error.detail}; {kept}. Send this transfer after that one")
-        elif not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._by_sender:
+        elif (
+            not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._unverified_by_sender
+        ):
             # Only if no transfer of this account is being verified, because a forged one may have caused the refusal.
             self._remember_rejection(transfer.txid)
         self._outcomes.refused.append(Refusal(transfer.txid, error, candidate.peer, candidate.request, waits))
@@ -386,10 +388,10 @@ class TransferIntake:
         for candidate, is_valid in zip(candidates, valid, strict=True):
             transfer = candidate.transfer
             self._end_check(transfer)
-            mine = self._by_sender[transfer.sender]
+            mine = self._unverified_by_sender[transfer.sender]
             del mine[transfer.sequence]
             if not mine:
-                del self._by_sender[transfer.sender]
+                del self._unverified_by_sender[transfer.sender]
             if is_valid:
                 self._admit(candidate, now)
             else:
@@ -402,7 +404,7 @@ class TransferIntake:
         transfer = candidate.transfer
         try:
             # The tip or the mempool may have changed while the signature was being verified.
-            if not self.mempool.is_check_current(transfer, candidate.place, candidate.losses):
+            if not self.mempool.is_check_current(transfer, candidate.queue_index, candidate.losses):
                 self.mempool.check(transfer)
             if candidate.is_own:
                 self._holding.check_submission(transfer)
@@ -428,7 +430,7 @@ class TransferIntake:
         self._holding.on_entered(transfer, now.wall_s)
         if not candidate.is_own and transfer.sender in self.own.deferred:  # it may have closed a gap before them
             self._to_offer_again[transfer.sender] = None
-            self._is_following = True
+            self._is_catching_up = True
         self._retry_orphans(transfer.sender, transfer.sequence + 1, now)
 
     def _handle_changes(self, now: Now) -> None:
@@ -450,7 +452,7 @@ class TransferIntake:
         if change.disconnected:
             self.mempool.recheck_shared()
         self._returning.on_tip_change(change.disconnected, change.connected)
-        self.mempool.rebase(change.touched, (), self._mined_of_interest(change.connected), now.wall_s)
+        self.mempool.rebase(change.touched, (), self._mined_txids_if_needed(change.connected), now.wall_s)
         self.own.on_tip_change(change, now.wall_s)
         # A rejection depends on the state at the old tip, so the transfer may be acceptable now.
         self.forget_rejections()
@@ -501,7 +503,7 @@ class TransferIntake:
             assert entry is not None
             self.own.mark_mined(transfer.txid, entry.hash, entry.height, location.position)
 
-    def _mined_of_interest(self, connected: Sequence[Block]) -> list[bytes]:
+    def _mined_txids_if_needed(self, connected: Sequence[Block]) -> list[bytes]:
         """Returns the txids of the connected blocks, or an empty list if the mempool has nothing to match them with."""
         if not len(self.mempool) and self.mempool.is_up_to_date:
             return []
@@ -520,7 +522,7 @@ class TransferIntake:
         """
         self._is_at_best, self._is_durable = is_at_best, is_durable
         self._handle_changes(now)  # before a new tip: a transfer that was evicted may be in its block
-        if self._outcomes.tips or self._is_following:
+        if self._outcomes.tips or self._is_catching_up:
             self._catch_up_with_tip(now)
         if is_at_best:
             self._process_arrivals(now)
@@ -529,7 +531,7 @@ class TransferIntake:
             self._holding.drop_unfundable(now.wall_s)
         if self._batch:
             self._start_checks()
-        self._is_busy = bool(self._is_following or self._batch or self._arrived)
+        self._is_busy = bool(self._is_catching_up or self._batch or self._arrived)
 
     def _catch_up_with_tip(self, now: Now) -> None:
         """Do one bounded step of bringing the mempool in line with the tip."""
@@ -543,7 +545,7 @@ class TransferIntake:
         # The store must show the working tip, because it decides whether a deferred transfer was mined.
         if is_at_rest and self.mempool.is_up_to_date and not self._returning:
             self._offer_again(now)
-        self._is_following = not self.matches_tip
+        self._is_catching_up = not self.matches_tip
 
     @property
     def wants_turn(self) -> bool:
@@ -604,5 +606,5 @@ class TransferIntake:
             transfers = dict(self._read(raws))
             if peer is not None:
                 self._outcomes.arrivals.append(Arrival(peer, transfers))
-            for txid in self.filter_unknown(transfers):
+            for txid in self.select_unknown_txids(transfers):
                 self._process_parsed((txid, transfers[txid]), peer, None, now)

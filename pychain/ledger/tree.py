@@ -63,9 +63,9 @@ class BlockTree:
         """Rows preferred by `prefer`, with negative arrival numbers. A later call gets a lower number, and so wins."""
         self._final = 0
         """Row of the highest block known to be final (`finalize`)."""
-        self._missed: int | None = None
+        self._heaviest_excluded: int | None = None
         """The row of the heaviest valid header found on a branch that lacks the final block."""
-        self._beyond: int | None = None
+        self._heaviest_needing_newer: int | None = None
         """Row of the heaviest header on branches that need a newer version."""
         self._changed: dict[int, None] = {0: None}
         """Rows that the store lacks or has in an older state."""
@@ -115,17 +115,17 @@ class BlockTree:
         """
         return (
             None
-            if self._missed is None or self._weight(self._missed) <= self._best_weight
-            else self.entry(self._missed)
+            if self._heaviest_excluded is None or self._weight(self._heaviest_excluded) <= self._best_weight
+            else self.entry(self._heaviest_excluded)
         )
 
     @property
     def first_needing_newer(self) -> Entry | None:
         """The first block that needs a newer version, if it is on the heaviest branch of all. Otherwise None."""
-        if self._beyond is None or self._weight(self._beyond) <= self._best_weight:
+        if self._heaviest_needing_newer is None or self._weight(self._heaviest_needing_newer) <= self._best_weight:
             return None
-        last_known = self._last_before(self._beyond, self._is_invalid)
-        return self.entry(self.headers.ancestor(self._beyond, self.headers.height(last_known) + 1))
+        last_known = self._last_before(self._heaviest_needing_newer, self._is_invalid)
+        return self.entry(self.headers.ancestor(self._heaviest_needing_newer, self.headers.height(last_known) + 1))
 
     def entry(self, row: int, header: Header | None = None) -> Entry:
         """Returns the entry for a row. Pass `header` if it is at hand, to save reading it from the index."""
@@ -189,7 +189,7 @@ class BlockTree:
             if weight > self._best_weight:
                 # A child of the best header needs no finality check, because the best header's branch has the final
                 # block.
-                if parent == self._best or self._has_final(last):
+                if parent == self._best or self._includes_final_block(last):
                     self._best, self._best_weight = last, weight
                 else:
                     self._record_excluded(last)
@@ -308,7 +308,7 @@ class BlockTree:
         for row in valid:
             if row not in surpassed:
                 rank = self._rank(row)
-                if rank > bar and self._has_final(row):
+                if rank > bar and self._includes_final_block(row):
                     self._candidate, bar = (rank, row), rank
 
     def prefer(self, entry: Entry) -> None:
@@ -334,7 +334,7 @@ class BlockTree:
         """Whether this block can never become active, since its branch leaves the chain below the final block."""
         return bool(self._final) and not _are_related(entry, self.entry(self._final))
 
-    def _has_final(self, row: int) -> bool:
+    def _includes_final_block(self, row: int) -> bool:
         """Whether the branch up to `row` has the final block."""
         if not self._final:
             return True
@@ -343,8 +343,8 @@ class BlockTree:
 
     def _record_excluded(self, row: int) -> None:
         """Remember the heaviest header on a branch that lacks the final block."""
-        if self._missed is None or self._weight(row) > self._weight(self._missed):
-            self._missed = row
+        if self._heaviest_excluded is None or self._weight(row) > self._weight(self._heaviest_excluded):
+            self._heaviest_excluded = row
 
     # --- validity
 
@@ -365,8 +365,8 @@ class BlockTree:
 
     def _record_needs_newer(self, row: int) -> None:
         """Remember the heaviest header on a branch that needs a newer version."""
-        if self._beyond is None or self._weight(row) > self._weight(self._beyond):
-            self._beyond = row
+        if self._heaviest_needing_newer is None or self._weight(row) > self._weight(self._heaviest_needing_newer):
+            self._heaviest_needing_newer = row
 
     def reconsider(self, entry: Entry) -> None:
         """Clear the invalid marks of `entry`, its ancestors and descendants, as Bitcoin Core's reconsiderblock."""
@@ -397,7 +397,7 @@ class BlockTree:
 
     def recompute_best(self) -> None:
         """Recompute the best header and the candidate, after validity has changed."""
-        self._candidate = self._missed = self._beyond = None
+        self._candidate = self._heaviest_excluded = self._heaviest_needing_newer = None
         self._tip_is_invalid = self._is_invalid(self.tip.row)
         self._best = self.valid_tip.row
         bar = self._rank(self._best)
@@ -410,7 +410,7 @@ class BlockTree:
             # The best header needs only valid headers. The candidate below also needs all bodies up to it.
             valid = self._last_before(leaf, self._is_invalid)
             weight = self._weight(valid)
-            if not self._has_final(leaf):
+            if not self._includes_final_block(leaf):
                 self._record_excluded(valid)
                 continue
             if weight > self._best_weight:

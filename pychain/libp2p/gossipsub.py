@@ -146,7 +146,7 @@ class Gossipsub:
         self._peers: dict[PeerId, _Peer] = {}
         self.links: dict[PeerId, list[GossipLink]] = {}
         """The joined links of each peer, newest last. The links maintain this."""
-        self._waiting: dict[PeerId, None] = {}
+        self._peers_with_output: dict[PeerId, None] = {}
         """Peers for which there is output."""
         self._seen = SeenCache()
         self._cache = MessageCache()
@@ -187,7 +187,7 @@ class Gossipsub:
     def disconnected(self, peer: PeerId, now_ns: int) -> None:
         """Remove a peer from the router and from all meshes."""
         if self._peers.pop(peer, None) is not None:
-            self._waiting.pop(peer, None)
+            self._peers_with_output.pop(peer, None)
             self.meshes.disconnected(peer)
             self.scores.disconnected(peer, now_ns)
 
@@ -199,14 +199,14 @@ class Gossipsub:
     def output(self) -> list[tuple[PeerId, bytes]]:
         """Return and clear the (peer, bytes) pairs to send."""
         taken = []
-        for name in self._waiting:
+        for name in self._peers_with_output:
             peer = self._peers[name]
             if peer.control is not None:
                 peer.frames += map(add_length_prefix, peer.control.encode_split(limits.MAX_SENT_RPC))
                 peer.control = None
             taken.append((name, b"".join(peer.frames)))
             peer.frames.clear()
-        self._waiting.clear()
+        self._peers_with_output.clear()
         return taken
 
     # --- the application
@@ -280,7 +280,7 @@ class Gossipsub:
             if name not in without and identifier not in peer.dont_want and not peer.is_full:
                 frame = frame or add_length_prefix(encode_published(raw))
                 peer.frames.append(frame)
-                self._waiting[name] = None
+                self._peers_with_output[name] = None
                 count += 1
         return count
 
@@ -453,7 +453,7 @@ class Gossipsub:
     def _pending_control(self, name: PeerId) -> Rpc:
         """Return the pending control RPC for a peer, creating it if necessary, and mark the peer as having output."""
         peer = self._peers[name]
-        self._waiting[name] = None
+        self._peers_with_output[name] = None
         if peer.control is None:
             peer.control = Rpc()
         return peer.control

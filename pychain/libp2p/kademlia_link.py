@@ -48,8 +48,8 @@ class KademliaLink:
         self._dht = dht
         self._protocol = protocol
         self._network = network
-        self._concerns = concerns
-        self._seen = seen
+        self._is_in_scope = concerns
+        self._extra_addresses = seen
         self._max_answer = max_answer
         self._rate = TokenBucket(DHT_RATE, now_ns)
         self._streams: dict[int, tuple[int, bytearray]] = {}
@@ -153,11 +153,12 @@ class KademliaLink:
         shared = [
             Contact(
                 each.peer,
-                self._filter_addresses(each.addresses) + (self._seen() if each.peer == self._dht.ours else ()),
+                self._filter_addresses(each.addresses)
+                + (self._extra_addresses() if each.peer == self._dht.ours else ()),
             )
             for each in contacts
         ]
         return tuple([contact for contact in shared if contact.addresses])
 
     def _filter_addresses(self, addresses: Iterable[Multiaddr]) -> tuple[Multiaddr, ...]:
-        return tuple([address for address in addresses if self._concerns(address)])
+        return tuple([address for address in addresses if self._is_in_scope(address)])

@@ -36,7 +36,7 @@ def peer_position(peer: PeerId) -> int:
 class _Entry(Struct):
     contact: Contact
     network: str
-    place: int
+    key_space_position: int
 
 
 class RoutingTable:
@@ -79,7 +79,7 @@ class RoutingTable:
     def closest(self, target: int, count: int = BUCKET) -> list[Contact]:
         """Return up to `count` peers closest to a key space position, closest first."""
         every = [known for bucket in self._buckets.values() for known in bucket.values()]
-        return [known.contact for known in sorted(every, key=lambda known: known.place ^ target)[:count]]
+        return [known.contact for known in sorted(every, key=lambda known: known.key_space_position ^ target)[:count]]
 
     def _bucket_of(self, where: int) -> dict[PeerId, _Entry]:
         return self._buckets.get(self._bucket_index(where), {})

@@ -90,7 +90,7 @@ class _Topic(Struct):
 class _Peer(Struct):
     host: str
     topics: dict[str, _Topic] = field(default_factory=dict)
-    broken: float = 0.0
+    violation_count: float = 0.0
     application: float = 0.0
     left_ns: int | None = None
 
@@ -171,7 +171,7 @@ class Scores:
     def penalise(self, peer: PeerId, count: float = 1) -> None:
         """Add `count` protocol violations to a peer's behaviour penalty."""
         if peer in self._peers:
-            self._peers[peer].broken += count
+            self._peers[peer].violation_count += count
 
     def rate(self, peer: PeerId, score: float) -> None:
         """Set the application's own score of a peer."""
@@ -189,7 +189,7 @@ class Scores:
             if known.left_ns is not None and now_ns - known.left_ns > self.weights.retention_ns:
                 del self._peers[peer]
                 continue
-            known.broken = _decay_counter(known.broken, self.weights.behaviour_decay)
+            known.violation_count = _decay_counter(known.violation_count, self.weights.behaviour_decay)
             for stats in known.topics.values():
                 stats.first = _decay_counter(stats.first, weights.first_decay)
                 stats.delivered = _decay_counter(stats.delivered, weights.delivery_decay)
@@ -207,7 +207,7 @@ class Scores:
         weights = self.weights
         total = min(sum([self._topic_score(stats) for stats in known.topics.values()]), weights.topic_cap)
         crowd = max(self._hosts.get(known.host, 0) - weights.colocated, 0)
-        broken = max(known.broken - weights.forgiven, 0.0)
+        broken = max(known.violation_count - weights.forgiven, 0.0)
         return (
             total
             + weights.application * known.application

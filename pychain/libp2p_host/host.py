@@ -95,7 +95,7 @@ class Host:
         self._inbound: dict[Link, None] = {}
         self._known: dict[PeerId, tuple[Multiaddr, ...]] = {}
         """Where peers can be dialled."""
-        self._keeping: dict[asyncio.Task[None], None] = {}
+        self._redial_tasks: dict[asyncio.Task[None], None] = {}
 
     async def __aenter__(self) -> Host:
         return self
@@ -111,12 +111,12 @@ class Host:
             server.close()
         for service in self._services:
             service.stop()
-        for task in self._keeping:
+        for task in self._redial_tasks:
             task.cancel()
         links = [*self._inbound, *self._all_links()]
         for link in dict.fromkeys(links):
             link.close_gracefully()
-        ends = asyncio.gather(*[link.closed.wait() for link in links], *self._keeping, return_exceptions=True)
+        ends = asyncio.gather(*[link.closed.wait() for link in links], *self._redial_tasks, return_exceptions=True)
         with suppress(TimeoutError):  # a peer that does not read could block the close forever
             await asyncio.wait_for(ends, TIMEOUT_S)
         for link in links:
@@ -185,7 +185,7 @@ class Host:
         # Parse it now, so that a malformed address raises in the caller and not in the background task.
         self._parse_peer(peer)
         task = asyncio.get_running_loop().create_task(self._keep_connected(peer))
-        self._keeping[task] = None
+        self._redial_tasks[task] = None
 
     async def open(self, peer: str, *protocols: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Open a stream to a peer with the first of these protocols that it supports. Returns (reader, writer).

@@ -11,7 +11,7 @@ from pychain.base.time import NS
 from pychain.mining.stratum.client import Assignment, Share
 from pychain.mining.stratum.jobs import rolled_versions
 
-ROOM_WAIT_S = 0.1
+STOP_POLL_S = 0.1
 """How often a thread that waits to submit a share checks whether its job was stopped."""
 
 
@@ -34,8 +34,8 @@ class PoolJob:
         self.target = assignment.target
         self.versions = rolled_versions(assignment.job.version, assignment.version_mask, native.MAX_VERSIONS)
         self.stop = native.StopFlag()
-        self._numbers = numbers
-        self._room = room
+        self._extranonce2_counter = numbers
+        self._share_permits = room
         self._found = found
         self._begun_ns = time.monotonic_ns()
 
@@ -43,7 +43,7 @@ class PoolJob:
         """Returns a new unit of work with the next extranonce2."""
         size = self.assignment.extranonce2_bytes
         # The counter wraps around, because the server fixes the size of extranonce2.
-        return ExtranonceWork(self, (next(self._numbers) % (1 << 8 * size)).to_bytes(size, "big"))
+        return ExtranonceWork(self, (next(self._extranonce2_counter) % (1 << 8 * size)).to_bytes(size, "big"))
 
     def time(self) -> int:
         """Returns the timestamp for a header: the job's time plus the seconds since the job arrived."""
@@ -54,11 +54,11 @@ class PoolJob:
 
         The share is dropped if the job has stopped. A share that is also a block stops the job.
         """
-        while not self._room.acquire(timeout=ROOM_WAIT_S):
+        while not self._share_permits.acquire(timeout=STOP_POLL_S):
             if self.stop.is_set():
                 return
         if self.stop.is_set():
-            self._room.release()
+            self._share_permits.release()
             return
         # After a block the server sends a new job, so further work on this one would be wasted.
         if share.is_block:

@@ -31,9 +31,9 @@ from pychain.mining.stratum.client import (
     NewWork,
     PoolSession,
     Send,
+    ServerNotice,
     Share,
     ShareResult,
-    Told,
 )
 from pychain.mining.stratum.lines import LineFramer
 from pychain.mining.threads import SearchThreads
@@ -145,8 +145,8 @@ class PoolMiner:
         self._search = SearchThreads(threads, self._fail)
         self._session: PoolSession | None = None
         self._writer: asyncio.StreamWriter | None = None
-        self._room = threading.Semaphore(MAX_UNANSWERED)
-        self._numbers = itertools.count()
+        self._share_permits = threading.Semaphore(MAX_UNANSWERED)
+        self._extranonce2_counter = itertools.count()
         self._job: PoolJob | None = None
         self._roll_versions = True
         self._pause_s = FIRST_PAUSE_S
@@ -212,8 +212,8 @@ class PoolMiner:
         session = PoolSession(self.server.user, self.server.password, AGENT, roll_versions=self._roll_versions)
         self._session = session
         # Shares that the old connection left unanswered never release the semaphore, so start with a new one.
-        self._room = threading.Semaphore(MAX_UNANSWERED)
-        self._numbers = itertools.count()
+        self._share_permits = threading.Semaphore(MAX_UNANSWERED)
+        self._extranonce2_counter = itertools.count()
         try:
             return await self._serve(session, reader)
         finally:
@@ -280,7 +280,7 @@ class PoolMiner:
                     self.tally.connected = True
                     text = f"mining for {self.server.host_port} as {self.server.user}"
                     self._report("connected", text, {"server": self.server.host_port, "user": self.server.user})
-                case Told(text):
+                case ServerNotice(text):
                     self._report("message", f"{self.server.host_port} says: {text}", {"text": text})
                 case Lost():
                     return event
@@ -290,7 +290,7 @@ class PoolMiner:
 
     def _start(self, assignment: Assignment) -> None:
         """Start the search threads on a job, replacing the previous job."""
-        self._job = PoolJob(assignment, self._numbers, self._room, self._found)
+        self._job = PoolJob(assignment, self._extranonce2_counter, self._share_permits, self._found)
         self._search.start(self._job)
 
     def _found(self, share: Share) -> None:
@@ -302,7 +302,7 @@ class PoolMiner:
         job = self._job
         if self._session is None or job is None or job.assignment.job.prev_hash != share.assignment.job.prev_hash:
             self.tally.stale += 1
-            self._room.release()
+            self._share_permits.release()
             return
         self._execute_events(self._session.submit(share))
         # Finding a block stopped the search. Resume it if the server does not send a new job soon.
@@ -316,7 +316,7 @@ class PoolMiner:
 
     def _on_share_result(self, result: ShareResult) -> None:
         """Count and report the server's verdict on a share, and allow another share to be submitted."""
-        self._room.release()
+        self._share_permits.release()
         tally, share = self.tally, result.share
         fields: Fields = {
             "accepted": result.refusal is None,

@@ -60,7 +60,7 @@ from pychain.node.inputs import (
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
 
-MOVING = frozenset((Tick, BlocksVerified, BlocksRead, CommitDone))
+TIP_MOVING_INPUTS = frozenset((Tick, BlocksVerified, BlocksRead, CommitDone))
 """The inputs in whose turn the tip may move. Other inputs are small requests of peers and callers, many of which can be
 served in the time that it takes to connect one block."""
 
@@ -79,7 +79,7 @@ class Node:
         self.queries = parts.queries
         # Every message needs these, so they are cached here to save an attribute lookup each.
         self._protocol, self._outbox = parts.protocol, parts.outbox
-        self._deadlines, self._talk_deadlines = parts.deadlines, parts.message_deadlines
+        self._deadlines, self._message_deadlines = parts.deadlines, parts.message_deadlines
         self._turn_ns: int | None = None
         """The time of the last turn, if it left work that can be done without waiting for a result."""
         self._stopping = False
@@ -126,7 +126,7 @@ class Node:
             elif type(incoming) is Tick:
                 # A tick that is only for a timer that sends messages needs no turn. A tick with no timer due may mean
                 # that the wall clock was changed (setmocktime), so it gets a turn to retry early blocks.
-                needs_turn = self._turn_ns is not None or self._talk_deadlines.next > mono_ns
+                needs_turn = self._turn_ns is not None or self._message_deadlines.next > mono_ns
             elif type(incoming) is BytesDrained:
                 parts = self._parts
                 parts.peers.on_drained(incoming.peer, incoming.count, now)
@@ -139,9 +139,9 @@ class Node:
                 self._handlers[type(incoming)](incoming, now)
                 needs_turn = True
             if needs_turn or self._stopping or self._deadlines.next <= mono_ns:
-                self._turn(now, moving=type(incoming) in MOVING)
-            elif self._talk_deadlines.next <= mono_ns:
-                self._talk_deadlines.poll(now)
+                self._turn(now, moving=type(incoming) in TIP_MOVING_INPUTS)
+            elif self._message_deadlines.next <= mono_ns:
+                self._message_deadlines.poll(now)
         except OSError as error:  # the disk could not read something that the node needs
             self._fail(str(error))
         return self._outbox.pop_effects()
@@ -156,7 +156,7 @@ class Node:
         if self._turn_ns is not None:
             # The last turn left work, so its time, which is in the past, asks for a `Tick` at once.
             return self._turn_ns
-        next_ns, talk_ns = self._deadlines.next, self._talk_deadlines.next
+        next_ns, talk_ns = self._deadlines.next, self._message_deadlines.next
         if talk_ns < next_ns:
             next_ns = talk_ns
         return None if next_ns == NEVER else next_ns
@@ -190,7 +190,7 @@ class Node:
             ledger.on_outcomes(outcomes, now)
         if not self._stopping:
             self._deadlines.poll(now)
-            self._talk_deadlines.poll(now)
+            self._message_deadlines.poll(now)
         # The tables and the block requests are called in every turn, because timers and finished commits affect them
         # without an outcome. The tables come before the commit, so that their changes are part of it.
         parts.tables.on_outcomes(outcomes, now)

@@ -78,14 +78,14 @@ class Tables:
         self._ledger = ledger
         self._pool = {_MEMPOOL: PendingTable(ledger.transfers)}
         self.own = OwnTable(ledger)
-        self._small = tables
+        self._frequently_saved = tables
         self._tables = {**addresses, **tables}
         self._last: dict[str, bytes] = {}
-        self._moved: dict[str, dict[str, bytes]] = {}
+        self._backup_writes: dict[str, dict[str, bytes]] = {}
         """For each table, the backup rows to write or clear in the commit that next writes the table."""
         self._next_save_ns: int | None = None
         """When to save next. None before `load`, and while nothing has happened since the last save."""
-        self._has_polled = True
+        self._saved_this_turn = True
         """Whether the timer has saved in this turn, which then does not count as activity."""
         self._next_full_save_ns = 0
         """When addresses are saved too."""
@@ -105,7 +105,7 @@ class Tables:
 
         Yields a warning for each that is unreadable.
         """
-        moved = self._moved[name] = {}
+        moved = self._backup_writes[name] = {}
         # The table's own output shows which format version this program writes. Backups of later versions are left
         # alone.
         version = saved.version(table.dump())
@@ -128,11 +128,11 @@ class Tables:
     def poll(self, now: Now) -> None:
         """Save the tables if that is due. Large transfer tables are skipped, because they would stall the turn."""
         if self._next_save_ns is not None and now.mono_ns >= self._next_save_ns:
-            self._next_save_ns, self._has_polled = None, True
+            self._next_save_ns, self._saved_this_turn = None, True
             is_full = now.mono_ns >= self._next_full_save_ns
             if is_full:
                 self._next_full_save_ns = now.mono_ns + ADDRESSES_INTERVAL_NS
-            self._save(self._tables if is_full else self._small)
+            self._save(self._tables if is_full else self._frequently_saved)
             if self._ledger.mempool.bytes <= MAX_POOL_BYTES_A_TURN:
                 self._save(self._pool)
             if self._ledger.transfers.own.unmined_bytes <= MAX_POOL_BYTES_A_TURN:
@@ -144,10 +144,10 @@ class Tables:
         if self.own.needs_checkpoint:
             self._save_own()
         # The turn of a save does not schedule another save, so that an idle node stays idle.
-        if self._next_save_ns is None and not self._has_polled:
+        if self._next_save_ns is None and not self._saved_this_turn:
             self._next_save_ns = now.mono_ns + SAVE_INTERVAL_NS
             self._wake(self._next_save_ns)
-        self._has_polled = False
+        self._saved_this_turn = False
 
     def deadline(self) -> int | None:
         return self._next_save_ns
@@ -176,7 +176,7 @@ class Tables:
                 self._last[name] = content
                 # Backup rows go into the same commit as the table, so a crash cannot overwrite a table without its
                 # backup.
-                for row, other in {**self._moved.pop(name, {}), name: content}.items():
+                for row, other in {**self._backup_writes.pop(name, {}), name: content}.items():
                     self._ledger.overlay.put_table(row, other)
 
 

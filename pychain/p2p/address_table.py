@@ -260,7 +260,7 @@ class AddressTable:
         for row, address in zip(table.rows, addresses, strict=True):
             if address in self._known:
                 continue
-            known = _entry_from_row(row, address)
+            known = _info_from_row(row, address)
             if row.buckets:
                 numbers = dict.fromkeys(row.buckets)
                 known.buckets = tuple([each for each in numbers if self._restore(self._new, each, address)])
@@ -279,7 +279,7 @@ class AddressTable:
                 address = NetAddress.parse(row.address)
             except AddressError:  # a kind of name that is no longer supported
                 continue
-            source, known = "", _entry_from_row(row, address)
+            source, known = "", _info_from_row(row, address)
             if isinstance(row, SavedAddress1):
                 source = row.source
                 known.failures = known.last_try = 0  # the dials may have failed only because the peer upgraded first
@@ -299,7 +299,7 @@ class AddressTable:
         return True
 
 
-def _entry_from_row(row: SavedAddress | SavedAddress1, address: NetAddress) -> AddressInfo:
+def _info_from_row(row: SavedAddress | SavedAddress1, address: NetAddress) -> AddressInfo:
     known = AddressInfo(address, row.services, row.last_seen)
     known.failures, known.last_try, known.last_success = row.failures, row.last_try, row.last_success
     return known

@@ -217,9 +217,9 @@ class CompactBlocks(Manager):
         self._sync = sync
         self._announcer = announcer
         self._entropy = entropy
-        self._pushes = TokenBucket(limits.new_blocks_pace(is_dev=ledger.tree.rulebook.spec.dev), 0)
-        self._requests = TokenBucket(limits.GET_BLOCK_TXS_PACE, 0)
-        self._changes = TokenBucket(limits.PUSH_BLOCKS_PACE, 0)
+        self._push_allowance = TokenBucket(limits.new_blocks_pace(is_dev=ledger.tree.rulebook.spec.dev), 0)
+        self._request_allowance = TokenBucket(limits.GET_BLOCK_TXS_PACE, 0)
+        self._subscribe_allowance = TokenBucket(limits.PUSH_BLOCKS_PACE, 0)
         self._incomplete: dict[bytes, dict[int, PartialBlock]] = {}
         """The blocks whose missing transactions are requested, by block hash and then by the peer that was asked."""
         self._timers: Timers[bytes] = Timers()
@@ -298,7 +298,7 @@ class CompactBlocks(Manager):
             self._finish_rebuild(entry, peer, partial, now)
         elif not self._has_request_slot(entry.hash, peer):
             return
-        elif not self._requests.take(1, now.mono_ns):
+        elif not self._request_allowance.take(1, now.mono_ns):
             # Another `get_block_txs` could exceed the peer's rate limit. Download the full block instead, unless some
             # peer has been asked already.
             if entry.hash not in self._incomplete:
@@ -412,7 +412,7 @@ class CompactBlocks(Manager):
             return
         if find_unknown_rule(rules, block) is not None:
             return  # peers of our version could not use the block, and older ones would penalise us
-        if not self._pushes.take(1, now.mono_ns):
+        if not self._push_allowance.take(1, now.mono_ns):
             return  # over the rate limit, so the block will be announced by its header instead
         self._pushed_height = entry.height
         self._pushed[entry.hash] = block
@@ -465,7 +465,7 @@ class CompactBlocks(Manager):
         """
         # Popping and reinserting makes this peer the most recent. A peer that already pushes needs no message.
         if self._pushing.pop(peer.peer_id, None) is None:
-            if not self._changes.take(1, now.mono_ns):
+            if not self._subscribe_allowance.take(1, now.mono_ns):
                 return
             self._peers.send(peer.peer_id, PushBlocks(on=True))
         self._pushing[peer.peer_id] = not peer.inbound

@@ -44,7 +44,7 @@ class ExternalAddress(Manager):
         """
         self._wire = wire
         self._ours = ours
-        self._named = tuple(named)
+        self._configured_addresses = tuple(named)
         self._learns = learns and not named
         self._mapped: NetAddress | None = None
         self._is_reachable = True
@@ -52,14 +52,14 @@ class ExternalAddress(Manager):
         self._observations: dict[int, _Observation] = {}
         self._learnt: dict[int, str] = {}
         """For each IP version, the host on which peers agree."""
-        self.addresses = self._named
+        self.addresses = self._configured_addresses
         """The public addresses at which other nodes can probably dial us."""
         self.on_change: Callable[[Now], None] = lambda now: None
         """Called when `addresses` has changed."""
         self.on_reachability_reset: Callable[[Now], None] = lambda now: None
         """Called when our public address or port mapping has changed, which invalidates earlier reachability tests."""
         if learns:
-            for address in reversed(self._named):
+            for address in reversed(self._configured_addresses):
                 self._advertise_port(address)
 
     def _advertise_port(self, address: NetAddress) -> None:
@@ -136,7 +136,7 @@ class ExternalAddress(Manager):
 
         This is ignored if the operator has configured the public addresses.
         """
-        if not self._named:
+        if not self._configured_addresses:
             self._ours.forwarded[4] = port
             is_public = address is not None and not address.is_local
             self._mapped = address if is_public else None
@@ -164,7 +164,7 @@ class ExternalAddress(Manager):
             # The reset calls this method again, and that call finishes the update.
             self.reset_reachability(now)
             return
-        found = self._named
+        found = self._configured_addresses
         if self._learns and self._is_reachable and self._ours.listen_port:
             seen = [NetAddress(host, self._ours.port_towards(NetAddress(host, 0))) for host in self._learnt.values()]
             found = tuple(dict.fromkeys([*([] if self._mapped is None else [self._mapped]), *seen]))

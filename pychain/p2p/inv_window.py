@@ -25,7 +25,7 @@ _RETRY_NS: Final = seconds(0.2)
 class InvWindow:
     """Decides when the next `inv` may be sent to a peer."""
 
-    __slots__ = ("_acknowledged", "_acks", "_active_ns", "_bucket", "_peer", "_ping", "_pinged_at", "_sent")
+    __slots__ = ("_acknowledged", "_acks", "_active_ns", "_bucket", "_bytes_at_ping", "_peer", "_ping", "_sent")
 
     def __init__(self, peer: Peer, ping: Callable[[int, Now], None], now: Now) -> None:
         self._peer = peer
@@ -37,7 +37,7 @@ class InvWindow:
         self._acknowledged = 0
         self._active_ns = 0
         """The time of our last announcement or of the peer's last request."""
-        self._pinged_at: int | None = None
+        self._bytes_at_ping: int | None = None
         """The bytes received from the peer when we pinged it to reopen the window, or None without such a ping."""
 
     def closed_until(self, now: Now) -> int | None:
@@ -61,11 +61,11 @@ class InvWindow:
         """
         if now.mono_ns < self._active_ns + limits.UNREQUESTED_NS:
             return self._active_ns + limits.UNREQUESTED_NS
-        if self._pinged_at is None:
-            self._pinged_at = self._peer.received.bytes
+        if self._bytes_at_ping is None:
+            self._bytes_at_ping = self._peer.received.bytes
             self._ping(self._peer.peer_id, now)
-        elif self._peer.received.bytes > self._pinged_at:
-            self._acknowledged, self._pinged_at = self._sent, None
+        elif self._peer.received.bytes > self._bytes_at_ping:
+            self._acknowledged, self._bytes_at_ping = self._sent, None
             return None
         return now.mono_ns + _RETRY_NS
 
@@ -83,4 +83,4 @@ class InvWindow:
         """Count a request for `count` transactions as an acknowledgement, if the peer does not send `inv_ack`."""
         if not self._acks:
             self.on_acknowledged(self._acknowledged + count)
-            self._active_ns, self._pinged_at = now.mono_ns, None
+            self._active_ns, self._bytes_at_ping = now.mono_ns, None

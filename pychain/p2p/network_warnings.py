@@ -80,16 +80,16 @@ class NetworkWarnings(Manager):
         self._peers = peers
         self._slots = slots
         self._addresses = addresses
-        self._adoption = adoption
+        self._upgrade_signalling = adoption
         self._mines = mines
-        self._has_known = has_seeds
+        self._knows_other_nodes = has_seeds
         """Whether this node has seeds or has had a peer, which shows that other nodes exist."""
         self._warned_block: Entry | None = None
         """The first block that needs a newer version, as of the last such warning."""
         self._older: dict[str, _OldPeer] = {}
         """The peers with old versions, by host."""
         self._expiry: Timers[str] = Timers()
-        self._farewells: dict[NetAddress, None] = {}
+        self._goodbye_dials: dict[NetAddress, None] = {}
         """The addresses that are being dialled only to deliver a goodbye."""
         self._alone_ns: int | None = None
         """When to check whether this node mines without peers, or None while it has peers."""
@@ -102,7 +102,7 @@ class NetworkWarnings(Manager):
         )
         if self._older:
             lines.append(self._old_peers_warning())
-        lines += self._adoption.warnings()
+        lines += self._upgrade_signalling.warnings()
         return [*lines, MINES_ALONE] if self._is_alone else lines
 
     # --- the chain
@@ -140,7 +140,7 @@ class NetworkWarnings(Manager):
     def pop_goodbye_dial(self, address: NetAddress) -> bool:
         """Returns True if `address` was dialled only to deliver a goodbye, and forgets that dial."""
         # The values are None, so the result is None only if the address was in the table.
-        return self._farewells.pop(address, address) is None
+        return self._goodbye_dials.pop(address, address) is None
 
     def _forget(self, host: str) -> None:
         self._older.pop(host, None)
@@ -154,7 +154,7 @@ class NetworkWarnings(Manager):
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         self._forget(peer.address.host)  # the host has upgraded
-        self._has_known = True
+        self._knows_other_nodes = True
         self._alone_ns, self._is_alone = None, False
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
@@ -164,7 +164,7 @@ class NetworkWarnings(Manager):
         """
         if peer.is_outdated and _is_older(peer) and not peer.inbound and peer.role is not Role.GUEST:
             # It could not read our encrypted handshake, so connect once more in plaintext.
-            self._farewells[peer.address] = None
+            self._goodbye_dials[peer.address] = None
             self._peers.dial(peer.endpoint)
         if self._alone_ns is None and not any(other.hello is not None for other in self._peers.all()):
             self._schedule_check(now)
@@ -180,7 +180,7 @@ class NetworkWarnings(Manager):
         if self._alone_ns is not None and now.mono_ns >= self._alone_ns:
             self._schedule_check(now)
             # A node that knows of no other node may be the whole network, so mining without peers is expected.
-            has_known = self._has_known or len(self._addresses) > 0 or bool(self._slots.manual)
+            has_known = self._knows_other_nodes or len(self._addresses) > 0 or bool(self._slots.manual)
             was_alone, self._is_alone = self._is_alone, has_known and self._mines(now)
             if self._is_alone and not was_alone:
                 self._outbox.publish(Notice("warning", MINES_ALONE))

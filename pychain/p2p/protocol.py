@@ -60,14 +60,14 @@ class PeerProtocol:
 
         managers: all managers, in the order in which they are notified of a new or closed peer.
         """
-        self._dialects = dialects
+        self._channel_selector = dialects
         self._peers = peers
         self._by_id = peers.by_id
         self._misbehaviour = misbehaviour
         self._guests = guests
         self._handshake = handshake
         self._slots = slots
-        self._isolation = isolation
+        self._network_warnings = isolation
         self._managers = managers
         self._libp2p_managers = [each for each in managers if type(each).channel_spoke is not Manager.channel_spoke]
         """The managers that override `channel_spoke`. They are called after every read on a libp2p connection."""
@@ -88,15 +88,15 @@ class PeerProtocol:
 
         called_back: the peer counts as inbound, but we dialled it because it could not dial us.
         """
-        make = self._dialects.first if inbound else self._dialects.channel_for(endpoint.address)
-        is_farewell = not inbound and self._isolation.pop_goodbye_dial(endpoint.address)
+        make = self._channel_selector.first if inbound else self._channel_selector.channel_for(endpoint.address)
+        is_farewell = not inbound and self._network_warnings.pop_goodbye_dial(endpoint.address)
         # The listener runs a version without encryption, so it can only read our goodbye in plaintext.
         if is_farewell:
             make = outdated_channel
         # Guests and call-backs always use libp2p, which is the second kind of channel if there are two.
         elif called_back or (not inbound and self._guests.is_dialling(endpoint.address)):
-            make = self._dialects.second or make
-        channel = make(called_back or not inbound, self._dialects.entropy)
+            make = self._channel_selector.second or make
+        channel = make(called_back or not inbound, self._channel_selector.entropy)
         if called_back and isinstance(channel, Libp2pChannel):
             channel.calls_back = True
         channel.on_opened(endpoint)
@@ -155,7 +155,7 @@ class PeerProtocol:
             return
         # The listener may not support the kind of channel that we tried, so the next dial tries the other kind.
         if not (peer.inbound or peer.channel.established or peer.role is Role.GUEST):
-            self._dialects.record_failure(peer.address)
+            self._channel_selector.record_failure(peer.address)
         for manager in self._managers:
             manager.peer_closed(peer, now)
         if peer.hello or peer.goodbye_reason or not peer.inbound:  # a silent inbound connection is not worth an event
@@ -199,7 +199,7 @@ class PeerProtocol:
         If it is accepted and the peer gets a slot, notify all managers and publish `PeerUp`.
         """
         if not self._handshake.on_hello(peer, hello):
-            self._isolation.on_hello_refused(peer, hello, now)
+            self._network_warnings.on_hello_refused(peer, hello, now)
             return
         if not self._slots.admit(peer, now):
             return

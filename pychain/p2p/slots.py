@@ -90,10 +90,10 @@ class SlotManager(Manager):
         self._misbehaviour = misbehaviour
         self._nonce = nonce
         self._active = True
-        self._most = {} if connect_only else {Role.OUTBOUND: max_outbound, Role.BLOCKS_ONLY: max_blocks_only}
+        self._slots_by_role = {} if connect_only else {Role.OUTBOUND: max_outbound, Role.BLOCKS_ONLY: max_blocks_only}
         """The number of automatic outbound slots for each role."""
         self._max_inbound = max_inbound
-        self._feeler_ns = 0 if feelers and self._most else None
+        self._feeler_ns = 0 if feelers and self._slots_by_role else None
         """When the next feeler is due, or None if feelers are off."""
         self.anchors = Anchors()
         self.half_open = HalfOpen(wire)
@@ -264,7 +264,7 @@ class SlotManager(Manager):
         if not self._active:
             return
         for address in self._redials.due(now.mono_ns):
-            if not self._is_connected(self._manual[address]):
+            if not self._needs_no_dial(self._manual[address]):
                 self._dial(self._manual[address].endpoint, role=None)
         while (due := self._next_dial_ns()) is not None and due <= now.mono_ns:
             self._dial_next(now)
@@ -325,7 +325,7 @@ class SlotManager(Manager):
         first.
         """
         roles = [*self._dialling.values(), *[peer.role for peer in self._outbound.values() if _holds_slot(peer)]]
-        free = [role for role, most in self._most.items() if roles.count(role) < most]
+        free = [role for role, most in self._slots_by_role.items() if roles.count(role) < most]
         return Role.BLOCKS_ONLY if self.anchors.to_dial and Role.BLOCKS_ONLY in free else next(iter(free), None)
 
     def _next_dial_ns(self) -> int | None:
@@ -396,7 +396,7 @@ class SlotManager(Manager):
             return peer.listen_address in self._manual
         return any(peer.identity == manual.identity for manual in self._manual.values())
 
-    def _is_connected(self, manual: _Manual) -> bool:
+    def _needs_no_dial(self, manual: _Manual) -> bool:
         """Whether a manual peer needs no dial, because it is connected, is being dialled, or is this node itself."""
         address = manual.endpoint.address
         if address in self._dialling or address in self._own or address in self._duplicates:
@@ -562,7 +562,7 @@ def choose_victim(inbound: Iterable[Peer], is_discouraged: Callable[[Peer], bool
     candidates = [peer for peer in inbound if not peer.manual]
     discouraged = [peer for peer in candidates if is_discouraged(peer)]
     if discouraged:
-        return max(discouraged, key=_age)
+        return max(discouraged, key=_connection_order)
     # Each step removes the peers that it protects from the candidates.
     candidates = _without_groups(candidates, secret)
     candidates = _without_best(candidates, lambda peer: peer.round_trip.least_ns, lowest=True)
@@ -575,11 +575,11 @@ def choose_victim(inbound: Iterable[Peer], is_discouraged: Callable[[Peer], bool
     for peer in candidates:
         groups.setdefault(peer.address.source_group, []).append(peer)
     # Each group is sorted oldest first, so its last peer is its youngest.
-    largest = max(groups.values(), key=lambda group: (len(group), _age(group[-1])))
+    largest = max(groups.values(), key=lambda group: (len(group), _connection_order(group[-1])))
     return largest[-1]
 
 
-def _age(peer: Peer) -> tuple[int, int]:
+def _connection_order(peer: Peer) -> tuple[int, int]:
     """Sort key: oldest connection first, ties broken by id."""
     return (peer.opened_at.mono_ns, peer.peer_id)
 
@@ -591,7 +591,7 @@ def _without_groups(peers: list[Peer], secret: int) -> list[Peer]:
         return blake2b(group.encode(), digest_size=8, key=secret.to_bytes(8, "big")).digest()
 
     oldest: dict[str, Peer] = {}
-    for peer in sorted(peers, key=_age):
+    for peer in sorted(peers, key=_connection_order):
         oldest.setdefault(peer.address.source_group, peer)
     protected = {oldest[group].peer_id: None for group in sorted(oldest, key=order)[:EVICTION_PROTECTED_GROUPS]}
     return [peer for peer in peers if peer.peer_id not in protected]
@@ -616,7 +616,7 @@ def _without_oldest(peers: list[Peer]) -> list[Peer]:
 
     Private and loopback hosts are protected first, and may take up to half of the protected slots.
     """
-    by_age = sorted(peers, key=_age)
+    by_age = sorted(peers, key=_connection_order)
     local = [peer for peer in by_age if peer.address.is_local][: len(by_age) // 4]
     others = [peer for peer in by_age if peer not in local]
     # The protected local peers count towards the protected half.

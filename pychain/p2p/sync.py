@@ -196,7 +196,7 @@ class SyncManager(Manager):
             source.record_delivery()
         elif source is not None:
             source.late.pop(block_hash, None)
-        self._release(block_hash)
+        self._cancel_requests(block_hash)
         self.schedule_requests()
 
     def fetch_full_block(self, block_hash: bytes, stalled: Iterable[int] = ()) -> None:
@@ -209,7 +209,7 @@ class SyncManager(Manager):
             if source is not None:
                 source.stalls += 1
         self._full_only.update((block_hash,))
-        self._release(block_hash)
+        self._cancel_requests(block_hash)
         self.replan()
 
     def on_blocks_missing(self, peer_id: int, hashes: Iterable[bytes]) -> None:
@@ -223,7 +223,7 @@ class SyncManager(Manager):
                 source.mark_lacking(block_hash)
                 self._lacking[peer_id] = source
             if block_hash in source.in_flight:
-                self._release(block_hash)
+                self._cancel_requests(block_hash)
         self.replan()
 
     def best_header_of(self, peer_id: int) -> bytes | None:
@@ -257,7 +257,7 @@ class SyncManager(Manager):
             if not source.is_busy:
                 self._busy.pop(peer_id, None)
         for peer_id, source in list(self._lacking.items()) if self._lacking else ():
-            self._check_lacks(peer_id, source, now)
+            self._expire_lacking_blocks(peer_id, source, now)
         if self._retry_timers.live:
             self._retry_late_blocks(now)
         self._headers.send_delayed(now)
@@ -320,7 +320,7 @@ class SyncManager(Manager):
             if not batches:
                 self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
 
-    def _check_lacks(self, peer_id: int, source: Source, now: Now) -> None:
+    def _expire_lacking_blocks(self, peer_id: int, source: Source, now: Now) -> None:
         """Start or check the timer after which a peer may be asked again for the blocks that it reported as missing."""
         if source.asked_again_ns is None:
             source.asked_again_ns = now.mono_ns + limits.LACKS_NS
@@ -338,7 +338,7 @@ class SyncManager(Manager):
             # The retry asks for full blocks, which need no second round trip.
             self._full_only.update(overdue)
             for block_hash in overdue:
-                self._release(block_hash)
+                self._cancel_requests(block_hash)
             self.replan()
             if source.stalls >= limits.SYNC_STALLS_MAX:
                 seconds = limits.SYNC_STALLS_MAX * self._timeout_ns // 10**9
@@ -479,7 +479,7 @@ class SyncManager(Manager):
         if not self._view.is_behind():
             self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
 
-    def _release(self, block_hash: bytes) -> None:
+    def _cancel_requests(self, block_hash: bytes) -> None:
         """Cancel the pending requests for a block, at every peer that was asked for it."""
         peer_id = self._asked.pop(block_hash, None)
         if peer_id is not None:

@@ -60,7 +60,7 @@ class TransferGossip(Manager):
         self._own = own
         self._requests = requests
         self._recovery = recovery
-        self._room = (0, 0)
+        self._last_block_space = (0, 0)
         """The unused bytes of the last block, and the Unix time at which it arrived."""
         self._check_ns: int | None = None
         """When to check whether that block has left out an old transfer."""
@@ -81,7 +81,9 @@ class TransferGossip(Manager):
         if self._own.held:
             self._own.on_inv(peer_id, txids, now)
         # When transfers arrive one by one, most announcements name a single transfer that is pending already.
-        unknown = () if len(txids) == 1 and txids[0] in self._pending else self._ledger.transfers.filter_unknown(txids)
+        unknown = (
+            () if len(txids) == 1 and txids[0] in self._pending else self._ledger.transfers.select_unknown_txids(txids)
+        )
         if unknown and peer.role.relays:
             # Transfers cannot be validated against an outdated state. Ask for this peer's mempool after the sync.
             if self._ledger.is_behind():
@@ -165,7 +167,7 @@ class TransferGossip(Manager):
             return
         max_bytes = rules_at(self._ledger.tree.rulebook.spec, block.coinbase.height).max_block_bytes
         # A template reserves space for the longest coinbase.
-        self._room = max_bytes - len(block.raw) - MAX_EXTRA_BYTES, now.wall_s
+        self._last_block_space = max_bytes - len(block.raw) - MAX_EXTRA_BYTES, now.wall_s
         if self._check_ns is None:
             self._check_ns = max(now.mono_ns + _MEMPOOL_UPDATE_NS, self._next_replay_ns)
             self.wake(self._check_ns)
@@ -178,7 +180,7 @@ class TransferGossip(Manager):
         if self._check_ns is None or now.mono_ns < self._check_ns:
             return
         self._check_ns = None
-        oldest, (room, block_s) = self._oldest(), self._room
+        oldest, (room, block_s) = self._oldest(), self._last_block_space
         if oldest is not None and oldest.since <= block_s - limits.OVERLOOKED_S and len(oldest.transfer.raw) <= room:
             self._announcer.replay_to_all(now)
             # A replay of a large mempool is much traffic, so the pause before the next one grows with the mempool.

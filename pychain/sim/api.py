@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 import msgspec
 
 from pychain import __version__
-from pychain.api.endpoint import ROOT, message_of
+from pychain.api.endpoint import ROOT, extract_error_message
 from pychain.api.errors import Code, RpcError
 from pychain.api.events.stream import EventStream
 from pychain.api.http.assets import load_files
@@ -261,7 +261,7 @@ class EventSource:
         self._events: deque[ApiEvent] = deque()
         self._closed = False
         if (refusal := server.listen(request, self)) is not None:
-            raise RpcError(Code.INVALID_PARAMETER, message_of(refusal.body))
+            raise RpcError(Code.INVALID_PARAMETER, extract_error_message(refusal.body))
 
     def __iter__(self) -> EventSource:
         return self

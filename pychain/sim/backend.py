@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-ASIDE_NS = 1_000_000
+THREAD_WORK_NS = 1_000_000
 """The simulated duration of any work that a daemon would run in a thread."""
 MS = 1_000_000
 """Nanoseconds in a millisecond."""
@@ -117,7 +117,7 @@ class HostBackend:
         self.store = host.store
         self.clock = HostClock(host, timers)
         self.entropy = entropy
-        self.machine = HostMachine(host, timers)
+        self.process = HostMachine(host, timers)
         self.hub = EventHub(self.signal)
         self.listen = self.hub.listen
         self.subscribe = self.hub.subscribe
@@ -173,7 +173,7 @@ class HostBackend:
 
     def run_in_thread(self, work: Callable[[], T]) -> Future[T]:
         """Simulate running `work` in a thread: it runs after a fixed span of virtual time."""
-        return self._after(ASIDE_NS, work)
+        return self._after(THREAD_WORK_NS, work)
 
     def _after(self, span_ns: int, work: Callable[[], T]) -> Future[T]:
         """Run `work` after `span_ns` of virtual time, and return a future of its result or exception."""

@@ -531,7 +531,7 @@ class Host:
     def _verify(self, cost_ns: int, done: Callable[[], None]) -> None:
         """Call `done` when a job of `cost_ns` CPU time has finished, including its wait for a free core."""
         now_ns = self._world.heap.now_ns
-        self.later(cost_ns if self.processor is None else self.processor.takes_ns(now_ns, cost_ns), done)
+        self.later(cost_ns if self.processor is None else self.processor.queue_job(now_ns, cost_ns), done)
 
     def _read_blocks(self, effect: ReadBlocks) -> None:
         """Read blocks, and feed them to the node after the simulated disk time."""

@@ -12,7 +12,7 @@ class Processor:
         self._free_ns = [0] * cores
         """The time at which each core finishes its queued jobs."""
 
-    def takes_ns(self, now_ns: int, cost_ns: int) -> int:
+    def queue_job(self, now_ns: int, cost_ns: int) -> int:
         """Queue a job on the core that is free first, and return the time from now until the job is finished."""
         cost_ns = int(cost_ns * self._slowdown)
         if not self._free_ns:

@@ -9,7 +9,7 @@ from pychain.api.context import Context
 from pychain.api.dev.faults import CutAnswer, CutError
 from pychain.api.events.stream import EventStream
 from pychain.api.http.message import Outcome, Request, Response, RouteDef, Sink
-from pychain.api.http.routes import NOT_JSON, Routes, is_acceptable, too_large
+from pychain.api.http.routes import NOT_JSON, Routes, has_acceptable_content_type, too_large
 from pychain.api.site import routes
 from pychain.node.events import Event
 from pychain.sim.backend import HostBackend
@@ -111,7 +111,7 @@ class Server:
         endpoint = self._routes.find(request)
         if isinstance(endpoint, Response):
             return endpoint
-        if not is_acceptable(request, endpoint.route):
+        if not has_acceptable_content_type(request, endpoint.route):
             return NOT_JSON
         limit = endpoint.route.body_limit
         return too_large(limit) if limit is not None and len(request.body) > limit else endpoint.route.serve(request)

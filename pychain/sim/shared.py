@@ -35,7 +35,7 @@ class SharedResults:
 
     def verified_block(self, raw: bytes, height: int, spec: ChainSpec) -> Block | RuleError:
         """Return the decoded block, or the rule that it breaks, from a cached call of `semantic.verify_blocks`."""
-        key = raw, spec.upgrades.judging
+        key = raw, spec.upgrades.validation_digests
         result = self._blocks.get(key)
         if result is None:
             (result,) = verify_blocks(spec, [raw], heights=[height])

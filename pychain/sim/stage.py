@@ -18,7 +18,7 @@ from pychain.sim.chronicle import MS, Chronicle, Figures, Progress
 from pychain.sim.host import Host
 from pychain.sim.network import LinkModel
 from pychain.sim.world import World
-from pychain.wallet.keys import DEV_KEYS, PrivateKey, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 
 GENESIS_BITS = 0x1F0FFFFF
@@ -67,7 +67,7 @@ def spec_of(
 
 def reward_key(index: int) -> bytes:
     """Return the public key that receives the block rewards of the miner with this index."""
-    return dev_key(index % DEV_KEYS).public_key
+    return dev_key(index % DEV_KEY_COUNT).public_key
 
 
 class Stage:
@@ -252,7 +252,7 @@ class Traffic:
         self._hosts = hosts
         self._random = random
         self._period_ns = period_ns
-        self._keys: list[PrivateKey] = [dev_key(index) for index in range(DEV_KEYS)]
+        self._keys: list[PrivateKey] = [dev_key(index) for index in range(DEV_KEY_COUNT)]
         self.is_over = False
         """Set this to True to stop the payments."""
         world.heap.after(period_ns, partial(self._pay, 0))
@@ -262,12 +262,12 @@ class Traffic:
         if self.is_over:
             return
         self._world.heap.after(self._period_ns, partial(self._pay, turn + 1))
-        key = self._keys[turn % DEV_KEYS]
+        key = self._keys[turn % DEV_KEY_COUNT]
         # A key always pays through the same host, because another host might not know its pending transfers yet.
-        host = self._hosts[turn % DEV_KEYS % len(self._hosts)]
+        host = self._hosts[turn % DEV_KEY_COUNT % len(self._hosts)]
         if not host.is_running:
             return
-        recipient = self._keys[self._random.below(DEV_KEYS)].public_key
+        recipient = self._keys[self._random.below(DEV_KEY_COUNT)].public_key
         payment = Payment(recipient, 1 + self._random.below(MAX_AMOUNT), FEE + self._random.below(FEE))
         sequence = host.node.queries.pending.next_sequence(key.public_key)
         transfer = sign_transfer(key, self._world.rulebook.spec.genesis_hash, sequence, payment)

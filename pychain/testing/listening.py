@@ -65,9 +65,9 @@ def listen(url: str, kinds: Sequence[str], timeout_s: float) -> Iterator[Iterato
         connection.request("GET", "/api/v1/events" + (f"?types={','.join(kinds)}" if kinds else ""))
         response = connection.getresponse()
         if response.status != HTTPStatus.OK:
-            from pychain.api.endpoint import message_of  # imported late to speed up test start
+            from pychain.api.endpoint import extract_error_message  # imported late to speed up test start
 
-            raise RpcError(INVALID_PARAMETER, message_of(response.read()))
+            raise RpcError(INVALID_PARAMETER, extract_error_message(response.read()))
         yield _events(response)
     finally:
         connection.close()

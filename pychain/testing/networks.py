@@ -18,7 +18,7 @@ from pychain.testing.fork_tree import collect_tree, render_svg
 from pychain.testing.node import Node
 from pychain.testing.runtime import WAIT_S, Runtime, World
 from pychain.testing.wallet import FEE
-from pychain.wallet.keys import DEV_KEYS
+from pychain.wallet.keys import DEV_KEY_COUNT
 
 if TYPE_CHECKING:
     from pychain.sim.world import World as Simulation
@@ -186,7 +186,7 @@ class Network:
         """
         # True selects the verbose result, with the transfer's decoded fields.
         found = node.call("getrawtransaction", txid, True)
-        wallets = {wallet.address: wallet for wallet in map(node.wallet, range(DEV_KEYS))}
+        wallets = {wallet.address: wallet for wallet in map(node.wallet, range(DEV_KEY_COUNT))}
         sender = wallets.get(found.get("sender", ""))
         if sender is None:
             raise ValueError(f"{txid} was not sent by a funded key: sign the double spend yourself")
@@ -308,8 +308,10 @@ class Network:
         txids = []
         for number in range(round(tps * seconds)):
             awake = self.awake
-            node = awake[number % DEV_KEYS % len(awake)]  # a key stays with its node, which knows its pending transfers
-            payer, payee = node.wallet(number % DEV_KEYS), node.wallet((number + 1) % DEV_KEYS)
+            node = awake[
+                number % DEV_KEY_COUNT % len(awake)
+            ]  # a key stays with its node, which knows its pending transfers
+            payer, payee = node.wallet(number % DEV_KEY_COUNT), node.wallet((number + 1) % DEV_KEY_COUNT)
             txids.append(payer.send(payee, LOAD_AMOUNT))
             self.sleep(1 / tps)
         return txids

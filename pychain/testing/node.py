@@ -13,7 +13,7 @@ from pychain.testing.listening import Listener
 from pychain.testing.rpc import Rpc
 from pychain.testing.runtime import CALL_TIMEOUT_S, WAIT_S, Runtime, Tip
 from pychain.testing.wallet import SharedWallet, Wallet
-from pychain.wallet.keys import DEV_KEYS
+from pychain.wallet.keys import DEV_KEY_COUNT
 
 if TYPE_CHECKING:
     from pychain.api.dev.faults import Fate
@@ -108,7 +108,7 @@ class Node:
 
         It does not belong to a funded wallet, so mining does not change the balances of those wallets.
         """
-        return node_address(self.spec, DEV_KEYS + self.index)
+        return node_address(self.spec, DEV_KEY_COUNT + self.index)
 
     def wallet(self, index: int | str = 0) -> Wallet:
         """Return a wallet that sends and queries through this node.

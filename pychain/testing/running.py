@@ -40,11 +40,11 @@ MIN_WAIT_S = 1e-6
 
 Clocks count whole nanoseconds, so a rounding error could otherwise be waited for forever.
 """
-PATIENCE = 50
+STALLED_INTERVALS = 50
 """A run that only a height can stop gives up when the chain has not grown for this many expected block intervals."""
-MAX_CLEARING = 50
+MAX_FINAL_BLOCKS = 50
 """The most blocks that are mined at the end to confirm the remaining transfers."""
-CLEARING_S = 30.0
+FINAL_CONVERGENCE_S = 30.0
 
 
 class _Found(NamedTuple):
@@ -95,7 +95,7 @@ class Run:
         self._killed: set[int] = set()
         self._height, self._grown_s = 0, 0.0
         """The greatest height so far, and when it was reached."""
-        self._happenings: list[TimelineEntry] = []
+        self._timeline: list[TimelineEntry] = []
         self._failures: list[str] = []
         self._poll_s = look_s
         self._progress = progress
@@ -181,7 +181,7 @@ class Run:
         interval_s = parse_duration(self._schedule.blocks) * sum(shares) / mining if mining else 0
         period_s = max([parse_duration(step.every or "") for step in repeated], default=0)
         quiet_s = self._now_s - max(self._grown_s, self._planned_s - TAIL_S)
-        if quiet_s > PATIENCE * (interval_s + period_s):
+        if quiet_s > STALLED_INTERVALS * (interval_s + period_s):
             self._stop()
         else:
             self._schedule_at(self._now_s + TAIL_S, self._stop_if_stalled)
@@ -369,7 +369,7 @@ class Run:
 
     def _add_to_timeline(self, what: str) -> None:
         """Add an entry to the report's timeline at the current time."""
-        self._happenings.append(TimelineEntry(round(self._now_s, 3), what))
+        self._timeline.append(TimelineEntry(round(self._now_s, 3), what))
 
     # --- the end
 
@@ -402,14 +402,14 @@ class Run:
         Returns how many were unconfirmed at the last check.
         """
         waiting = 0
-        for _ in range(MAX_CLEARING):
+        for _ in range(MAX_FINAL_BLOCKS):
             node = self._net.awake[0]
             waiting = self._payments.resend_unconfirmed(node)
             if not waiting:
                 break
             self._mine_on(node)
         try:
-            self._net.wait_converged(CLEARING_S)
+            self._net.wait_converged(FINAL_CONVERGENCE_S)
         except WaitError:
             self._failures.append("the last blocks did not reach all nodes")
         return waiting
@@ -435,7 +435,7 @@ class Run:
             converged_s=None,
             supply_exact=False,
             failures=self._failures,
-            happenings=self._happenings,
+            happenings=self._timeline,
             missed=self._missed,
         )
 
@@ -472,7 +472,7 @@ class Run:
             converged_s=None if converged_s is None else round(converged_s, 3),
             supply_exact=is_exact,
             failures=self._failures,
-            happenings=self._happenings,
+            happenings=self._timeline,
             missed=self._missed,
         )
 

@@ -39,7 +39,7 @@ from pychain.testing.loop import LoopThread
 from pychain.testing.runtime import CALL_TIMEOUT_S, Runtime, Tip
 from pychain.testing.sim_server.hosts import HostSite
 from pychain.testing.sim_server.world_lock import WorldLock
-from pychain.wallet.keys import DEV_KEYS
+from pychain.wallet.keys import DEV_KEY_COUNT
 
 if TYPE_CHECKING:
     from pychain.testing.peer_connections import Hear, Line
@@ -137,7 +137,7 @@ class VirtualNetwork(Runtime):
                 connect=[_name(one) for one, other in links if other == index],
                 hash_rate=HASH_RATE if spec.dev and index not in driven else 0,
                 config=replace(config, mine_interval_s=0) if index in driven else config,
-                mine_to=node_key(DEV_KEYS + index).public_key if index in driven else None,
+                mine_to=node_key(DEV_KEY_COUNT + index).public_key if index in driven else None,
                 participant=driven.get(index),
             )
         network = cls(simulation)

@@ -12,7 +12,7 @@ from pychain.chain.condition import Condition
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import Transfer
 from pychain.wallet.document import Draft, Spend
-from pychain.wallet.keys import DEV_KEYS, PrivateKey, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 
 FEE = 1_000
@@ -149,6 +149,6 @@ class SharedWallet(Wallet):
 
 def _key_of(name: int | str) -> PrivateKey:
     """Return the funded development key for an index below DEV_KEYS, and otherwise a key derived from the name."""
-    if isinstance(name, int) and name < DEV_KEYS:
+    if isinstance(name, int) and name < DEV_KEY_COUNT:
         return dev_key(name)
     return PrivateKey(sha256(b"pychain/test/" + str(name).encode()).digest())

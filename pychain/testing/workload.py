@@ -11,7 +11,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.testing.errors import RpcError, UnansweredError
 from pychain.testing.networks import LOAD_AMOUNT, Network
 from pychain.testing.node import Node
-from pychain.wallet.keys import DEV_KEYS
+from pychain.wallet.keys import DEV_KEY_COUNT
 
 MAX_WALK = 1_000
 """The most blocks searched for transfers after one change of a tip."""
@@ -30,7 +30,7 @@ class Payments:
 
     def __init__(self, net: Network) -> None:
         self._net = net
-        self._sequences = [0] * DEV_KEYS
+        self._sequences = [0] * DEV_KEY_COUNT
         self._sent: dict[str, _Sent] = {}
         self._searched: dict[str, None] = {}
         self.confirmed_s: dict[str, float] = {}
@@ -45,11 +45,11 @@ class Payments:
         A key keeps using the same node while the set of running nodes is unchanged.
         """
         awake = self._net.awake
-        key = len(self._sent) % DEV_KEYS
+        key = len(self._sent) % DEV_KEY_COUNT
         if not awake:
             return
         node = awake[key % len(awake)]
-        transfer = node.wallet(key).transfer(node.wallet((key + 1) % DEV_KEYS), LOAD_AMOUNT, self._sequences[key])
+        transfer = node.wallet(key).transfer(node.wallet((key + 1) % DEV_KEY_COUNT), LOAD_AMOUNT, self._sequences[key])
         self._sequences[key] += 1
         self._sent[hash_hex(transfer.txid)] = _Sent(transfer.raw.hex(), now_s)
         _try_send(node, transfer.raw.hex())

@@ -37,9 +37,9 @@ class _Alternative(NamedTuple):
     ways: list[Way]
     start: int
     end: int
-    parts: list[int]
+    part_starts: list[int]
     """The start of each part that `and` joins."""
-    locks: int
+    locks_start: int
     """The start of `after` or `with`, or `end` if there is neither."""
     is_bracketed: bool
 
@@ -50,7 +50,7 @@ class _Parser:
     def __init__(self, text: str, key_of: Callable[[str], bytes]) -> None:
         self._key_of = key_of
         self._words: list[str] = []
-        self._at = 0
+        self._position = 0
         position, end = 0, len(text.rstrip())
         while position < end:
             found = _WORD.match(text, position)
@@ -81,12 +81,12 @@ class _Parser:
 
     def _parse_alternative(self) -> _Alternative:
         """Parses parts joined by `and`, followed by an optional timelock and hash lock."""
-        parts, is_bracketed = [self._at], self._peek() == "("
+        parts, is_bracketed = [self._position], self._peek() == "("
         ways = self._parse_part()
         while self._accept("and"):
-            parts.append(self._at)
+            parts.append(self._position)
             ways = _combine_paths(ways, self._parse_part())
-        locks = self._at
+        locks = self._position
         while self._peek() in ("after", "with"):
             # An added lock is held in a path without keys, so that it can be merged into each real path.
             added = (
@@ -96,8 +96,8 @@ class _Parser:
             )
             ways = [_merge_paths(way, added) for way in ways]
         # The alternative counts as bracketed only if the brackets enclose all of it.
-        is_bracketed = is_bracketed and len(parts) == 1 and locks == self._at
-        return _Alternative(ways, parts[0], self._at, parts, locks, is_bracketed)
+        is_bracketed = is_bracketed and len(parts) == 1 and locks == self._position
+        return _Alternative(ways, parts[0], self._position, parts, locks, is_bracketed)
 
     def _parse_part(self) -> list[Way]:
         """Parses a name, an `N of` list or a bracketed condition, and returns its spending paths."""
@@ -107,7 +107,7 @@ class _Parser:
             return ways
         if not self._is_list(0):
             return [Way(1, (self._parse_key(),))]
-        start, needed = self._at, int(self._pop(""))
+        start, needed = self._position, int(self._pop(""))
         # Skip the word `of`.
         self._pop("")
         is_bracketed = self._accept("(")
@@ -129,20 +129,20 @@ class _Parser:
         while self._peek() == "," and self._peek(1) not in ("and", "or"):
             self._pop("")
             keys.append(self._parse_key())
-        end = self._at
+        end = self._position
         self._accept(",")
         # This `and` starts the next part. Any other `and` introduces the last member of the list.
         if self._peek() == "and" and (self._peek(1) == "(" or self._is_list(1)):
             return tuple(keys)
         if self._accept("and"):
             keys.append(self._parse_key())
-            end = self._at
+            end = self._position
             if self._peek() in ("and", ","):
                 raise WalletError("'and' ends a list of members: write 2 of alice, bob, carol")
         # The `or` is unambiguous if a bracketed group or another list follows it. One name in brackets is no group.
         is_grouped = (self._peek(1) == "(" and self._peek(3) != ")") or self._is_list(1)
         if self._peek() == "or" and self._peek(1) and not is_grouped:
-            before, listed, rest = self._words[:start], self._words[start:end], self._words[self._at + 1 :]
+            before, listed, rest = self._words[:start], self._words[start:end], self._words[self._position + 1 :]
             # For `2 of a, b or c`, suggest `2 of a, b, c` and `(2 of a, b) or c`. `1 of a` is shortened to `a`.
             one_list = ["," if word.lower() == "and" else word for word in listed]
             apart = listed if len(keys) > 1 or listed[0] != "1" else listed[2:]
@@ -152,15 +152,15 @@ class _Parser:
     def _require_one_reading(self, left: _Alternative, right: _Alternative) -> None:
         """Raises WalletError if an `and`, `after` or `with` on one side of an `or` might also cover the other side."""
         # Brackets settle the grouping. So does a lock on the left side, because a lock ends its alternative.
-        if left.is_bracketed or right.is_bracketed or left.locks < left.end:
+        if left.is_bracketed or right.is_bracketed or left.locks_start < left.end:
             return
         # Each reading is the range of words that it would put in brackets.
-        if len(left.parts) > 1 and len(right.parts) == 1:  # a and b or c
-            readings = (left.start, left.end), (left.parts[-1], right.end)
-        elif len(left.parts) == 1 and len(right.parts) > 1:  # a or b and c
-            readings = (right.start, right.end), (left.start, right.parts[1] - 1)
-        elif right.locks < right.end:  # a or b after DATE
-            readings = (right.start, right.end), (left.start, right.locks)
+        if len(left.part_starts) > 1 and len(right.part_starts) == 1:  # a and b or c
+            readings = (left.start, left.end), (left.part_starts[-1], right.end)
+        elif len(left.part_starts) == 1 and len(right.part_starts) > 1:  # a or b and c
+            readings = (right.start, right.end), (left.start, right.part_starts[1] - 1)
+        elif right.locks_start < right.end:  # a or b after DATE
+            readings = (right.start, right.end), (left.start, right.locks_start)
         else:
             return
         words = self._words
@@ -182,7 +182,7 @@ class _Parser:
         if self._peek() in ("(", ")", ",", "or", "and"):
             raise WalletError(f"the condition has '{self._peek()}' where a name should be")
         self._pop("a name")
-        name = self._words[self._at - 1].strip('"')
+        name = self._words[self._position - 1].strip('"')
         if not name.strip():
             raise WalletError("the condition has an empty name; perhaps a shell variable is not set")
         return self._key_of(name)
@@ -198,12 +198,12 @@ class _Parser:
 
     def _peek(self, ahead: int = 0) -> str:
         """Returns the word `ahead` words from here in lower case, or "" past the end. Consumes nothing."""
-        return "".join(self._words[self._at + ahead : self._at + ahead + 1]).lower()
+        return "".join(self._words[self._position + ahead : self._position + ahead + 1]).lower()
 
     def _accept(self, word: str) -> bool:
         """Consumes the next word if it equals `word`. Returns True if it did."""
         is_next = self._peek() == word
-        self._at += is_next
+        self._position += is_next
         return is_next
 
     def _pop(self, what: str) -> str:
@@ -213,13 +213,13 @@ class _Parser:
         """
         if not self._peek():
             raise WalletError(f"the condition ends where {what} should be")
-        word = self._peek() if self._peek() in _KEYWORDS else self._words[self._at]
-        self._at += 1
+        word = self._peek() if self._peek() in _KEYWORDS else self._words[self._position]
+        self._position += 1
         return word
 
     def _unexpected_word_error(self) -> WalletError:
         forms = "alice and bob; 2 of alice, bob, carol; alice or (bob after 2027-06-01T12:00)"
-        return WalletError(f"'{self._words[self._at]}' is not expected there. Examples of conditions: {forms}")
+        return WalletError(f"'{self._words[self._position]}' is not expected there. Examples of conditions: {forms}")
 
 
 def read_condition(text: str, key_of: Callable[[str], bytes]) -> Condition:

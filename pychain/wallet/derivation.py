@@ -31,23 +31,23 @@ class ExtendedKey:
     chain_code: 32 further secret bytes, which are needed to derive children.
     """
 
-    __slots__ = ("chain_code", "seed")
+    __slots__ = ("chain_code", "private_bytes")
 
     def __init__(self, seed: bytes, chain_code: bytes) -> None:
-        self.seed = seed
+        self.private_bytes = seed
         self.chain_code = chain_code
 
     @property
     def private_key(self) -> PrivateKey:
         """The Ed25519 key pair of this node of the tree."""
-        return PrivateKey(self.seed)
+        return PrivateKey(self.private_bytes)
 
     def child(self, index: int) -> ExtendedKey:
         """Derive the hardened child at `index`. Raises WalletError unless it is from 0 to 2^31 - 1."""
         if not 0 <= index <= MAX_INDEX:
             raise WalletError(f"a derivation index must be from 0 to {MAX_INDEX}, not {index}")
         # SLIP-0010: HMAC-SHA512(chain code, 0x00 | parent's private key | hardened index).
-        return _hmac_key(self.chain_code, b"\0" + self.seed + (index + _HARDENED).to_bytes(4, "big"))
+        return _hmac_key(self.chain_code, b"\0" + self.private_bytes + (index + _HARDENED).to_bytes(4, "big"))
 
     def __repr__(self) -> str:
         return "<ExtendedKey>"

@@ -11,7 +11,7 @@ from pychain.base.entropy import Entropy
 from pychain.wallet.errors import WalletError
 
 SEED_BYTES = 32
-DEV_KEYS = 10
+DEV_KEY_COUNT = 10
 """The number of well-known keys, which the genesis block of the `dev` network funds."""
 
 
@@ -71,6 +71,6 @@ def dev_key(index: int) -> PrivateKey:
     Its seed is sha256("pychain/dev/" + index), so everyone knows it. Never use it for coins of value. Raises
     WalletError for any other index.
     """
-    if not 0 <= index < DEV_KEYS:
-        raise WalletError(f"there are dev keys 0 to {DEV_KEYS - 1}, not {index}")
+    if not 0 <= index < DEV_KEY_COUNT:
+        raise WalletError(f"there are dev keys 0 to {DEV_KEY_COUNT - 1}, not {index}")
     return PrivateKey(sha256(b"pychain/dev/" + str(index).encode()).digest())

@@ -40,7 +40,7 @@ def test_the_state_of_the_chain_says_from_where_on_blocks_are_stored(host: Host)
 
 
 def test_blocks_that_are_gone_are_named_as_pruned(host: Host) -> None:
-    coinbase = next(iter(host.store._shown.chain.values())).txid_list()[0][::-1].hex()
+    coinbase = next(iter(host.store._visible_rows.chain.values())).txid_list()[0][::-1].hex()
     calls = [("getblock", old(host)), ("getblock", old(host), 0), ("getblockstats", 3), ("getrawtransaction", coinbase)]
     for method, *params in calls:
         with pytest.raises(RpcError, match="pruned data") as refused:

@@ -117,10 +117,10 @@ def test_ids_of_another_run_or_of_the_future_are_none(text: str, number: int | N
     ring = Ring("run")
     ring.add("tip", lambda: peer(1))
     ring.add("tip", lambda: peer(2))
-    assert ring.parse(text) == number
+    assert ring.parse_event_id(text) == number
 
 
 @given(text=st.text())
 def test_no_text_makes_it_stumble(text: str) -> None:
     ring: Any = Ring("run")
-    assert ring.parse(text) in (None, 0)
+    assert ring.parse_event_id(text) in (None, 0)

@@ -14,7 +14,7 @@ Kind = TypeVar("Kind", bound=Input)
 
 
 class ScriptedNode:
-    """A `Machine`: records its inputs, answers by `script`, and has the deadline `due_ns`."""
+    """A `StateMachine`: records its inputs, answers by `script`, and has the deadline `due_ns`."""
 
     def __init__(self, script: Callable[[Input, Now], list[Effect]] = lambda event, now: []) -> None:
         self.script = script

@@ -26,16 +26,16 @@ PORTS = ("--listen", "127.0.0.1", "--p2p-port", "0", "--api-port", "0")
 def start(datadir: Path, disk: Disk, fault: int = 0) -> dict[str, Any]:
     """Run a node until it serves, or until a signal ends it."""
     served = []
-    wait = Daemon.until_told
+    wait = Daemon.wait_for_stop
 
-    async def until_told(daemon: Daemon) -> None:
+    async def wait_for_stop(daemon: Daemon) -> None:
         served.append((datadir / "ready.json").exists())
         if fault == SIGINT:
             await asyncio.wait_for(wait(daemon), TIMEOUT_S)
 
     with pytest.MonkeyPatch.context() as patch, redirect_stderr(StringIO()) as said:
         disk.install(patch)
-        patch.setattr(Daemon, "until_told", until_told)
+        patch.setattr(Daemon, "wait_for_stop", wait_for_stop)
         code = run(["node", "--network", "dev", "--allow-slow", "--no-live", "--datadir", str(datadir), *PORTS])
     left = [path.name for path in datadir.rglob("*")]
     return {"code": code, "said": said.getvalue(), "served": served, "left": left}

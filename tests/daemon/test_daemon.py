@@ -266,11 +266,11 @@ def test_a_bug_in_the_node_stops_it_with_a_traceback_and_leaves_its_tip(tmp_path
     prelude = """
 from pychain.ledger.mining import Mining
 from pychain.node.node import Node
-follow = Mining.follow
+follow = Mining.on_outcomes
 def broken(mining, outcomes, now):
     assert mining._tree.tip.height < 500, "a bug for the test"
     follow(mining, outcomes, now)
-Mining.follow = broken
+Mining.on_outcomes = broken
 """
     with Daemon(tmp_path / "node", prelude, network=quick, mine=QUICK_MINER).wait_ready() as node:
         assert node.wait() == 1

@@ -31,7 +31,7 @@ from pychain.daemon.datadir import DataDirectory, Ready
 from pychain.daemon.log import set_up_log
 directory = DataDirectory(pathlib.Path(sys.argv[1]))
 directory.write_cookie("secret")
-directory.announce(Ready(1, "", "", "", "", "", ""))
+directory.write_ready_file(Ready(1, "", "", "", "", "", ""))
 print("held", flush=True)
 sys.stdin.read()
 """

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pychain.daemon import libp2p
-from pychain.daemon.backend import LocalMachine
+from pychain.daemon.backend import DaemonProcess
 from pychain.daemon.discovery import service
 from pychain.node.inputs import Input, Moved
 from pychain.p2p.netaddress import NetAddress
@@ -34,8 +34,8 @@ def test_a_wildcard_is_not_an_address_of_the_machine(
     monkeypatch: pytest.MonkeyPatch, outward: str | None, has_external: bool, expected: list[str]
 ) -> None:
     monkeypatch.setattr(libp2p, "outward_host", lambda wildcard: outward)
-    parts = dict.fromkeys(LocalMachine.__struct_fields__)
-    machine = LocalMachine(**parts | {"bound": (NetAddress("0.0.0.0", 30700),), "has_external": has_external})
+    parts = dict.fromkeys(DaemonProcess.__struct_fields__)
+    machine = DaemonProcess(**parts | {"bound": (NetAddress("0.0.0.0", 30700),), "has_external": has_external})
     assert machine.addresses == tuple(NetAddress(host, 30700) for host in expected)
 
 

@@ -38,7 +38,7 @@ async def meanwhile(devnet: Devnet, act: Callable[[], Coroutine[Any, Any, object
     restarting = asyncio.create_task(elsewhere.restart(0))
     while devnet.record.nodes[0].process == before:  # noqa: ASYNC110  # the record is a file
         await asyncio.sleep(0.01)
-    assert elsewhere.nodes[0].process.where() is None, "it is just starting"
+    assert elsewhere.nodes[0].process.read_ready_file() is None, "it is just starting"
     await act()
     await restarting
     await elsewhere.refresh()
@@ -98,7 +98,7 @@ def test_a_process_is_told_from_earlier_ones_in_its_directory(tmp_path: Path) ->
     (tmp_path / LOG_FILE).write_text("stopping\n")
     process = NodeProcess.start(tmp_path, "dev", [])
     (tmp_path / READY_FILE).write_bytes(msgspec.json.encode(Ready(pid=1, network="dev", p2p="", api="")))
-    assert process.where() is None
+    assert process.read_ready_file() is None
     process.kill()
     with pytest.raises(DevnetError) as caught:
         asyncio.run(process.ready())

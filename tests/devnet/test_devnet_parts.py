@@ -243,7 +243,7 @@ class Script:
     async def mine(self, indexes: list[int]) -> None:
         self.calls.append("mine")
 
-    async def look(self) -> NetworkSnapshot:
+    async def poll(self) -> NetworkSnapshot:
         tip = next(self.looks)
         return NetworkSnapshot((state(0, 1, tip),), "agree", ((tip, (0,)),), (), {})
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.api.services.fees import Offer, block_floor, offers_of, overtaking_rate, recent_rate
+from pychain.api.services.fees import RateAndSize, block_floor, overtaking_rate, rates_and_sizes, recent_rate
 from pychain.chain.block import Block, new_block
 from pychain.chain.header import new_header
 from pychain.chain.transaction import Transfer, new_coinbase, new_transfer, transfer_body
@@ -55,20 +55,22 @@ def test_the_recent_rate_would_have_been_mined_whenever_it_had_been_sent(floors:
 
 def test_in_an_empty_mempool_there_is_nobody_to_overtake() -> None:
     assert overtaking_rate([], 1000, RELAY) == RELAY
-    assert overtaking_rate([Offer(5000, 400), Offer(3000, 600)], 1000, RELAY) == RELAY
+    assert overtaking_rate([RateAndSize(5000, 400), RateAndSize(3000, 600)], 1000, RELAY) == RELAY
 
 
 def test_in_a_long_queue_one_pays_more_than_the_first_who_has_no_place() -> None:
-    assert overtaking_rate([Offer(5000, 400), Offer(3000, 601)], 1000, RELAY) == 3001
-    assert overtaking_rate([Offer(500, 400), Offer(300, 601)], 1000, RELAY) == RELAY
+    assert overtaking_rate([RateAndSize(5000, 400), RateAndSize(3000, 601)], 1000, RELAY) == 3001
+    assert overtaking_rate([RateAndSize(500, 400), RateAndSize(300, 601)], 1000, RELAY) == RELAY
 
 
-@given(st.lists(st.builds(Offer, st.integers(0, 10**6), st.integers(155, 667)), max_size=50), st.integers(1, 20_000))
-def test_less_than_the_room_is_ahead_of_the_rate(offers: list[Offer], room: int) -> None:
+@given(
+    st.lists(st.builds(RateAndSize, st.integers(0, 10**6), st.integers(155, 667)), max_size=50), st.integers(1, 20_000)
+)
+def test_less_than_the_room_is_ahead_of_the_rate(offers: list[RateAndSize], room: int) -> None:
     rate = overtaking_rate(sorted(offers, reverse=True), room, 0)
     assert sum(offer.size for offer in offers if offer.rate >= rate) <= room or rate == 0
 
 
 def test_offers_come_best_first() -> None:
     pending = [Pending(transfer(fee), 0) for fee in (10, 30, 20)]
-    assert offers_of(pending) == [Offer(150, 200), Offer(100, 200), Offer(50, 200)]
+    assert rates_and_sizes(pending) == [RateAndSize(150, 200), RateAndSize(100, 200), RateAndSize(50, 200)]

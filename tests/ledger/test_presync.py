@@ -49,9 +49,9 @@ def test_a_chain_is_stored_once_it_has_shown_its_work_twice() -> None:
     presync.process_headers(headers[:-1])
     assert presync.ready == 0
     presync.process_headers(headers[-1:])
-    assert list(presync.release(11)) == headers[:11]
+    assert list(presync.pop_ready_headers(11)) == headers[:11]
     assert not presync.done
-    assert list(presync.release(100)) == headers[11:]
+    assert list(presync.pop_ready_headers(100)) == headers[11:]
     assert presync.done
 
 
@@ -80,7 +80,7 @@ def test_headers_are_held_back_until_later_ones_have_matched(monkeypatch: pytest
     assert presync.start_second_pass()
     presync.process_headers(headers[:30])
     assert presync.ready == 14
-    assert list(presync.release(100)) == headers[:14]
+    assert list(presync.pop_ready_headers(100)) == headers[:14]
 
 
 def test_the_second_pass_cannot_be_longer_than_the_first(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,9 +20,9 @@ from pychain.mining.stratum.client import (
     NewWork,
     PoolSession,
     Send,
+    ServerNotice,
     Share,
     ShareResult,
-    Told,
 )
 from pychain.mining.stratum.difficulty import search_target
 from pychain.mining.stratum.jobs import Job, rolled_versions
@@ -144,7 +144,7 @@ def test_a_user_who_is_not_wanted_need_not_come_again() -> None:
 
 def test_other_things_that_servers_say() -> None:
     line = Dialogue().log_in()
-    assert line.told("client.show_message", "hello\x1b[2J") == [Told("hello\\x1b[2J")]
+    assert line.told("client.show_message", "hello\x1b[2J") == [ServerNotice("hello\\x1b[2J")]
     [lost] = line.told("client.reconnect", "elsewhere.example", 3333, 0)
     assert isinstance(lost, Lost)
     assert not lost.final
@@ -212,7 +212,7 @@ def test_whatever_a_server_says_becomes_events(lines: list[bytes], logged_in: bo
         line.work()
     for each in lines:
         for event in line.session.receive(each):
-            assert isinstance(event, (Send, LoggedIn, NewWork, ShareResult, Told, Lost))
+            assert isinstance(event, (Send, LoggedIn, NewWork, ShareResult, ServerNotice, Lost))
 
 
 @given(st.integers(0, 2**32 - 1), st.integers(0, 2**32 - 1), st.integers(1, 16))

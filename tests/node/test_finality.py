@@ -35,7 +35,7 @@ def stage_without(*heights: int, record: bytes | None = None) -> Stage:
     """A restarted node on MAIN whose undo records of some blocks are missing, or are `record`."""
     stage = Stage(NETWORK)
     stage.chain_puppet(MAIN).leave()
-    undo = stage.store._shown.undo
+    undo = stage.store._visible_rows.undo
     for height in heights:
         del undo[MAIN[height - 1].hash]
         if record is not None:
@@ -104,7 +104,7 @@ def test_a_reconsidered_branch_below_a_final_block_is_not_followed() -> None:
     stage.chain_puppet([*MAIN[:4], *FORK]).leave()
     assert stage.ask(InvalidateBlock(FORK[0].hash)) is None
     assert tip(stage) == MAIN[-1].hash
-    del stage.store._shown.undo[MAIN[4].hash]
+    del stage.store._visible_rows.undo[MAIN[4].hash]
     stage = Stage(NETWORK, store=stage.store)
     assert stage.ask(ReconsiderBlock(FORK[0].hash)) is None
     assert tip(stage) == MAIN[-1].hash
@@ -115,7 +115,7 @@ def test_a_start_with_an_invalid_mark_on_a_final_block_keeps_the_chain() -> None
     """As an interrupted invalidation leaves it."""
     stage = stage_without(1, 2, 3, 4, 5)
     store = stage.store
-    record = next(record for record in store._shown.index.values() if record.hash == MAIN[2].hash)
+    record = next(record for record in store._visible_rows.index.values() if record.hash == MAIN[2].hash)
     marked = IndexRecord(*record[:3], record.status | Status.INVALID)
     store.commit(Batch(index=(marked,)))
     store.advance()

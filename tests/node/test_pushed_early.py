@@ -18,7 +18,7 @@ SOON_S = 0.5
 @pytest.mark.parametrize("seed", range(8))
 def test_blocks_in_quick_succession_arrive_at_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each comes while the one before is still being verified."""
-    monkeypatch.setattr(backend, "ASIDE_NS", 0)
+    monkeypatch.setattr(backend, "THREAD_WORK_NS", 0)
     world = World(Rulebook(SPEC), seed, LinkModel(latency_ns=300_000))
     miner = world.add("miner")
     miner.disk.commit_ns = 0

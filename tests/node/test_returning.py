@@ -68,7 +68,7 @@ def test_it_gives_back_what_was_not_mined_again(
             mined |= dict.fromkeys(block.txid_list())
     over = [pay for block in undone.values() for pay in pays_of(block) if pay.txid not in mined]
     assert sorted(returning.raws()) == sorted(
-        pay.raw for block, gone in returning._moves if gone for pay in pays_of(block)
+        pay.raw for block, gone in returning._unprocessed_blocks if gone for pay in pays_of(block)
     )
     returned: list[Transfer] = []
     lost: list[Transfer] = []

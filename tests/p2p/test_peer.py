@@ -157,7 +157,7 @@ def test_the_goodbye_is_bounded_and_printable_in_both_directions() -> None:
     assert theirs.goodbye_reason is not None
     assert theirs.goodbye_reason.startswith("peer said protocol_error: line")
     assert theirs.goodbye_reason.isprintable()
-    ours.closed()
+    ours.on_closed()
     assert ours.state is PeerState.CLOSED
 
 

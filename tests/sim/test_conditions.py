@@ -272,9 +272,9 @@ def test_loss_stalls_and_slows_as_tcp_does() -> None:
 
 def test_verification_queues_for_the_cores() -> None:
     two = Processor(2, slowdown=3)
-    assert [two.takes_ns(0, 10) for _ in range(5)] == [30, 30, 60, 60, 90]
-    assert two.takes_ns(1000, 10) == 30
-    assert [Processor(0, 2).takes_ns(0, 10) for _ in range(2)] == [20, 20]
+    assert [two.queue_job(0, 10) for _ in range(5)] == [30, 30, 60, 60, 90]
+    assert two.queue_job(1000, 10) == 30
+    assert [Processor(0, 2).queue_job(0, 10) for _ in range(2)] == [20, 20]
 
 
 def test_clocks_are_wrong_and_drift() -> None:

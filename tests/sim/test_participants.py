@@ -25,7 +25,7 @@ from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.scenarios.attack import AttackFigures
 from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer
-from pychain.wallet.keys import DEV_KEYS, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 from tests.support.networks import HASH_RATE, line_world, quick_spec
 
 OTHER = dev_key(7).public_key
@@ -443,7 +443,7 @@ def test_a_spammer_pays_the_least_fee() -> None:
     world, _, driven, _ = trio(Spammer(5))
     world.run_for(20)
     mempool = driven.node.queries.mempool
-    assert sum([mempool.next_sequence(dev_key(index).public_key) for index in range(DEV_KEYS)]) > 90
+    assert sum([mempool.next_sequence(dev_key(index).public_key) for index in range(DEV_KEY_COUNT)]) > 90
 
 
 def test_a_feather_fork_bans_an_account_for_as_long_as_it_can() -> None:

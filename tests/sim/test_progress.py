@@ -51,7 +51,7 @@ def refuse_pings(self: Buckets, message: object, mono_ns: int) -> bool:
 
 FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
     "own transfers are not written": (OwnTable, "write_log", nothing, CRASH, "payment-lost"),
-    "own transfers are not read back": (OwnTransfers, "read_back", nothing, UNDO, "payment-lost"),
+    "own transfers are not read back": (OwnTransfers, "defer_disconnected", nothing, UNDO, "payment-lost"),
     "the mempool is not announced again": (TransferAnnouncer, "replay", nothing, CRASH, "payment-not-mined"),
     "deferred transfers are not offered": (TransferIntake, "offer_held", nothing, UNDO, "payment-not-mined"),
     "a conflict of the funding is ignored": (Holding, "drop_unfundable", nothing, UNDO, "payment-not-mined"),

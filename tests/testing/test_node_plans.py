@@ -82,7 +82,7 @@ def test_an_older_installation_takes_part(tmp_path: Path) -> None:
     old.chmod(old.stat().st_mode | stat.S_IXUSR)
     write_plain_spec("dev", network)
     program = detect_features(str(old), str(network))
-    assert (program.is_plain, program.is_guarded) == (True, False)
+    assert (program.is_plain, program.exits_with_owner) == (True, False)
     node = NodePlan(1, share=2, program=str(old))
     at = [Step(time="1500ms", stop=True)]
     schedule = Schedule(

@@ -16,7 +16,7 @@ CASES = [(seed, *row) for seed, rows in SLIP10.items() for row in rows]
 def test_slip_0010(seed: str, path: str, chain_code: str, private: str, public: str) -> None:
     key = derive(bytes.fromhex(seed), path)
     assert key.chain_code.hex() == chain_code
-    assert key.seed.hex() == private
+    assert key.private_bytes.hex() == private
     assert key.private_key.public_key.hex() == public
 
 
@@ -71,5 +71,5 @@ def test_an_index_out_of_range_is_refused(index: int) -> None:
 def test_no_text_form_shows_a_secret() -> None:
     key = master_key(bytes(64))
     for text in (repr(key), str(key), f"{key}", repr(key.private_key)):
-        assert key.seed.hex() not in text
+        assert key.private_bytes.hex() not in text
         assert key.chain_code.hex() not in text

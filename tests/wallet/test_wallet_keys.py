@@ -9,7 +9,7 @@ import pytest
 from pychain.base.errors import PychainError
 from pychain.chain.spec import packaged_spec
 from pychain.wallet.errors import WalletError
-from pychain.wallet.keys import DEV_KEYS, PrivateKey, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 
 
 class Vector(NamedTuple):
@@ -54,10 +54,10 @@ def test_the_published_vectors_of_rfc_8032_hold(vector: Vector) -> None:
 
 def test_the_dev_keys_are_those_that_the_dev_genesis_funds() -> None:
     funded = [key for key, _ in packaged_spec("dev").allocations]
-    assert [dev_key(i).public_key for i in range(DEV_KEYS)] == funded
+    assert [dev_key(i).public_key for i in range(DEV_KEY_COUNT)] == funded
 
 
-@pytest.mark.parametrize("index", [-1, DEV_KEYS])
+@pytest.mark.parametrize("index", [-1, DEV_KEY_COUNT])
 def test_there_are_no_other_dev_keys(index: int) -> None:
     with pytest.raises(WalletError, match="dev keys 0 to 9"):
         dev_key(index)

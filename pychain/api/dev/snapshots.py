@@ -68,17 +68,17 @@ class Snapshots:
         self._ask = backend.ask
         self._queries = backend.queries
         self._snapshots: dict[int, Snapshot] = {}
-        self._last = 0 if self._queries.is_first_run else None
+        self._last_number = 0 if self._queries.is_first_run else None
         self._reverting = False
-        self._free = backend.signal()
+        self._revert_finished = backend.signal()
 
     def create(self) -> int:
         """Take a snapshot of the current state and return its number."""
         pending = tuple(each.transfer.raw for each in self._queries.mempool.entries())
-        if self._last is None:
-            self._last = int.from_bytes(self._backend.entropy.bytes(4), "big") % _FIRST_NUMBERS
-        self._last += 1
-        self._snapshots[self._last] = Snapshot(
+        if self._last_number is None:
+            self._last_number = int.from_bytes(self._backend.entropy.bytes(4), "big") % _FIRST_NUMBERS
+        self._last_number += 1
+        self._snapshots[self._last_number] = Snapshot(
             self._queries.tip,
             self._queries.known_headers,
             pending,
@@ -88,7 +88,7 @@ class Snapshots:
             tuple(self._records.dropped.values()),
         )
         drop_oldest(self._snapshots, keep=MAX_SNAPSHOTS)
-        return self._last
+        return self._last_number
 
     async def revert(self, number: int) -> bool:
         """Revert to a snapshot, and delete it and all later snapshots. Concurrent reverts run one at a time.
@@ -97,14 +97,14 @@ class Snapshots:
         tip cannot be reached, the node is left unchanged.
         """
         while self._reverting:
-            await self._free.wait()
+            await self._revert_finished.wait()
         self._reverting = True
-        self._free.clear()
+        self._revert_finished.clear()
         try:
             return await self._revert(number)
         finally:
             self._reverting = False
-            self._free.set()
+            self._revert_finished.set()
 
     async def _revert(self, number: int) -> bool:
         """Restore the chain, mempool, clock and records of a snapshot. Returns False if the number is unknown."""

@@ -67,7 +67,7 @@ class Ring:
         # A cached chunk may end at the previous last event, so it would now be incomplete.
         self._chunks.clear()
 
-    def parse(self, event_id: str) -> int | None:
+    def parse_event_id(self, event_id: str) -> int | None:
         """Returns the number in an event id, or None if this ring has not issued the id."""
         name, dash, number = event_id.partition("-")
         # The id comes from a client. The length limit keeps `int` from parsing a huge number.
@@ -79,7 +79,7 @@ class Ring:
         """Returns the id that listeners see for an event number."""
         return f"{self.name}-{number}"
 
-    def reset(self, number: int, reason: str) -> bytes:
+    def render_reset(self, number: int, reason: str) -> bytes:
         """Render a `reset` event, which asks a listener to read the state again. It gets the id of event `number`."""
         return render(self.id_of(number), RESET, ResetEvent(reason=reason))
 
@@ -121,7 +121,7 @@ class Ring:
                 kept.text = render(self.id_of(kept.number), kind, kept.make())
             except Exception:  # A bug in one event must not block all later events.
                 _log.exception("internal error in an event '%s'", kind)
-                kept.text = self.reset(kept.number, "an event is missing here: read the state again")
+                kept.text = self.render_reset(kept.number, "an event is missing here: read the state again")
             kept.make = None
         return kept.text
 

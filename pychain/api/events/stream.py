@@ -19,7 +19,7 @@ _HEADERS: tuple[Header, ...] = (
 )
 _RETRY = b"retry: 2000\n"
 """How soon a browser reconnects after a broken connection, in milliseconds."""
-NEEDS_DATA = b"node"
+NODEJS_USER_AGENT = b"node"
 """The user agent of Node.js. npm's eventsource package ignores an id that comes without data."""
 _HEARTBEAT = b":\n\n"
 
@@ -44,7 +44,7 @@ class EventStream:
         self._broadcaster = broadcaster
         self._kinds = kinds
         ring = broadcaster.ring
-        number = ring.last if last_event_id is None else ring.parse(last_event_id)
+        number = ring.last if last_event_id is None else ring.parse_event_id(last_event_id)
         self._has_gap = number is None or not ring.covers(number, kinds)
         self._last_sent = ring.last if number is None or self._has_gap else number
         self._sink: Sink | None = None
@@ -118,7 +118,7 @@ class EventStream:
     def _render_reset(self) -> bytes:
         """Render the `reset` event for a listener that has missed events."""
         ring = self._broadcaster.ring
-        return ring.reset(ring.last, "the events since then are no longer kept: read the state again")
+        return ring.render_reset(ring.last, "the events since then are no longer kept: read the state again")
 
 
 def greeting(event_id: str, needs_data: bool) -> bytes:
@@ -152,7 +152,7 @@ class Events:
             self._broadcaster,
             kinds,
             header.decode("ascii", "replace") if header is not None else last_event_id,
-            needs_data=request.headers.get(b"user-agent") == NEEDS_DATA,
+            needs_data=request.headers.get(b"user-agent") == NODEJS_USER_AGENT,
         )
 
 

@@ -21,7 +21,7 @@ from typing import Protocol, cast
 
 import httptools
 
-from pychain.api.http.heads import end_first_line, framing_head, split_target
+from pychain.api.http.heads import framing_head, normalise_request_line, split_target
 from pychain.api.http.message import App, Outcome, Request, Response, Route, Stream, text_response
 from pychain.api.http.render import CLOSE, KEEP_ALIVE, LAST_CHUNK, render, render_chunk, render_stream_head
 from pychain.api.http.routes import too_large
@@ -137,7 +137,7 @@ class Connection(asyncio.Protocol):
     def _parse(self, data: bytes) -> bool:
         """Feed bytes to the parser, which calls the `on_*` methods. Returns False if they are not valid HTTP."""
         if not self._reading:
-            data = end_first_line(data)
+            data = normalise_request_line(data)
         while data:
             try:
                 self._parser.feed_data(data)

@@ -9,7 +9,7 @@ _SCHEMES = (b"http://", b"https://")
 _CR = 0x0D
 
 
-def end_first_line(data: bytes) -> bytes:
+def normalise_request_line(data: bytes) -> bytes:
     """Returns `data` with a bare LF after the request line replaced by CRLF.
 
     The parser requires CRLF there even in lenient mode. RFC 9112, 2.2 allows a bare LF, and ckpool sends one.

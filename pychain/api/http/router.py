@@ -13,11 +13,11 @@ from http import HTTPStatus
 from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard
 from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import JSON, Request, Response, Route, text_response
-from pychain.api.http.routes import NOT_JSON, Routes, is_acceptable
+from pychain.api.http.routes import NOT_JSON, Routes, has_acceptable_content_type
 
 FAILED_LOGIN_DELAY_S = 0.25
 """The delay after a wrong password, which slows down guessing. Bitcoin Core uses the same value."""
-MAX_ALLOWED = 64
+MAX_CACHED_ROUTES = 64
 """The size of the cache of accepted request heads. Few local programs call often."""
 
 
@@ -30,7 +30,7 @@ class Router(Routes):
         self._auth = auth
         self._limiter = limiter
         self._open_reads = open_reads
-        self._allowed: dict[tuple[bytes | None, ...], Route] = {}
+        self._cached_routes: dict[tuple[bytes | None, ...], Route] = {}
         """Caches the routes of accepted local calls, keyed by all checked parts of the head.
 
         As in `BasicAuth`, lookup times leak nothing about a password.
@@ -44,13 +44,13 @@ class Router(Routes):
         header = request.headers.get
         content_type = header(b"content-type")
         head = (request.target, header(b"host"), header(b"authorization"), content_type)
-        route = self._allowed.get(head)
+        route = self._cached_routes.get(head)
         if route is None:
             route = self._check(request)
             if route.body_limit is not None and content_type == JSON[1]:  # Other content types depend on more headers.
-                if len(self._allowed) >= MAX_ALLOWED:
-                    self._allowed.clear()
-                self._allowed[head] = route
+                if len(self._cached_routes) >= MAX_CACHED_ROUTES:
+                    self._cached_routes.clear()
+                self._cached_routes[head] = route
         return route
 
     def _check(self, request: Request) -> Route:
@@ -66,7 +66,7 @@ class Router(Routes):
             return _fixed_route(endpoint)
         if (endpoint.locked or not self._open_reads) and not self._auth.allows(headers.get(b"authorization")):
             return _REFUSE_LOGIN
-        return endpoint.route if is_acceptable(request, endpoint.route) else _fixed_route(NOT_JSON)
+        return endpoint.route if has_acceptable_content_type(request, endpoint.route) else _fixed_route(NOT_JSON)
 
 
 def _host_not_allowed(host: bytes) -> Response:

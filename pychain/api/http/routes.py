@@ -68,7 +68,7 @@ class Routes:
         return None
 
 
-def is_acceptable(request: Request, route: Route) -> bool:
+def has_acceptable_content_type(request: Request, route: Route) -> bool:
     """Returns True if the request's Content-Type is acceptable for its route.
 
     Programs may send any type or no type, as curl and several Bitcoin Core clients do. A request from a web page, which

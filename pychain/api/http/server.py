@@ -10,7 +10,7 @@ from pychain.api.http.message import App
 
 MAX_CONNECTIONS = 10_000
 """The limit for calls and event streams together. Each connection uses about 10 KB."""
-HOST_SHARE = 8
+HOST_QUOTA_DIVISOR = 8
 """One remote host may use at most an eighth of the slots, so that it cannot lock out all others."""
 REQUEST_TIMEOUT_S = 30
 """The time allowed from a connection's opening, or a request's first byte, to the request's last byte."""
@@ -52,7 +52,7 @@ class HttpServer:
         """Give a new connection a slot. Returns False if the server is full or the client's host has used its quota."""
         # Loopback clients have an empty host and no quota, because all local programs share that address.
         host = connection.host
-        has_share = not host or self._hosts.get(host, 0) < max(1, self._max_connections // HOST_SHARE)
+        has_share = not host or self._hosts.get(host, 0) < max(1, self._max_connections // HOST_QUOTA_DIVISOR)
         if len(self.connections) >= self._max_connections or not has_share:
             return False
         self.connections[connection] = host

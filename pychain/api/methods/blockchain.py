@@ -159,7 +159,7 @@ def getblockchaininfo(context: Context) -> ChainInfo:
     """Returns the state of the chain, including the tip, sync progress and pruning."""
     queries = context.queries
     tip, sync = queries.tip, queries.sync()
-    prune_height = context.machine.prune_height()
+    prune_height = context.process.prune_height()
     return ChainInfo(
         chain=queries.spec.name,
         genesis=hash_hex(queries.spec.genesis_hash),
@@ -332,12 +332,12 @@ async def getchaintxstats(
         window_final_block_height=last.height,
         window_block_count=nblocks,
     )
-    total = await context.transactions.up_to(last)
+    total = await context.transaction_counts.up_to(last)
     if total is not None:
         stats.txcount = total
     if nblocks:
         stats.window_interval = interval = queries.median_time(last) - queries.median_time(first)
-        before = None if total is None else await context.transactions.up_to(first)
+        before = None if total is None else await context.transaction_counts.up_to(first)
         if total is not None and before is not None:
             stats.window_tx_count = total - before
             if interval > 0:
@@ -373,7 +373,7 @@ async def pruneblockchain(context: Context, height: Height) -> int:
 
     Only whole block files are deleted, so some of these blocks may remain. The last 288 blocks are always kept.
     """
-    process = context.machine
+    process = context.process
     if process.prune_height() is None:
         raise RpcError(Code.MISC_ERROR, "Cannot prune blocks because node is not in prune mode.")
     if height > context.queries.tip.height:

@@ -109,5 +109,5 @@ def uptime(context: Context) -> int:
 @group.method()
 def stop(context: Context) -> str:
     """Starts a clean shutdown of the node, and returns without waiting for it."""
-    context.machine.stop()
+    context.process.stop()
     return "pychain stopping"

@@ -85,7 +85,7 @@ class CoreAcceptance(Acceptance, kw_only=True):
 def getblockchaininfo(context: Context) -> CoreChainInfo:
     """Returns the state of the chain, with Bitcoin Core's field `size_on_disk`."""
     info = blockchain.getblockchaininfo(context)
-    return CoreChainInfo(**structs.asdict(info), size_on_disk=context.machine.block_file_bytes())
+    return CoreChainInfo(**structs.asdict(info), size_on_disk=context.process.block_file_bytes())
 
 
 @group.method()
@@ -166,6 +166,6 @@ def help(context: Context, command: str | None = None) -> str:
         return error.message
 
 
-def as_core(methods: Mapping[str, Method]) -> dict[str, Method]:
+def with_core_variants(methods: Mapping[str, Method]) -> dict[str, Method]:
     """Returns a copy of a method table in which this module's variants replace the methods of the same names."""
     return {**methods, **method_table([group], dev=False)}

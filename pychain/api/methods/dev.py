@@ -20,7 +20,7 @@ from pychain.base.units import COIN, format_coins
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex, parse_hash_hex
 from pychain.node.requests import Refused, SubmitTransfer
-from pychain.wallet.keys import DEV_KEYS, PrivateKey, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 from pychain.wallet.payment import Payment, fee_for, sign_transfer
 
 group = Group("dev", "Development networks only", dev_only=True)
@@ -199,7 +199,7 @@ async def dev_fund(context: Context, address: Address, amount: Amount = 100 * CO
     """
     recipient, queries = payable_key(context, address), context.queries
     answer = None
-    for key in sorted(map(dev_key, range(DEV_KEYS)), key=lambda each: -_available_balance(context, each)):
+    for key in sorted(map(dev_key, range(DEV_KEY_COUNT)), key=lambda each: -_available_balance(context, each)):
         sequence = queries.pending.next_sequence(key.public_key)
         # The fee depends on the transfer's size, so a draft without a fee is measured first.
         draft = Payment(recipient, amount)

@@ -100,7 +100,7 @@ class GeneratedBlock(Struct, kw_only=True):
 @group.method()
 def getmininginfo(context: Context) -> MiningInfo:
     """Returns the difficulty, the estimated network hash rate and the state of this node's miner."""
-    queries, miner = context.queries, context.machine.miner
+    queries, miner = context.queries, context.process.miner
     tip = queries.tip
     next_bits = queries.next_bits(tip)
     template, recipient = miner.template, queries.mining_to
@@ -200,7 +200,7 @@ async def getblocktemplate(
         await wait_for_template(context.backend, request.longpollid)
     template = await _get_template(context)
     # Remember the parent, so that `submitblock` can pace the blocks that external miners build on it.
-    context.mined_on = template.prev_hash
+    context.last_template_parent = template.prev_hash
     poll_id = long_poll_id(context.backend, template.prev_hash)
     coinbase = template.coinbase(recipient, context.backend.entropy.bytes(MIN_EXTRA_BYTES))
     return await encode_in_thread(
@@ -220,7 +220,7 @@ async def submitblock(context: Context, hexdata: Hex, dummy: Ignored = None) -> 
     node with `--mine-interval 0` to accept all blocks immediately.
     """
     raw = _parse_block_hex(hexdata)
-    return await _submit(context, raw, is_paced=raw[PREV_HASH] == context.mined_on)
+    return await _submit(context, raw, is_paced=raw[PREV_HASH] == context.last_template_parent)
 
 
 @group.method(

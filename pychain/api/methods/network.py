@@ -134,7 +134,7 @@ class BanView(Struct, kw_only=True):
 @group.method()
 def getnetworkinfo(context: Context) -> NetworkInfo:
     """Returns the node's version, addresses and connection counts. Only completed handshakes are counted."""
-    queries, process = context.queries, context.machine
+    queries, process = context.queries, context.process
     ready = [peer for peer in queries.peers() if peer.hello is not None]
     inbound = sum(peer.inbound for peer in ready)
     addresses = dict.fromkeys([*process.addresses, *queries.external_addresses()])

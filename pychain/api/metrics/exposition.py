@@ -29,7 +29,7 @@ class Exposition:
     async def serve(self, request: Request) -> Response:
         """Answer a scrape in OpenMetrics if the client accepts it, as Prometheus does, and in plain text otherwise."""
         encode, content_type = choose_encoder(request.headers.get(b"accept", b"").decode("latin-1"))
-        process = self._context.machine
+        process = self._context.process
         gathered = _FixedCollector([*families(self._context, self._counters), *process.process_metrics()])
         body = await self._context.backend.run_in_thread(lambda: encode(gathered))
         return Response(HTTPStatus.OK, body, ((b"content-type", content_type.encode()), NO_SNIFF))

@@ -36,7 +36,7 @@ def families(context: Context, counters: Counters) -> Iterator[Metric]:
     yield from _mempool(context)
     yield from _work(context)
     yield from _mining(context)
-    if (server := context.machine.stratum) is not None:
+    if (server := context.process.stratum) is not None:
         yield from _stratum(server, context.clock.mono_ns())
     yield from _api(context, counters)
 
@@ -93,7 +93,7 @@ def _peers(context: Context) -> Iterator[Metric]:
             messages.add_metric([direction, type_name(kind)], count)
     yield transferred
     yield messages
-    refused = context.machine.refused_connections
+    refused = context.process.refused_connections
     yield _counter("pychain_peer_connections_refused", "Connections closed because no slot was free.", refused)
     yield _gauge("pychain_known_addresses", "Known addresses of nodes.", queries.known_addresses())
     yield _gauge("pychain_banned_networks", "Current bans.", len(queries.bans(context.clock.now())))
@@ -116,7 +116,7 @@ def _mempool(context: Context) -> Iterator[Metric]:
 
 def _work(context: Context) -> Iterator[Metric]:
     """Yield the histograms for verification, commits, turns and event loop lag."""
-    meters = context.machine.meters
+    meters = context.process.meters
     checks = HistogramMetricFamily("pychain_verify_seconds", "Verification jobs on threads.", labels=["kind"])
     _add_histogram(checks, ["blocks"], meters.block_checks, NS)
     _add_histogram(checks, ["transfers"], meters.transfer_checks, NS)
@@ -133,7 +133,7 @@ def _work(context: Context) -> Iterator[Metric]:
 
 def _mining(context: Context) -> Iterator[Metric]:
     """Yield the metrics for the built-in miner and the network's hash rate."""
-    miner = context.machine.miner
+    miner = context.process.miner
     yield _gauge("pychain_mining_threads", "Threads that mine.", miner.threads if miner.template is not None else 0)
     yield _gauge("pychain_mining_hashes_per_second", "This node's hash rate.", miner.hash_rate())
     yield _counter("pychain_mining_hashes", "Hashes tried by this node.", miner.hashes)

@@ -88,7 +88,7 @@ def _parameter(
     """Build the OpenAPI object for one parameter, with its example if `example_values` has its name."""
     return {
         "name": parameter.name,
-        "in": "path" if parameter.name == endpoint.in_path else "query",
+        "in": "path" if parameter.name == endpoint.path_parameter else "query",
         "required": parameter.required,
         "schema": parameter_schema(parameter, schema),
         **({"example": example_values[parameter.name]} if parameter.name in example_values else {}),

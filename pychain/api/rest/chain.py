@@ -133,7 +133,7 @@ async def block(
     limit: Annotated[int, Meta(ge=0, le=1_000, description="the maximum number of transactions to return")] = 100,
 ) -> BlockDetail:
     """Returns a block with a page of its transactions. Give a hash on any branch, or a height in the active chain."""
-    entry = entry_of(context, block)
+    entry = resolve_block_name(context, block)
     raw = await load_block(context, entry)
     header, hrp = _header(context, entry), context.spec.hrp
     return await encode_in_thread(context.backend, lambda: _detail(hrp, header, raw, offset, limit))
@@ -142,13 +142,13 @@ async def block(
 @chain.get("/block/{block}/raw", media=BYTES_MEDIA, errors=BLOCK_UNKNOWN, example=("0",))
 async def raw_block(context: Context, block: BlockName) -> bytes:
     """Returns a serialised block."""
-    return await load_block(context, entry_of(context, block))
+    return await load_block(context, resolve_block_name(context, block))
 
 
 @chain.get("/header/{block}", errors=BLOCK_UNKNOWN, example=("0",))
 def header(context: Context, block: BlockName) -> HeaderDetail:
     """Returns a block's header and its position in the chain, even if the block has not been downloaded."""
-    return _header(context, entry_of(context, block))
+    return _header(context, resolve_block_name(context, block))
 
 
 @chain.get("/series")
@@ -169,14 +169,14 @@ async def series(
     samples = [_sample(entry, before) for before, entry in pairwise(entries)]
     if contents:
         for entry, sample in zip(entries[1:], samples, strict=True):
-            content = await context.contents.get_summary(entry)
+            content = await context.block_summaries.get_summary(entry)
             if content is not None:
                 sample.transactions, sample.size = content.transactions, content.size
                 sample.fees = max(0, content.reward - subsidy(context.spec, entry.height))
     return Series(samples=samples)
 
 
-def entry_of(context: Context, name: BlockName) -> Entry:
+def resolve_block_name(context: Context, name: BlockName) -> Entry:
     """Returns the block tree entry for a height, a hash or `tip`. Raises RpcError if the block is unknown."""
     queries = context.queries
     if name == "tip":
@@ -190,7 +190,7 @@ def entry_of(context: Context, name: BlockName) -> Entry:
 
 async def _summary(context: Context, entry: Entry) -> BlockSummary:
     """Build a block's row in a list. Fields that need the body are left out if it is not stored."""
-    content = await context.contents.get_summary(entry)
+    content = await context.block_summaries.get_summary(entry)
     summary = BlockSummary(
         hash=hash_hex(entry.hash),
         height=entry.height,

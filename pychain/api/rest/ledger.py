@@ -278,7 +278,7 @@ async def _dropped_view(context: Context, dropped: Dropped) -> DroppedTransfer:
     view = transaction_view(context.spec.hrp, dropped.transfer)
     found = DroppedTransfer(**structs.asdict(view), dropped=dropped.reason, droppedtime=dropped.time)
     found.confirmations = -1
-    successor = await context.records.successor(dropped.transfer.txid)
+    successor = await context.records.find_final_replacement(dropped.transfer.txid)
     if successor is not None:
         found.replaced_by_txid = hash_hex(successor)
     return found

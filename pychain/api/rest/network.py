@@ -91,7 +91,7 @@ def status(context: Context) -> Status:
         network=spec.name,
         genesis=hash_hex(spec.genesis_hash),
         dev=spec.dev,
-        node_id=context.machine.node_id,
+        node_id=context.process.node_id,
         uptime=context.uptime_ns() // NS,
         height=tip.height,
         tip=hash_hex(tip.hash),
@@ -122,7 +122,7 @@ def status(context: Context) -> Status:
 def _development(context: Context) -> Development:
     payee = context.queries.mining_to or dev_key(0).public_key
     return Development(
-        name=context.machine.name,
+        name=context.process.name,
         time=context.clock.now().wall_s,
         automine=dev.dev_automine(context),
         payee=encode_address(context.spec.hrp, payee),

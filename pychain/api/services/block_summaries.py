@@ -8,11 +8,11 @@ from pychain.api.backend import Backend
 from pychain.api.views.blocks import BlockContent, block_content
 from pychain.ledger.tree import Entry
 
-MAX_CONTENTS = 4_096
+MAX_SUMMARIES = 4_096
 """The maximum number of cached summaries, a megabyte or two."""
 
 
-class BlockContents:
+class BlockSummaryCache:
     """An LRU cache of block summaries, keyed by block hash."""
 
     def __init__(self, backend: Backend) -> None:
@@ -31,6 +31,6 @@ class BlockContents:
             return None
         content = await self._backend.run_in_thread(lambda: block_content(queries.spec.hrp, raw))
         self._known[entry.hash] = content
-        if len(self._known) > MAX_CONTENTS:
+        if len(self._known) > MAX_SUMMARIES:
             self._known.popitem(last=False)
         return content

@@ -27,7 +27,7 @@ CHEAPEST_PERCENT = 5
 """The cheapest part of a full block is ignored, because these transfers may be the miner's own."""
 
 
-class Offer(NamedTuple):
+class RateAndSize(NamedTuple):
     """A transfer's fee rate and its size in bytes."""
 
     rate: int
@@ -36,7 +36,9 @@ class Offer(NamedTuple):
 
 def block_floor(block: Block, max_block_bytes: int, relay_fee: int) -> int:
     """Returns the fee rate that was needed to get into a block, which is `relay_fee` if the block was not full."""
-    offers = sorted(Offer(fee_rate(each), len(each.raw)) for each in block.transactions if isinstance(each, Transfer))
+    offers = sorted(
+        RateAndSize(fee_rate(each), len(each.raw)) for each in block.transactions if isinstance(each, Transfer)
+    )
     if len(block.raw) * 100 < max_block_bytes * FULL_PERCENT:
         return relay_fee
     skipped = sum(offer.size for offer in offers) * CHEAPEST_PERCENT // 100
@@ -57,12 +59,12 @@ def recent_rate(floors: Sequence[int], target: int, relay_fee: int) -> int:
     return max((min(floors[start : start + target]) for start in runs), default=relay_fee)
 
 
-def offers_of(pending: Sequence[Pending]) -> list[Offer]:
+def rates_and_sizes(pending: Sequence[Pending]) -> list[RateAndSize]:
     """Returns the fee rate and size of each pending transfer, highest rate first."""
-    return sorted((Offer(each.rate, len(each.transfer.raw)) for each in pending), reverse=True)
+    return sorted((RateAndSize(each.rate, len(each.transfer.raw)) for each in pending), reverse=True)
 
 
-def overtaking_rate(offers: Sequence[Offer], room: int, relay_fee: int) -> int:
+def overtaking_rate(offers: Sequence[RateAndSize], room: int, relay_fee: int) -> int:
     """Returns the fee rate needed to have at most `room` bytes of `offers` ahead. `offers` is sorted highest first."""
     for offer in offers:
         room -= offer.size
@@ -79,7 +81,7 @@ class FeeEstimator:
         self._backend = backend
         self._floors: dict[bytes, int] = {}
         """The minimum fee rate of each block in the last estimate, by block hash."""
-        self._offers: list[Offer] = []
+        self._rates_and_sizes: list[RateAndSize] = []
         self._last_scan: tuple[int, int] | None = None
         """The mempool's revision at the last scan, and the time (monotonic ns)."""
 
@@ -90,7 +92,7 @@ class FeeEstimator:
         floors = await self._recent_floors()
         # The mempool may be smaller than `target` blocks, and the transfer has to fit into it as well.
         room = min(target * queries.next_rules.max_block_bytes, limits.max_bytes - TRANSFER_BYTES - MAX_MEMO_BYTES)
-        offers = await self._pending_offers()
+        offers = await self._scan_mempool()
         return max(
             recent_rate(floors, target, limits.relay_fee),
             await self._backend.run_in_thread(lambda: overtaking_rate(offers, room, limits.relay_fee)),
@@ -123,7 +125,7 @@ class FeeEstimator:
         max_bytes, relay_fee = rules_at(queries.spec, height).max_block_bytes, queries.mempool.limits.relay_fee
         return await self._backend.run_in_thread(lambda: block_floor(decode_block(raw), max_bytes, relay_fee))
 
-    async def _pending_offers(self) -> list[Offer]:
+    async def _scan_mempool(self) -> list[RateAndSize]:
         """Returns the fee rate and size of each mempool transfer, highest rate first.
 
         The last result is reused unless the mempool has changed and the result is older than `FRESH_NS`.
@@ -132,8 +134,8 @@ class FeeEstimator:
         if self._last_scan is not None:
             revision, at_ns = self._last_scan
             if revision == mempool.revision or now_ns - at_ns < FRESH_NS:
-                return self._offers
+                return self._rates_and_sizes
         self._last_scan = (mempool.revision, now_ns)
         entries = list(mempool.entries())
-        self._offers = await self._backend.run_in_thread(lambda: offers_of(entries))
-        return self._offers
+        self._rates_and_sizes = await self._backend.run_in_thread(lambda: rates_and_sizes(entries))
+        return self._rates_and_sizes

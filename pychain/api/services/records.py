@@ -103,7 +103,7 @@ class Records:
                 return pending.transfer.txid
         return None
 
-    async def successor(self, txid: bytes) -> bytes | None:
+    async def find_final_replacement(self, txid: bytes) -> bytes | None:
         """Returns the txid that finally replaced a dropped transfer, or None if no replacement is known.
 
         A replacement may itself have been replaced, so the chain of replacements is followed to its end. If the last

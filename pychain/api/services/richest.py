@@ -35,7 +35,7 @@ class Ranking(NamedTuple):
     richest: list[Rich]
 
 
-class Richest:
+class RichestAccounts:
     """Computes the ranking of the richest accounts on request, and caches it."""
 
     def __init__(self, backend: Backend) -> None:

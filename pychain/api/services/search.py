@@ -55,7 +55,7 @@ class Abbreviation(NamedTuple):
         return begins, HASH_BYTES - len(begins)
 
 
-class Finder:
+class AbbreviationSearch:
     """Searches one node by abbreviated hashes and addresses. It caches the txids of recent blocks."""
 
     def __init__(self, backend: Backend) -> None:

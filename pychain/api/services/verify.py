@@ -71,7 +71,7 @@ class ChainCheck:
         """
         entry = self._tip
         lowest = max(1, entry.height - blocks + 1) if blocks else 1
-        lowest = max(lowest, self._backend.machine.prune_height() or 0)
+        lowest = max(lowest, self._backend.process.prune_height() or 0)
         while entry.height >= lowest:
             try:
                 await self._check(entry)

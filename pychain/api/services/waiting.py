@@ -14,7 +14,7 @@ from pychain.node.events import NewTip
 
 SAME_TIP_S = 60.0
 """For this long a long poll returns only for a new tip, as in Bitcoin Core. After that, mempool changes count too."""
-TRANSFERS_S = 10.0
+MEMPOOL_POLL_S = 10.0
 """How often a long poll checks the mempool after `SAME_TIP_S`."""
 
 
@@ -68,4 +68,4 @@ async def wait_for_template(backend: Backend, poll_id: str) -> None:
         await wait_for_tip(backend, is_outdated, wait_s)
         if str(queries.mempool.revision) != revision:
             return
-        wait_s = TRANSFERS_S
+        wait_s = MEMPOOL_POLL_S

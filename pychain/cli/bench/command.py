@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct
 
 from pychain import native
 from pychain.cli.arguments import FilePath, check_plot_path
-from pychain.cli.bench.measure import load
+from pychain.cli.bench.measure import load_average
 from pychain.cli.bench.progress import progress_bar
 from pychain.cli.bench.rows import Plan, Row
 from pychain.cli.bench.scale import format_si
@@ -60,7 +60,7 @@ def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Pat
     bound` compares that with the minimum that this CPU allows (docs/kernels.md).
     """
     draw = None if plot is None else _make_plotter(plot)
-    cpu, at_start = native.cpu(), load()
+    cpu, at_start = native.cpu(), load_average()
     plan = Plan(list(dict.fromkeys(suites)) or list(SUITES))
     with progress_bar(plan.size) as begin:
         rows = plan.run(seconds, begin)

@@ -37,7 +37,7 @@ def measure(work: Callable[[int], object], units: int, seconds: float) -> Rate:
     return Rate(statistics.median(rates), min(rates), max(rates))
 
 
-def load() -> float | None:
+def load_average() -> float | None:
     """Returns the one-minute load average, or None if the system does not provide it."""
     return round(os.getloadavg()[0], 2) if hasattr(os, "getloadavg") else None
 

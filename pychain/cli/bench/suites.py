@@ -25,13 +25,13 @@ MESSAGE_BYTES = 200
 """The size of a transfer with a short memo."""
 BATCH = 64
 """Messages or signatures in one call."""
-BLOCK = 1_000
+BLOCK_TRANSFERS = 1_000
 """Signatures of a large block, in one call."""
-REFERENCE_BLOCK = 8
+REFERENCE_BLOCK_TRANSFERS = 8
 """Transfers in the block for the pure Python verifier, which is too slow for a large block."""
 LEAVES = 10_000
 """Transactions of the largest blocks."""
-SLICE = 1 << 24
+HASHES_PER_SEARCH = 1 << 24
 """Hashes per call to a native search. Every kernel finishes them in well under a second."""
 HASHLIB, REFERENCE, PYTHON, LIBSODIUM, OPENSSL = "hashlib", "reference", "python", "libsodium", "openssl"
 
@@ -79,16 +79,16 @@ def _mining() -> Iterator[Case]:
 
     def search_workload(search: Callable[[bytes, int, int, int], object]) -> Work:
         def work(count: int) -> None:
-            for start in range(0, count, SLICE):
+            for start in range(0, count, HASHES_PER_SEARCH):
                 # The arguments are header, target, first nonce and count. No hash meets a target of 0, so all are
                 # tried.
-                search(HEADER, 0, 0, min(SLICE, count - start))
+                search(HEADER, 0, 0, min(HASHES_PER_SEARCH, count - start))
 
         return work
 
     def search_rolling_versions(count: int) -> None:
-        for start in range(0, count, SLICE // native.MAX_VERSIONS):
-            nonces = min(SLICE // native.MAX_VERSIONS, count - start)
+        for start in range(0, count, HASHES_PER_SEARCH // native.MAX_VERSIONS):
+            nonces = min(HASHES_PER_SEARCH // native.MAX_VERSIONS, count - start)
             native.search_rolling(HEADER, range(native.MAX_VERSIONS), 0, 0, nonces)
 
     yield Case("mining", HASHLIB, "hashes/s", loop(_hashlib_double))
@@ -147,8 +147,8 @@ def _signatures() -> Iterator[Case]:
 
     Each message has 200 bytes and its own key. The baselines cannot batch, so they check one signature at a time.
     """
-    keys = [PrivateKey(sha256(i.to_bytes(4, "little")).digest()) for i in range(BLOCK)]
-    messages = [i.to_bytes(4, "little") * (MESSAGE_BYTES // 4) for i in range(BLOCK)]
+    keys = [PrivateKey(sha256(i.to_bytes(4, "little")).digest()) for i in range(BLOCK_TRANSFERS)]
+    messages = [i.to_bytes(4, "little") * (MESSAGE_BYTES // 4) for i in range(BLOCK_TRANSFERS)]
     signed = [key.sign(message) for key, message in zip(keys, messages, strict=True)]
     public = [key.public_key for key in keys]
     # The last signature is replaced by that of another message, so exactly one is invalid.
@@ -179,20 +179,24 @@ def _signatures() -> Iterator[Case]:
     for benchmark, work, units in (
         ("signatures", one_by_one(native.verify), 1),
         (f"signatures, {BATCH} a call", batch_workload(BATCH, signed), BATCH),
-        (f"signatures, {BLOCK:,} a call", batch_workload(BLOCK, signed), BLOCK),
-        (f"signatures, one of {BLOCK:,} bad", batch_workload(BLOCK, damaged), BLOCK),
+        (f"signatures, {BLOCK_TRANSFERS:,} a call", batch_workload(BLOCK_TRANSFERS, signed), BLOCK_TRANSFERS),
+        (f"signatures, one of {BLOCK_TRANSFERS:,} bad", batch_workload(BLOCK_TRANSFERS, damaged), BLOCK_TRANSFERS),
     ):
         yield from _kernel_cases("ed25519:", benchmark, "checks/s", work, units)
 
 
 def _chain() -> Iterator[Case]:
     """Yields the cases that decode, validate and connect a block. The pure Python verifier gets a smaller block."""
-    large, small = Sample(BLOCK), Sample(REFERENCE_BLOCK)
-    name = f"chain, a block of {BLOCK:,} transfers"
-    yield Case(name, LIBSODIUM, "transfers/s", large.connect_workload(one_by_one(native.verify_strict)), BLOCK)
-    yield Case(name, OPENSSL, "transfers/s", large.connect_workload(one_by_one(_verify_with_openssl)), BLOCK)
-    yield Case(name, REFERENCE, "transfers/s", small.connect_workload(one_by_one(reference.verify)), REFERENCE_BLOCK)
-    yield from _kernel_cases("ed25519:", name, "transfers/s", large.connect_workload(verify_as_batch), BLOCK)
+    large, small = Sample(BLOCK_TRANSFERS), Sample(REFERENCE_BLOCK_TRANSFERS)
+    name = f"chain, a block of {BLOCK_TRANSFERS:,} transfers"
+    yield Case(
+        name, LIBSODIUM, "transfers/s", large.connect_workload(one_by_one(native.verify_strict)), BLOCK_TRANSFERS
+    )
+    yield Case(name, OPENSSL, "transfers/s", large.connect_workload(one_by_one(_verify_with_openssl)), BLOCK_TRANSFERS)
+    yield Case(
+        name, REFERENCE, "transfers/s", small.connect_workload(one_by_one(reference.verify)), REFERENCE_BLOCK_TRANSFERS
+    )
+    yield from _kernel_cases("ed25519:", name, "transfers/s", large.connect_workload(verify_as_batch), BLOCK_TRANSFERS)
 
 
 SUITES = {

@@ -31,7 +31,7 @@ DEFAULT_NETWORK = "race"
 DEV_INTERVAL_S = 1.0
 """Mean seconds between blocks on dev networks, whose proof of work would allow thousands a second."""
 SHORT_HASH = 16
-MANY_NODES, MANY = 17, "random:8"
+MANY_NODES, LARGE_TOPOLOGY = 17, "random:8"
 """The node count from which the default topology is MANY instead of a mesh, and that topology.
 
 A large mesh mostly carries duplicates: 50 nodes use three times the CPU time. Bitcoin nodes also dial eight peers.
@@ -53,7 +53,7 @@ def _check_topology(_context: click.Context, _parameter: click.Parameter, topolo
 @click.option(
     "--topology",
     callback=_check_topology,
-    help=f"Which nodes connect: {NAMES} (default: mesh; {MANY} from {MANY_NODES} nodes on).",
+    help=f"Which nodes connect: {NAMES} (default: mesh; {LARGE_TOPOLOGY} from {MANY_NODES} nodes on).",
 )
 @click.option("--mine/--no-mine", default=True, show_default=True, help="Let all nodes mine.")
 @click.option("--threads", type=click.IntRange(1), default=1, show_default=True, help="Mining threads per node.")
@@ -109,7 +109,7 @@ def up(
     directory = directory_of(chosen)
     fresh = chosen is None or read_record(directory) is None
     options = (*_plugin_options(context), *_interval_options(context.spec, interval_s, count))
-    topology = topology or (MANY if count >= MANY_NODES else "mesh")
+    topology = topology or (LARGE_TOPOLOGY if count >= MANY_NODES else "mesh")
     devnet = Devnet(Plan(directory, network, context.spec, count, topology, threads, options))
     hints = _hints(context.spec, directory, chosen)
     if detach:

@@ -21,8 +21,8 @@ from pychain.sim.chronicle import Progress
 from pychain.sim.play import Report
 
 REDRAW_S = 0.1
-LINE_S = 60
-WIDE = 100
+LOG_INTERVAL_S = 60
+MIN_BAR_COLUMNS = 100
 """Minimum terminal width for showing the bar."""
 
 ProgressCallback = Callable[[int, int, float, int], None]
@@ -68,7 +68,7 @@ def _log_progress(what: str) -> Iterator[ProgressCallback]:
     def on_progress(done: int, total: int, virtual_s: float, events: int) -> None:
         nonlocal logged_at
         now = time.monotonic()
-        if done and now >= logged_at + LINE_S:
+        if done and now >= logged_at + LOG_INTERVAL_S:
             logged_at = now
             left_s = (now - begin) / done * (total - done)
             click.echo(f"{what}: run {done:,} of {total:,}, {events:,} events, {duration(left_s)} left", err=True)
@@ -88,7 +88,7 @@ def _progress_bar(what: str, unit: str) -> Iterator[ProgressCallback]:
     console = Console(stderr=True)
     columns = (
         TextColumn("{task.description}", markup=False),
-        *([BarColumn(None)] if console.width >= WIDE else []),
+        *([BarColumn(None)] if console.width >= MIN_BAR_COLUMNS else []),
         TaskProgressColumn(),
         TextColumn(unit + " {task.completed:,} of {task.total:,}, virtual {task.fields[virtual]},"),
         TextColumn("{task.fields[events]:,} events,"),

@@ -26,7 +26,7 @@ SCHEDULE_POLL_S = 1.0
 """Polling interval of a schedule's steps that wait for a height. They start at most this late."""
 
 
-class World(NamedTuple):
+class ServedNetwork(NamedTuple):
     """The simulated network that is served.
 
     move: advances virtual time by the given seconds.
@@ -108,7 +108,7 @@ def serve(
         world.close()
 
 
-def _plain_network(nodes: int, topology: str, seed: int, interval_s: float | None) -> World:
+def _plain_network(nodes: int, topology: str, seed: int, interval_s: float | None) -> ServedNetwork:
     """Build a network without a scenario. Its nodes mine by themselves only if `interval_s` is given."""
     from pychain.chain.spec import packaged_spec
     from pychain.devnet.topology import links_of
@@ -122,10 +122,10 @@ def _plain_network(nodes: int, topology: str, seed: int, interval_s: float | Non
             # Each node mines `nodes` times more slowly, so that together they find one block per interval.
             node.call("dev_automine", interval_s * nodes)
             net.sleep(interval_s)  # staggered, so that the nodes do not find blocks at the same moment
-    return World(net, runtime, net.sleep)
+    return ServedNetwork(net, runtime, net.sleep)
 
 
-def _schedule_network(context: Context, file: Path, seed: int | None) -> World:
+def _schedule_network(context: Context, file: Path, seed: int | None) -> ServedNetwork:
     """Build the network of a fault schedule. The schedule's steps run as virtual time advances."""
     from pychain.daemon.settings import load_spec
     from pychain.sim.participants import PARTICIPANTS
@@ -144,10 +144,10 @@ def _schedule_network(context: Context, file: Path, seed: int | None) -> World:
     net = Network(runtime)
     run = Run(schedule, net, chosen, SCHEDULE_POLL_S)
     run.begin(is_endless=True)
-    return World(net, runtime, run.run_for)
+    return ServedNetwork(net, runtime, run.run_for)
 
 
-def _scenario_network(context: Context, scenario: str, seed: int, given: Mapping[str, str]) -> World:
+def _scenario_network(context: Context, scenario: str, seed: int, given: Mapping[str, str]) -> ServedNetwork:
     """Build the network of a scenario, which runs as virtual time advances. The nodes stay up after it ends."""
     from pychain.sim.play import play
     from pychain.testing.networks import Network
@@ -159,10 +159,10 @@ def _scenario_network(context: Context, scenario: str, seed: int, given: Mapping
     gate = Gate(lambda watch: play(choice.scenario, seed, choice.given, plugins=choice.plugins, watch=watch))
     runtime = VirtualNetwork(gate.world, move=gate.run_for)
     net = Network(runtime)
-    return World(net, runtime, net.sleep, gate.close)
+    return ServedNetwork(net, runtime, net.sleep, gate.close)
 
 
-async def _serve(context: Context, world: World, speed: float, port: int) -> None:
+async def _serve(context: Context, world: ServedNetwork, speed: float, port: int) -> None:
     """Start the control server, print the URLs, and serve until a stop signal arrives."""
     from pychain.testing.control import ControlSite
 

@@ -26,7 +26,7 @@ _TRIES = 3
 
 
 @dataclass(slots=True)
-class Found:
+class SearchResult:
     """The result of a search.
 
     used: the number of accounts up to the last one that was used.
@@ -45,13 +45,13 @@ class Found:
         return self.has_node and not self.gaps
 
 
-def search_accounts(context: Context, keys: Sequence[bytes]) -> Found:
+def search_accounts(context: Context, keys: Sequence[bytes]) -> SearchResult:
     """Search the node's chain for these public keys. Errors are recorded in the result, so a restore needs no node."""
-    found = Found()
+    found = SearchResult()
     try:
         context.endpoint()
     except UnreachableError:
-        return Found(has_node=False)
+        return SearchResult(has_node=False)
     except (PychainError, OSError):
         pass  # the query below fails in the same way, and is reported
     try:
@@ -61,7 +61,7 @@ def search_accounts(context: Context, keys: Sequence[bytes]) -> Found:
     return found
 
 
-async def _search(node: Client, context: Context, keys: Sequence[bytes], found: Found) -> None:
+async def _search(node: Client, context: Context, keys: Sequence[bytes], found: SearchResult) -> None:
     """Search for the used accounts among `keys` and for their published shared accounts, and store them in `found`.
 
     `found` is filled step by step, so that it keeps the results from before an error.

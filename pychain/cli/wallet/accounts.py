@@ -28,7 +28,7 @@ from pychain.cli.wallet.common import (
     show_account,
     wallet_option,
 )
-from pychain.cli.wallet.spendable import Chain
+from pychain.cli.wallet.spendable import ChainFacts
 from pychain.client import Client
 from pychain.client.results import Account, HistoryEntry
 from pychain.wallet.keystore import KeystoreError
@@ -125,7 +125,7 @@ def balance(context: Context, name: str) -> None:
         if account.incoming_is_partial:
             warn(f"more is incoming to '{each.label}' than is shown: the node adds up only the newest pending payments")
     held = [each.label for each, account in zip(names, accounts, strict=True) if each.condition and account.balance]
-    if held and (doubt := Chain.of(context).activation_warning()):
+    if held and (doubt := ChainFacts.of(context).activation_warning()):
         warn(f"the coins of {', '.join(held)} cannot be spent now, because {doubt}")
     if context.json:
         print_json(

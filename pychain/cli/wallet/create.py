@@ -19,7 +19,7 @@ from pychain.cli.wallet.common import add_account, cost_option, show_account, wa
 from pychain.cli.wallet.keys import KEY, get_secret, read_passphrase_file
 from pychain.system.entropy import SystemEntropy
 from pychain.wallet.errors import WalletError
-from pychain.wallet.keys import DEV_KEYS, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 from pychain.wallet.keystore import (
     COSTS,
     DEFAULT_LABEL,
@@ -106,7 +106,7 @@ def create(
 @click.option(
     "--dev-key",
     "dev_number",
-    type=click.IntRange(0, DEV_KEYS - 1),
+    type=click.IntRange(0, DEV_KEY_COUNT - 1),
     help="Use a funded key of the dev network instead.",
 )
 @password_option

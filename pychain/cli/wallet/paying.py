@@ -156,7 +156,9 @@ def send(
     if not sender.condition and (way is not None or secret_file is not None):
         raise click.UsageError("--way and --secret-file are for shared accounts")
     fee_choice = FeeChoice.from_options(fee, target, max_fee)
-    order = _Order(context, name, sender, payment, fee_choice, amount is None, recipient.strip(), password_file, yes)
+    order = _SendRequest(
+        context, name, sender, payment, fee_choice, amount is None, recipient.strip(), password_file, yes
+    )
     if sender.condition:
         secret = b"" if secret_file is None else get_secret(SECRET, secret_file, password_file)
         order.pay_shared(Choice(way, secret), sequence, output, offline=offline)
@@ -167,7 +169,7 @@ def send(
 
 
 @dataclass(frozen=True, slots=True)
-class _Order:
+class _SendRequest:
     """The arguments of `wallet send`, with one method for each way to make the payment.
 
     name: the wallet's name.

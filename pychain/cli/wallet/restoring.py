@@ -18,7 +18,7 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json, warn
 from pychain.cli.secret import decrypt_wallet, get_password, passphrase_option, password_option
 from pychain.cli.unused import refuse_unused, warn_unused
-from pychain.cli.wallet.account_discovery import Found, search_accounts
+from pychain.cli.wallet.account_discovery import SearchResult, search_accounts
 from pychain.cli.wallet.common import change_accounts, cost_option, describe_account, show_accounts
 from pychain.cli.wallet.create import first_account_option, refuse_existing
 from pychain.cli.wallet.keys import Phrase, get_secret, mnemonic_kind, read_passphrase_file, stated_key
@@ -105,7 +105,7 @@ def restore(
     found = search_accounts(context, keys)
 
     def complete(wallet: OpenWallet) -> OpenWallet:
-        return _with_shared(wallet.with_derived_up_to(accounts or found.used), found)
+        return _with_found_shared_accounts(wallet.with_derived_up_to(accounts or found.used), found)
 
     if existing is None:
         restored = keystore.create(name, password, complete(wallet), COSTS[cost])
@@ -160,7 +160,7 @@ def _open_existing_wallet(
         raise WalletError(f"wallet '{name}' already exists, with another password") from None
 
 
-def _with_shared(wallet: OpenWallet, found: Found) -> OpenWallet:
+def _with_found_shared_accounts(wallet: OpenWallet, found: SearchResult) -> OpenWallet:
     """Adds the shared accounts that the search found and the wallet lacks, as far as there is room."""
     known = {account.public_key for account in wallet.accounts if account.condition}
     room = min(MAX_SHARED_ADDED, MAX_ACCOUNTS - len(wallet.accounts))
@@ -170,7 +170,7 @@ def _with_shared(wallet: OpenWallet, found: Found) -> OpenWallet:
     return wallet
 
 
-def _print_restored(context: Context, name: str, wallet: SealedWallet, found: Found, *, is_one: bool) -> None:
+def _print_restored(context: Context, name: str, wallet: SealedWallet, found: SearchResult, *, is_one: bool) -> None:
     """Print the restored accounts. `is_one` means that the user asked for at most one account."""
     if not context.json:
         show_accounts(context, name, wallet.accounts)
@@ -182,7 +182,9 @@ def _print_restored(context: Context, name: str, wallet: SealedWallet, found: Fo
         print_json(rows[0] | {"further_accounts": rows[1:]} if rows[1:] else rows[0])
 
 
-def _report_search(context: Context, name: str, wallet: SealedWallet, found: Found, keys: Sequence[bytes]) -> None:
+def _report_search(
+    context: Context, name: str, wallet: SealedWallet, found: SearchResult, keys: Sequence[bytes]
+) -> None:
     """Report what was searched, and warn about accounts that the wallet may still lack."""
     have = {account.public_key for account in wallet.accounts}
     for gap in found.gaps:

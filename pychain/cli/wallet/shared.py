@@ -24,7 +24,7 @@ from pychain.cli.secret import password_for_update, password_option
 from pychain.cli.unused import refuse_unused
 from pychain.cli.wallet.common import wallet_option
 from pychain.cli.wallet.outputs import default_path, directory_locked
-from pychain.cli.wallet.spendable import Chain, known_shared_accounts
+from pychain.cli.wallet.spendable import ChainFacts, known_shared_accounts
 from pychain.cli.wallet.spending import condition_of, key_name_lookup
 from pychain.client import Client
 from pychain.system.files import is_standard_output, open_input, write_whole
@@ -104,7 +104,7 @@ def create(
     condition = _build_condition(context, members, needed, text)
     if output is not None and _would_replace(Path(output), condition):
         raise WalletError(f"{output} exists already: choose another --output")
-    chain = Chain.of(context)
+    chain = ChainFacts.of(context)
     chain.require_shared_accounts()
     doubts = chain.condition_warnings(condition)
     facts = [("condition", condition_text(condition, key_name_lookup(context)))]
@@ -154,7 +154,7 @@ def add(context: Context, file: str, label: str | None, name: str, yes: bool, pa
         ("address", encode_address(context.spec.hrp, found.condition.account)),
         ("condition", condition_text(found.condition, key_name_lookup(context))),
     ]
-    doubts = Chain.of(context).condition_warnings(found.condition)
+    doubts = ChainFacts.of(context).condition_warnings(found.condition)
     confirm("Join this account?", facts, yes=yes, doubts=doubts, declined="the account was not added")
     existing = context.keystore.load(name).account_of(found.condition.account)
     label = label or (found.name if existing is None else existing.label)
@@ -180,7 +180,7 @@ def show(context: Context, label: str, name: str, output: str | None) -> None:
     stored = SharedAccount(account.label, condition).with_confirmations_from(
         Confirmations(context.datadir).load(condition)
     )
-    for doubt in Chain.of(context).condition_warnings(condition):
+    for doubt in ChainFacts.of(context).condition_warnings(condition):
         warn(doubt)
     if output is not None:
         stored, _path = _write_account_file(stored, output)

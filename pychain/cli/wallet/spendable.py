@@ -22,7 +22,7 @@ _YEAR_S = 365.25 * 86_400
 
 
 @dataclass(frozen=True, slots=True)
-class Chain:
+class ChainFacts:
     """The facts about a chain that a condition is checked against.
 
     activation: the first height at which shared accounts can pay, or None if they never can.
@@ -36,12 +36,12 @@ class Chain:
     now_s: int
 
     @classmethod
-    def of(cls, context: Context) -> Chain:
+    def of(cls, context: Context) -> ChainFacts:
         """Returns the current chain facts. A running node is preferred, because its spec may differ from the file's."""
         spec = context.spec
         offline = cls(spec, spec.upgrades.shared_accounts, next_height=None, now_s=int(time.time()))
 
-        async def ask(node: Client) -> Chain:
+        async def ask(node: Client) -> ChainFacts:
             info, upgrades = await node.chain_info(), (await node.chain_spec()).upgrades
             if info.genesis != hash_hex(spec.genesis_hash):
                 return offline
@@ -107,7 +107,7 @@ def recipient_warnings(context: Context, recipient: bytes) -> list[str]:
     known = known_shared_accounts(context, recipient)
     if not known:
         return []
-    chain = Chain.of(context)
+    chain = ChainFacts.of(context)
     chain.require_shared_accounts()
     doubts = chain.condition_warnings(decode_condition(known[0].condition))
     if not any(account.agreed for account in known):
@@ -118,7 +118,7 @@ def recipient_warnings(context: Context, recipient: bytes) -> list[str]:
 
 def sender_warnings(context: Context) -> list[str]:
     """Returns a warning if shared accounts cannot pay yet. Raises WalletError if they never can."""
-    chain = Chain.of(context)
+    chain = ChainFacts.of(context)
     chain.require_shared_accounts()
     doubt = chain.activation_warning()
     return [] if doubt is None else [doubt]

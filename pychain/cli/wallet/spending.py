@@ -44,7 +44,7 @@ class Choice(NamedTuple):
     secret: bytes = b""
 
 
-class _Now(NamedTuple):
+class _TimelockClock(NamedTuple):
     """The height of the next block and the chain's median time, which timelocks are checked against."""
 
     height: int
@@ -81,7 +81,7 @@ async def shared_draft(
     """
     await require_same_chain(node, context.spec)
     info = await node.chain_info()
-    spend = select_spending_path(context, wallet, sender, choice, _Now(info.blocks + 1, info.mediantime))
+    spend = select_spending_path(context, wallet, sender, choice, _TimelockClock(info.blocks + 1, info.mediantime))
     # The spending path determines the transfer's size, so it must be chosen before the fee.
     sized = replace(draft, frame_bytes=spend.frame_bytes)
     payment, available = await quote(node, context.spec, sender, sized, fee, everything=everything)
@@ -90,7 +90,7 @@ async def shared_draft(
 
 
 def select_spending_path(
-    context: Context, wallet: SealedWallet, sender: AccountInfo, choice: Choice, now: _Now | None
+    context: Context, wallet: SealedWallet, sender: AccountInfo, choice: Choice, now: _TimelockClock | None
 ) -> Spend:
     """Returns the requested spending path, or else the first usable one for which this wallet has a key.
 
@@ -113,7 +113,7 @@ def select_spending_path(
     raise WalletError(f"account '{sender.label}' cannot pay now: {'; '.join(refusals)}")
 
 
-def _unusable_reason(way: Way, choice: Choice, now: _Now | None) -> str | None:
+def _unusable_reason(way: Way, choice: Choice, now: _TimelockClock | None) -> str | None:
     """Returns the reason why a spending path cannot be used, if there is one."""
     if now is not None and way.lock == Lock.HEIGHT and way.until > now.height:
         return f"is timelocked until {lock_text(way)}, and the next block is {now.height}"

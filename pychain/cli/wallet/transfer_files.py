@@ -56,7 +56,7 @@ class TransferOutput:
 
     def has_copy_of(self, draft: Draft) -> bool:
         """Whether the named file holds the same payment."""
-        return self.file is not None and self._holds(draft, Path(self.file))
+        return self.file is not None and self._file_has_same_payment(draft, Path(self.file))
 
     def merge_existing(self, draft: Draft) -> Draft:
         """Returns the draft with the signatures that the named file has for it. Raises FileExistsError if the file
@@ -76,7 +76,7 @@ class TransferOutput:
             if self.file:
                 path = Path(self.file)
             else:
-                path = default_path(self.name, partial(self._holds, draft), f"-{draft.sequence}")
+                path = default_path(self.name, partial(self._file_has_same_payment, draft), f"-{draft.sequence}")
             draft = self._merged_with(path, draft)
             write_whole(path.absolute(), encode_draft(spec, draft), update=True)
         facts = {"file": self.file or str(path), **_describe_draft(self.context, draft)}
@@ -92,7 +92,7 @@ class TransferOutput:
         if path is not None and not draft.is_signed:
             note(f"More members have to sign: send them {path}, for `pychain wallet sign {shell_path(str(path))}`.")
 
-    def _holds(self, draft: Draft, path: Path) -> bool:
+    def _file_has_same_payment(self, draft: Draft, path: Path) -> bool:
         """Returns True if the file at `path` holds the same payment as `draft`."""
         existing = self._draft_in(path)
         return existing is not None and existing.is_copy_of(draft)

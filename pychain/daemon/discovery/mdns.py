@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 SERVICE: Final = "_p2p._udp.local."
 ANSWER_MS: Final = 3000
 """The timeout for fetching the TXT record of an announced name."""
-NAMES: Final = Rate(tokens=1, period_ns=10 * NS, burst=64)
+LOOKUP_RATE: Final = Rate(tokens=1, period_ns=10 * NS, burst=64)
 """The rate limit on lookups.
 
 Anyone in the local network can announce names, and the results displace known addresses.
@@ -61,7 +61,7 @@ class LocalPeers:
         self._found = found
         self._name = f"{secrets.token_hex(16)}.{SERVICE}"
         self._lookups: dict[asyncio.Task[None], None] = {}
-        self._names = TokenBucket(NAMES, time.monotonic_ns())
+        self._names = TokenBucket(LOOKUP_RATE, time.monotonic_ns())
 
     async def start(self) -> None:
         """Announce this node and start browsing for others. Raises OSError if multicast is not available."""

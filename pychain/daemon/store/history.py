@@ -19,15 +19,15 @@ from pychain.chain.transaction import KEY_BYTES
 from pychain.daemon.store.records import decode_history, history_key
 from pychain.ledger.store import TransactionPlace
 
-ENTRY_BYTES = 8
-TOUCH_BYTES = KEY_BYTES + ENTRY_BYTES
-ROW_ENTRIES = 128
+TX_NUMBER_BYTES = 8
+HISTORY_RECORD_BYTES = KEY_BYTES + TX_NUMBER_BYTES
+ROW_TX_NUMBERS = 128
 """The most transaction numbers in a row.
 
 At one kilobyte, several rows fit in a page and the newest are cheap to read.
 """
 
-MAX_ENTRY = 2**64 - 1
+MAX_TX_NUMBER = 2**64 - 1
 
 _READ_ROWS = 16
 """Rows read at a time."""
@@ -41,16 +41,16 @@ def history_rows(records: bytes | memoryview) -> Iterator[tuple[bytes, bytes]]:
     """
     whole = memoryview(records)
     # View the records as 8-byte words, and select the last word of each, which is its transaction number.
-    tx_numbers = whole.cast("Q")[KEY_BYTES // ENTRY_BYTES :: TOUCH_BYTES // ENTRY_BYTES]
+    tx_numbers = whole.cast("Q")[KEY_BYTES // TX_NUMBER_BYTES :: HISTORY_RECORD_BYTES // TX_NUMBER_BYTES]
     # A new row starts wherever the account changes or the previous row is full.
-    starts = native.record_runs(records, TOUCH_BYTES, KEY_BYTES, ROW_ENTRIES)
+    starts = native.record_runs(records, HISTORY_RECORD_BYTES, KEY_BYTES, ROW_TX_NUMBERS)
     for first, end in pairwise((*starts, len(tx_numbers))):
-        at = first * TOUCH_BYTES
+        at = first * HISTORY_RECORD_BYTES
         # The first record is the row's key, so the value holds only the transaction numbers after it.
-        yield bytes(whole[at : at + TOUCH_BYTES]), tx_numbers[first + 1 : end].tobytes()
+        yield bytes(whole[at : at + HISTORY_RECORD_BYTES]), tx_numbers[first + 1 : end].tobytes()
 
 
-def stored_entries(
+def stored_tx_numbers(
     rows_before: Callable[[bytes, int], Sequence[tuple[bytes, bytes]]], key: bytes, before: int
 ) -> Iterator[int]:
     """Yield the transaction numbers of account `key` in the history table that are below `before`, newest first.

@@ -9,7 +9,7 @@ from msgspec import Struct
 from pychain import native
 from pychain.chain.block import Block
 from pychain.chain.hashes import find_hash_index
-from pychain.daemon.store.records import entry_of
+from pychain.daemon.store.records import pack_tx_number
 
 _COINBASE_ALONE = array("I", (0,))
 
@@ -48,14 +48,14 @@ class BlockAccounts(Struct, frozen=True, gc=False):
         """Return a (txid, transaction number) record for each of the block's concatenated `txids`, also
         concatenated.
         """
-        first = entry_of(self.number, 0)
+        first = pack_tx_number(self.number, 0)
         return txids + first.to_bytes(8, "big") if len(self.senders) == 1 else native.numbered(txids, first)
 
-    def touches(self) -> bytes:
+    def history_records(self) -> bytes:
         """Return the block's history records, concatenated: an (account key, transaction number) for each sender and
         recipient.
         """
-        first = entry_of(self.number, 0)
+        first = pack_tx_number(self.number, 0)
         # A block with only its coinbase has one account and one record.
         if len(self.senders) == 1:
             return self.keys + first.to_bytes(8, "big")

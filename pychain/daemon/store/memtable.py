@@ -23,11 +23,11 @@ from threading import Lock
 from pychain import native
 from pychain.consensus.accounts import AccountTable
 from pychain.daemon.store.members import BlockAccounts
-from pychain.daemon.store.records import PLACE_RECORD_BYTES
+from pychain.daemon.store.records import LOCATION_RECORD_BYTES
 
 ACCOUNT_BYTES = 240
 """Estimated memory per account in a layer: up to 112 bytes in its hash table, and 128 while a sweep sorts it."""
-PLACE_BYTES = 300
+LOCATION_BYTES = 300
 """Estimated memory per transaction: up to 96 bytes in its hash table, and the rest while a sweep sorts histories."""
 
 
@@ -44,7 +44,7 @@ class Layer:
 
     def __init__(self) -> None:
         self.accounts = AccountTable()
-        self.locations = native.Table(PLACE_RECORD_BYTES)
+        self.locations = native.Table(LOCATION_RECORD_BYTES)
         self.blocks: list[BlockAccounts] = []
         self.end = 0
         self._block_size = 0
@@ -52,7 +52,7 @@ class Layer:
     @property
     def size(self) -> int:
         """Approximate memory in bytes."""
-        return len(self.accounts) * ACCOUNT_BYTES + self.locations.count * PLACE_BYTES + self._block_size
+        return len(self.accounts) * ACCOUNT_BYTES + self.locations.count * LOCATION_BYTES + self._block_size
 
     def connect(self, blocks: Sequence[BlockAccounts], txids: Sequence[bytes]) -> None:
         """Add connected blocks. `txids` has one item per block, with that block's txids concatenated."""

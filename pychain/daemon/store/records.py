@@ -40,15 +40,15 @@ _INDEX_KEY = struct.Struct(">I32s")
 _ACCOUNT = struct.Struct("<QQ")
 _REWARD = struct.Struct("<32sQ")
 _NUMBER = struct.Struct(">I")
-_ENTRY = struct.Struct(">Q")
+_TX_NUMBER = struct.Struct(">Q")
 _HISTORY_KEY = struct.Struct(">32sQ")
-_PLACE = struct.Struct("<IQII")
+_BODY_LOCATION = struct.Struct("<IQII")
 _END = struct.Struct("<IQ")
 _CRC = struct.Struct("<I")
 
 DELETED_ACCOUNT = _ACCOUNT.pack(0, 0)
 """The row that marks a deleted account. It is unambiguous, because empty accounts are never stored."""
-PLACE_RECORD_BYTES = HASH_BYTES + _ENTRY.size
+LOCATION_RECORD_BYTES = HASH_BYTES + _TX_NUMBER.size
 
 _HEIGHT_BYTES = 4
 _INDEX_ROW_BYTES = _INDEX_KEY.size + HEADER_BYTES + 1
@@ -121,7 +121,7 @@ def decode_number_key(key: bytes) -> int:
     return number
 
 
-def entry_of(number: int, position: int) -> int:
+def pack_tx_number(number: int, position: int) -> int:
     """Return a *transaction number*: the connection `number` of a transaction's block in the high 32 bits, and its
     `position` in the block in the low 32 bits.
 
@@ -130,8 +130,8 @@ def entry_of(number: int, position: int) -> int:
     return number << 32 | position
 
 
-def decode_entry(row: bytes) -> int:
-    (tx_number,) = _unpack(_ENTRY, row, "a transaction's location")
+def decode_tx_number(row: bytes) -> int:
+    (tx_number,) = _unpack(_TX_NUMBER, row, "a transaction's location")
     return tx_number
 
 
@@ -143,17 +143,17 @@ def history_key(key: bytes, tx_number: int) -> bytes:
 def decode_history(key: bytes, row: bytes) -> list[int]:
     """Decode a history row into its transaction numbers, starting with the one in its key."""
     _, first = _unpack(_HISTORY_KEY, key, "an account's history")
-    if len(row) % _ENTRY.size:
+    if len(row) % _TX_NUMBER.size:
         raise DamagedStoreError(f"an account's history is damaged: its row has {len(row)} bytes")
-    return [first, *(tx_number for (tx_number,) in _ENTRY.iter_unpack(row))]
+    return [first, *(tx_number for (tx_number,) in _TX_NUMBER.iter_unpack(row))]
 
 
 def encode_body_location(location: BodyLocation) -> bytes:
-    return _PLACE.pack(*location)
+    return _BODY_LOCATION.pack(*location)
 
 
 def decode_body_location(row: bytes) -> BodyLocation:
-    return BodyLocation._make(_unpack(_PLACE, row, "a block's location"))
+    return BodyLocation._make(_unpack(_BODY_LOCATION, row, "a block's location"))
 
 
 def encode_end(end: Position, newest: Sequence[bytes]) -> bytes:

@@ -18,9 +18,9 @@ from pychain.consensus.accounts import ROW, decode_rows
 from pychain.consensus.state import ABSENT, Account
 from pychain.daemon.store.cache import AccountCache
 from pychain.daemon.store.environment import Environment
-from pychain.daemon.store.history import MAX_ENTRY, connected_locations, stored_entries
+from pychain.daemon.store.history import MAX_TX_NUMBER, connected_locations, stored_tx_numbers
 from pychain.daemon.store.memtable import Layer, Memtable
-from pychain.daemon.store.records import decode_account, decode_entry, entry_of, keyed_accounts, number_key
+from pychain.daemon.store.records import decode_account, decode_tx_number, keyed_accounts, number_key, pack_tx_number
 from pychain.daemon.store.schema import Databases
 from pychain.ledger.store import TransactionPlace
 from pychain.native import look_up
@@ -88,7 +88,7 @@ class State:
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
         """Return the block and position of a transaction, or None if it is not in the active chain."""
-        tx_number = self._find_entry(txid)
+        tx_number = self._find_tx_number(txid)
         return None if tx_number is None else next(connected_locations((tx_number,), 1, self._block_of), None)
 
     def history(self, key: bytes, limit: int, before: bytes | None) -> list[TransactionPlace]:
@@ -96,14 +96,14 @@ class State:
 
         before: a txid. Only older transactions are returned, and none if it is not in the active chain.
         """
-        end = MAX_ENTRY
+        end = MAX_TX_NUMBER
         if before is not None:
-            tx_number = self._find_entry(before)
+            tx_number = self._find_tx_number(before)
             # The high 32 bits of a transaction number are the connection number of its block.
             if tx_number is None or self._block_of(tx_number >> 32) is None:
                 return []
             end = tx_number
-        return list(connected_locations(self._history_entries(key, end), limit, self._block_of))
+        return list(connected_locations(self._history_tx_numbers(key, end), limit, self._block_of))
 
     def finish_sweep(self) -> None:
         """Update the cache and retire the frozen layer, after its sweep has finished."""
@@ -136,7 +136,7 @@ class State:
         in_memory = [*[layer.accounts for layer in self.memtable.layers], *self.cache.generations]
         return look_up(keys, [accounts.table for accounts in in_memory], stored)
 
-    def _find_entry(self, txid: bytes) -> int | None:
+    def _find_tx_number(self, txid: bytes) -> int | None:
         """Return the latest transaction number of a txid, even if its block was disconnected since.
 
         None if it is unknown.
@@ -145,23 +145,23 @@ class State:
             record = layer.locations.get(txid)
             if record is not None:
                 # The record is the txid followed by the transaction number.
-                return decode_entry(record[len(txid) :])
+                return decode_tx_number(record[len(txid) :])
         row = self._environment.newest.get(self._databases.transactions, txid)
-        return None if row is None else decode_entry(row)
+        return None if row is None else decode_tx_number(row)
 
-    def _history_entries(self, key: bytes, before: int) -> Iterator[int]:
+    def _history_tx_numbers(self, key: bytes, before: int) -> Iterator[int]:
         """Yield an account's transaction numbers below `before`, newest first: from the memtable, and then from the
         table.
         """
         for members in self.memtable.blocks():
             if members.number <= before >> 32:
-                first = entry_of(members.number, 0)
+                first = pack_tx_number(members.number, 0)
                 tx_numbers = (first + position for position in members.positions(key))
                 yield from (tx_number for tx_number in tx_numbers if tx_number < before)
             # A sweep may already have written this block to the table. Lowering the bound avoids duplicates.
-            before = min(before, entry_of(members.number, 0))
+            before = min(before, pack_tx_number(members.number, 0))
         rows_before = partial(self._environment.newest.rows_before, self._databases.history)
-        yield from stored_entries(rows_before, key, before)
+        yield from stored_tx_numbers(rows_before, key, before)
 
     def _block_of(self, number: int) -> bytes | None:
         """Return the hash of the block with this connection number, or None if the block was disconnected."""

@@ -24,7 +24,7 @@ import lmdb
 
 from pychain.chain.transaction import KEY_BYTES
 from pychain.daemon.store.environment import Environment
-from pychain.daemon.store.history import TOUCH_BYTES, history_rows
+from pychain.daemon.store.history import HISTORY_RECORD_BYTES, history_rows
 from pychain.daemon.store.journal import row_key
 from pychain.daemon.store.members import BlockAccounts
 from pychain.daemon.store.memtable import Layer
@@ -42,7 +42,7 @@ MIN_ROWS, MAX_ROWS = 256, 32_768
 """The bounds on the rows of one step. Larger steps would keep too many dirty pages in memory."""
 
 _START_ROWS = 1_024
-_TOUCHES_PER_STEP = 1 << 18
+_HISTORY_BYTES_PER_STEP = 1 << 18
 """Bytes of history records collected in one step, which takes a millisecond or two."""
 _SYNC_ESTIMATE_GROWTH = 1.02
 """The factor by which the estimated sync time grows with each step, so that one unusually fast step is forgotten."""
@@ -93,24 +93,24 @@ def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pa
         yield
     # A history row groups one account's transactions across blocks, so all records are collected and sorted first.
     records: list[bytes] = []
-    for part in _collect_touches(layer.blocks):
+    for part in _collect_history_records(layer.blocks):
         records.append(part)
         yield
-    for rows in _chunks(history_rows(sort_records(records, TOUCH_BYTES)), pace):
+    for rows in _chunks(history_rows(sort_records(records, HISTORY_RECORD_BYTES)), pace):
         write(databases.history, rows)
         yield
     # This must come last. Until now the journal is the only complete durable copy of the layer.
     environment.write(lambda transaction: _delete_journal_rows(transaction, databases.journal, layer.end))
 
 
-def _collect_touches(blocks: Iterable[BlockAccounts]) -> Iterator[bytes]:
+def _collect_history_records(blocks: Iterable[BlockAccounts]) -> Iterator[bytes]:
     """Yield the history records (account key, transaction number) of the blocks, in pieces that each take one step."""
     parts: list[bytes] = []
     size = 0
     for members in blocks:
-        parts.append(members.touches())
+        parts.append(members.history_records())
         size += len(parts[-1])
-        if size >= _TOUCHES_PER_STEP:
+        if size >= _HISTORY_BYTES_PER_STEP:
             yield b"".join(parts)
             parts, size = [], 0
     yield b"".join(parts)

@@ -210,7 +210,7 @@ class StratumServer:
             mines = any(session.is_ready for session in self._connections.values())
             # Without a miner nobody needs a template, and during a sync the template would build on an outdated tip.
             self._jobs.set_template(await self._fetch_template() if mines and not self._queries.sync().behind else None)
-            await self._for_each_session(Session.offer)
+            await self._for_each_session(Session.send_current_work)
             async with self._jobs_sent:
                 self._jobs_sent.notify_all()
 
@@ -260,7 +260,7 @@ class StratumServer:
         elif refused == INCONCLUSIVE:
             _log.info("stratum: block %s of %s is valid, but another one came first", name, solved.worker.user)
         else:
-            self._jobs.release(solved.block.header.prev_hash)
+            self._jobs.cancel_reservation(solved.block.header.prev_hash)
             _log.warning("stratum: block %s of %s was refused: %s", name, solved.worker.user, refused)
         connection.send(solved.answer)
 

@@ -98,7 +98,7 @@ class ShareResult:
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class ServerNotice:
     """A message from the server for the miner's operator (`client.show_message`)."""
 
     text: str
@@ -112,7 +112,7 @@ class Lost:
     final: bool = False
 
 
-Event = Send | LoggedIn | NewWork | ShareResult | Told | Lost
+Event = Send | LoggedIn | NewWork | ShareResult | ServerNotice | Lost
 
 
 class PoolSession:
@@ -124,7 +124,7 @@ class PoolSession:
         self._agent = agent
         self._roll_versions = roll_versions
         self._ids = itertools.count(1)
-        self._asked: dict[bytes, Callable[[Answer], None]] = {}
+        self._response_handlers: dict[bytes, Callable[[Answer], None]] = {}
         self._events: list[Event] = []
         self._extranonce1 = b""
         self._extranonce2_bytes = 0
@@ -150,7 +150,7 @@ class PoolSession:
             message = decode_message(line)
             if isinstance(message, Call):
                 self._on_call(message)
-            elif (ask := self._asked.pop(message.id, None)) is not None:
+            elif (ask := self._response_handlers.pop(message.id, None)) is not None:
                 ask(message)
         except DecodeError as error:
             self._events.append(Lost(f"the server sent an invalid Stratum message: {error}"))
@@ -184,7 +184,7 @@ class PoolSession:
     def _send_request(self, method: str, params: list[Any], answered: Callable[[Answer], None]) -> None:
         """Queue a request to the server, and register `answered` as the callback for its response."""
         call_id = next(self._ids)
-        self._asked[b"%d" % call_id] = answered
+        self._response_handlers[b"%d" % call_id] = answered
         self._events.append(Send(encode_call(method, params, call_id)))
 
     # --- logging in
@@ -239,7 +239,7 @@ class PoolSession:
                 if self._work is not None:  # a mask applies at once (BIP 310), other settings from the next job
                     self._start_work(replace(self._work, version_mask=self._mask))
             case "client.show_message":
-                self._events.append(Told(_safe_text((call.params or [""])[0])))
+                self._events.append(ServerNotice(_safe_text((call.params or [""])[0])))
             case "client.reconnect":
                 self._events.append(Lost("the server asks to reconnect"))
             case "client.get_version" if call.id != NO_ID:

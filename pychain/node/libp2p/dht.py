@@ -75,12 +75,12 @@ class DhtMember(Manager):
         """`asks`: whether this node also searches the DHT, instead of only answering queries."""
         self._dht = dht
         self._network = network_name(genesis_hash)
-        self._nodes = key_of(self._network.encode())
+        self._network_key = key_of(self._network.encode())
         self._guests = guests
         self._peers = peers
         self._addresses = addresses
         self._announcer = announcer
-        self._asks = asks
+        self._searches = asks
         self._links: dict[int, tuple[Peer, KademliaLink]] = {}
         """The DHT link of each connection. One libp2p peer may have several connections."""
         self._waiting: dict[PeerId, list[Question]] = {}
@@ -89,7 +89,7 @@ class DhtMember(Manager):
         self._search_ns = 0
         self._pause_ns = FIRST_SEARCH_NS
         if asks:
-            dht.provide(self._nodes)
+            dht.provide(self._network_key)
 
     # --- connections
 
@@ -101,7 +101,7 @@ class DhtMember(Manager):
             return
         contact = Contact(peer.identity, (Multiaddr.parse(str(address)),))
         self._dht.connected(contact, network_of(peer), serves=True, by=peer)
-        self._dht.remember(self._nodes, contact, network_of(peer), now.mono_ns)
+        self._dht.remember(self._network_key, contact, network_of(peer), now.mono_ns)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """Remove a closed connection from the routing table, and close its DHT link."""
@@ -145,22 +145,26 @@ class DhtMember(Manager):
         """Returns when the next search or DHT timer is due, or None if there is none or this node only answers
         queries.
         """
-        return earliest(self._dht.deadline(), self._search_ns if len(self._dht.table) else None) if self._asks else None
+        return (
+            earliest(self._dht.deadline(), self._search_ns if len(self._dht.table) else None)
+            if self._searches
+            else None
+        )
 
     def poll(self, now: Now) -> None:
         """Search for nodes if that is due."""
-        if not self._asks:
+        if not self._searches:
             return
         if len(self._dht.table) and self._search_ns <= now.mono_ns:
             self._search_ns = now.mono_ns + self._pause_ns
             self._pause_ns = min(2 * self._pause_ns, SEARCH_NS)
-            self._search = self._dht.find_providers(self._nodes, now.mono_ns)
+            self._search = self._dht.find_providers(self._network_key, now.mono_ns)
         self._dht.poll(now.mono_ns)
         self._send_queries(now)
 
     def _send_queries(self, now: Now) -> None:
         """Send the DHT's pending queries, dialling peers if needed, and process the results of finished searches."""
-        if not self._asks:
+        if not self._searches:
             return
         for question in self._dht.output(now.mono_ns):
             peer = question.receiver.peer

@@ -52,7 +52,7 @@ OWN_DELAY_NS: Final = seconds(10)
 """The longer delay for transactions submitted here, so that other nodes usually appear as their publishers."""
 MAX_WAITING: Final = 10_000
 """The most messages that wait to be published. Further ones are not published."""
-LATEST: Final = 6
+MAX_FORWARD_DEPTH: Final = 6
 """A block is forwarded only if it is less than this many blocks below the tip."""
 
 
@@ -184,7 +184,7 @@ class GossipBridge(Manager):
             if isinstance(message, CompactBlock):
                 self._compact.on_gossiped_block(entry, peer, PartialBlock(message), now)
             self._sync.replan()
-        is_news = not entry.invalid and entry.height + LATEST > self._tree.tip.height
+        is_news = not entry.invalid and entry.height + MAX_FORWARD_DEPTH > self._tree.tip.height
         return Verdict.ACCEPT if is_news else Verdict.IGNORE
 
     def _submit_transaction(self, arrived: Arrived) -> Verdict | None:
@@ -197,7 +197,7 @@ class GossipBridge(Manager):
         (txid,) = transaction_ids([arrived.data])
         if txid in self._ledger.transfers.mempool:
             return Verdict.ACCEPT
-        if txid in self._awaiting_verdict or not self._ledger.transfers.filter_unknown((txid,)):
+        if txid in self._awaiting_verdict or not self._ledger.transfers.select_unknown_txids((txid,)):
             return Verdict.IGNORE
         self._awaiting_verdict[txid] = arrived.identifier
         # No peer is blamed for it, because gossip also passes through programs that validate nothing.

@@ -50,8 +50,8 @@ class _Server(Struct, eq=False):
 
     peer: Peer
     channel: Libp2pChannel
-    first: AutonatLink
-    second: AutonatV2Link
+    v1_link: AutonatLink
+    v2_link: AutonatV2Link
     next_ns: int | None = None
     """When to send it the next request, or None if it is not to be asked."""
 
@@ -61,7 +61,7 @@ class _DialBack(Struct, eq=False):
 
     server: _Server
     stream: int
-    left: dict[NetAddress, None]
+    pending_addresses: dict[NetAddress, None]
     """Addresses whose dials have not ended."""
 
 
@@ -91,11 +91,11 @@ class ReachabilityProbe(Manager):
         self._entropy = entropy
         self._on_verdict = on_verdict
         self._servers: dict[int, _Server] = {}
-        self._backs = DialBacks()
-        self._trials: dict[NetAddress, _DialBack] = {}
+        self._expected_dial_backs = DialBacks()
+        self._dial_backs_by_address: dict[NetAddress, _DialBack] = {}
         self._rate = TokenBucket(ALL_DIAL_BACKS_RATE, 0)
         self._networks: dict[str, TokenBucket] = {}
-        self.witnesses = ReachabilityVotes()
+        self.votes = ReachabilityVotes()
         guests.on_failure = self._on_failure
 
     # --- connections
@@ -109,12 +109,12 @@ class ReachabilityProbe(Manager):
         server = self._servers.get(peer.peer_id)
         if server is None:
             connection = channel.connection
-            links = AutonatLink(connection), AutonatV2Link(connection, self._backs)
+            links = AutonatLink(connection), AutonatV2Link(connection, self._expected_dial_backs)
             server = self._servers[peer.peer_id] = _Server(peer, channel, *links)
         for event in events:
             if isinstance(event, Identified) and server.next_ns is None:
                 self._on_identified(server, now)
-            for autonat_event in (server.first.take(event) or []) + (server.second.take(event) or []):
+            for autonat_event in (server.v1_link.take(event) or []) + (server.v2_link.take(event) or []):
                 if isinstance(autonat_event, DialAsked):
                     self._on_dial_back_request(server, autonat_event, now)
                 elif autonat_event.reached is not None:
@@ -123,7 +123,7 @@ class ReachabilityProbe(Manager):
     def peer_closed(self, peer: Peer, now: Now) -> None:
         server = self._servers.pop(peer.peer_id, None)
         if server is not None:
-            server.second.on_closed()
+            server.v2_link.on_closed()
         # An outbound connection that closes may be a dial-back that never completed its handshake.
         if not peer.inbound:
             self._on_failure(peer.address, now)
@@ -139,7 +139,7 @@ class ReachabilityProbe(Manager):
 
     def reset_verdict(self, now: Now) -> None:
         """Discard the results so far and ask all servers again soon, because this node's network has changed."""
-        self.witnesses = ReachabilityVotes()
+        self.votes = ReachabilityVotes()
         for server in self._servers.values():
             if server.next_ns is not None:
                 server.next_ns = min(server.next_ns, now.mono_ns + FIRST_NS)
@@ -147,7 +147,7 @@ class ReachabilityProbe(Manager):
 
     def _request_dial_back(self, server: _Server, now: Now) -> None:
         """Ask a peer to dial back the IP address that it observes for us, at our listening port."""
-        is_open = self.witnesses.verdict is Reachability.UNKNOWN
+        is_open = self.votes.verdict is Reachability.UNKNOWN
         server.next_ns = now.mono_ns + (ASK_NS if is_open else ASK_AGAIN_NS)
         seen = server.channel.connection.about.observed
         # `parts[0]` is the (protocol, host) pair that begins the observed multiaddress.
@@ -157,16 +157,16 @@ class ReachabilityProbe(Manager):
         addresses = [Multiaddr((seen.parts[0], ("tcp", str(port))))]
         # Prefer AutoNAT version 2 if the peer supports it.
         if REQUEST in server.channel.protocols:
-            server.second.ask(addresses, self._entropy.bytes(NONCE_BYTES))
+            server.v2_link.ask(addresses, self._entropy.bytes(NONCE_BYTES))
         else:
-            server.first.ask(self._config.identity.peer_id, addresses)
+            server.v1_link.ask(self._config.identity.peer_id, addresses)
         self._peers.send_channel_output(server.peer)
 
     def _on_dial_back_result(self, server: _Server, reached: bool, now: Now) -> None:
         """Record the result of a peer's dial-back, and report if it changes the verdict on our reachability."""
         # Peers are counted by network group, so that many peers in one network have only one vote.
         others = {each.peer.address.source_group for each in self._servers.values() if each.next_ns is not None}
-        if self.witnesses.add(server.peer.address.source_group, reached, len(others)):
+        if self.votes.add(server.peer.address.source_group, reached, len(others)):
             self._on_verdict(reached, now)
             text = (
                 "others can connect to this node"
@@ -193,15 +193,15 @@ class ReachabilityProbe(Manager):
         # Only the requester's own host is dialled, so that nobody can use this node to connect to third parties.
         addresses = [each for each in dialable_addresses(asked.addresses) if each.host == peer.address.host]
         if not addresses or not self._allow_request(peer, now):
-            server.first.answer(asked.stream, Status.DIAL_REFUSED)
+            server.v1_link.answer(asked.stream, Status.DIAL_REFUSED)
             return
         dial_back = _DialBack(server, asked.stream, {})
         for address in addresses[:MAX_DIALLED_BACK]:
-            if address not in self._trials and self._guests.dial(Endpoint(address, peer.identity)):
-                dial_back.left[address] = None
-                self._trials[address] = dial_back
-        if not dial_back.left:
-            server.first.answer(asked.stream, Status.DIAL_REFUSED)
+            if address not in self._dial_backs_by_address and self._guests.dial(Endpoint(address, peer.identity)):
+                dial_back.pending_addresses[address] = None
+                self._dial_backs_by_address[address] = dial_back
+        if not dial_back.pending_addresses:
+            server.v1_link.answer(asked.stream, Status.DIAL_REFUSED)
 
     def _allow_request(self, peer: Peer, now: Now) -> bool:
         """Spend a token of the peer's network group and a global one. Returns False if either limit is reached."""
@@ -213,26 +213,26 @@ class ReachabilityProbe(Manager):
 
     def _on_reached(self, peer: Peer) -> None:
         """If a new connection is a dial-back, close it, and report success if it has reached the requester."""
-        if peer.inbound or peer.address not in self._trials:
+        if peer.inbound or peer.address not in self._dial_backs_by_address:
             return
-        dial_back = self._trials[peer.address]
+        dial_back = self._dial_backs_by_address[peer.address]
         if peer.identity == dial_back.server.peer.identity:
             self._finish_dial_back(dial_back, Status.OK, Multiaddr.parse(str(peer.address)))
         self._peers.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "this was a test whether the address answers")
 
     def _on_failure(self, address: NetAddress, now: Now) -> None:
         """Record that a dial has failed or ended, and report failure if it was a dial-back's last address."""
-        dial_back = self._trials.pop(address, None)
+        dial_back = self._dial_backs_by_address.pop(address, None)
         if dial_back is not None:
-            dial_back.left.pop(address, None)
-            if not dial_back.left:
+            dial_back.pending_addresses.pop(address, None)
+            if not dial_back.pending_addresses:
                 self._finish_dial_back(dial_back, Status.DIAL_ERROR)
 
     def _finish_dial_back(self, dial_back: _DialBack, status: Status, address: Multiaddr | None = None) -> None:
         """End a dial-back, and send its result to the requester if that is still connected."""
-        for each in dial_back.left:
-            del self._trials[each]
-        dial_back.left.clear()
+        for each in dial_back.pending_addresses:
+            del self._dial_backs_by_address[each]
+        dial_back.pending_addresses.clear()
         if dial_back.server.peer.is_open:
-            dial_back.server.first.answer(dial_back.stream, status, address)
+            dial_back.server.v1_link.answer(dial_back.stream, status, address)
             self._peers.send_channel_output(dial_back.server.peer)

@@ -81,8 +81,8 @@ class Relays(Manager):
         self._announcer = announcer
         self._outbox = outbox
         self._entropy = entropy
-        self._named = {endpoint.address for endpoint in config.relays}
-        self._others = {endpoint.address for endpoint in config.bootstrap}
+        self._configured_relays = {endpoint.address for endpoint in config.relays}
+        self._bootstrap_addresses = {endpoint.address for endpoint in config.bootstrap}
         self._needs_relay = False
         self._relays: dict[int, _Relay] = {}
         self.punching = HolePunching(peers)
@@ -103,13 +103,15 @@ class Relays(Manager):
         self._needs_relay = needed
         for relay in self._relays.values():
             # Poll at once each bootstrap relay that has a reservation which is not needed, or lacks one which is.
-            if relay.peer.address in self._others and needed is not bool(relay.addresses):
+            if relay.peer.address in self._bootstrap_addresses and needed is not bool(relay.addresses):
                 relay.next_ns = 0
         self.wake(0)
 
-    def _uses(self, relay: _Relay) -> bool:
+    def _wants_reservation_at(self, relay: _Relay) -> bool:
         """Whether this node should hold a reservation at this relay."""
-        return relay.peer.address in self._named or (self._needs_relay and relay.peer.address in self._others)
+        return relay.peer.address in self._configured_relays or (
+            self._needs_relay and relay.peer.address in self._bootstrap_addresses
+        )
 
     # --- peers behind relays
 
@@ -169,7 +171,7 @@ class Relays(Manager):
                     self._on_relay_event(relay, relay_event, now)
             elif isinstance(event, StreamReady) and event.protocol == STOP and event.inbound:
                 channel.connection.reset(event.stream)  # we reserved nothing there
-        self._wake_in_time()
+        self._schedule_next_poll()
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Treat a peer as a manual peer if the operator asked to reach it through a relay."""
@@ -187,7 +189,7 @@ class Relays(Manager):
         """Start using an identified peer as a relay, if we dialled it, it offers relaying, and we have a use for it."""
         if HOP not in channel.connection.about.protocols or peer.peer_id in self._relays:
             return
-        is_relay = peer.address in self._named or peer.address in self._others
+        is_relay = peer.address in self._configured_relays or peer.address in self._bootstrap_addresses
         waiting = [each.peer_id for each in self._wanted.values() if each.relay.peer_id == peer.identity]
         if peer.inbound or not (is_relay or waiting):
             return
@@ -201,7 +203,7 @@ class Relays(Manager):
         relay = self._relays[peer.peer_id] = _Relay(
             peer, channel, RelayClient(channel.connection, self._new_connection, has_room)
         )
-        if self._uses(relay):
+        if self._wants_reservation_at(relay):
             self._reserve(relay, now)
         for target in waiting:
             if not self._is_connected(target):
@@ -274,7 +276,7 @@ class Relays(Manager):
         reserving = [relay.next_ns for relay in self._relays.values()]
         return earliest(self.punching.deadline(), self._timers.deadline(), *reserving)
 
-    def _wake_in_time(self) -> None:
+    def _schedule_next_poll(self) -> None:
         deadline = self.deadline()
         if deadline is not None:
             self.wake(deadline)
@@ -285,16 +287,16 @@ class Relays(Manager):
             self._ensure_connected(name, now)
         for relay in list(self._relays.values()):
             if relay.next_ns is not None and relay.next_ns <= now.mono_ns:
-                if relay.addresses and (relay.expires_s <= now.wall_s or not self._uses(relay)):
+                if relay.addresses and (relay.expires_s <= now.wall_s or not self._wants_reservation_at(relay)):
                     relay.addresses = ()
                     self._announce(now)
                 relay.next_ns = None
-                if self._uses(relay):
+                if self._wants_reservation_at(relay):
                     self._reserve(relay, now)
         self.punching.poll(now)
         for relay in list(self._relays.values()):
             self._peers.send_channel_output(relay.peer)
-        self._wake_in_time()
+        self._schedule_next_poll()
 
 
 # Hole punching turns a relayed connection into a direct one: both ends dial each other at an agreed moment.
@@ -374,7 +376,7 @@ class HolePunching:
             if isinstance(event, Identified):
                 # The side that received the circuit starts the upgrade, and only once.
                 if circuit.inbound and state.next_ns is None and not state.attempts:
-                    self._begin(state, event.about.addresses, now)
+                    self._start_upgrade(state, event.about.addresses, now)
                 continue
             punch = state.puncher.take(event, now.mono_ns)
             if punch is not None:
@@ -406,7 +408,7 @@ class HolePunching:
                 self.on_circuit_closed(state.circuit)
                 state.client.part(state.circuit)
 
-    def _begin(self, state: _PunchState, addresses: Iterable[Multiaddr], now: Now) -> None:
+    def _start_upgrade(self, state: _PunchState, addresses: Iterable[Multiaddr], now: Now) -> None:
         """Start upgrading an inbound relayed connection to a direct one.
 
         If the peer has a public address and the rate limit allows it, dial the first such address. Hole punching then

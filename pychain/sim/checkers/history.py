@@ -67,7 +67,7 @@ class History:
         slots = [self._by_slot.get((transfer.sender, sequence), []) for sequence in range(transfer.sequence)]
         return [transfer, *[each for in_slot in slots for each in in_slot]]
 
-    def rivals(self, transfer: Payment) -> list[Payment]:
+    def conflicting_transfers(self, transfer: Payment) -> list[Payment]:
         """Return the transfers that conflict with this one, because they have the same sender and sequence."""
         return [each for each in self._by_slot[slot_of(transfer)] if each.txid != transfer.txid]
 

@@ -17,7 +17,7 @@ from pychain.sim.host import Host
 
 ACCUSATIONS = ("misbehaviour", "protocol_error")
 """The goodbye codes that blame the other side (docs/wire.md)."""
-BAD_LUCK = (Offence.UNCONNECTED_HEADERS, Offence.UNASKED)
+HARMLESS_OFFENCES = (Offence.UNCONNECTED_HEADERS, Offence.UNASKED)
 """Offences that cost few points because they happen to honest peers, in a race of blocks or after a timeout."""
 REDIAL_NS = 120 * NS
 """The time within which a manual peer must be reconnected. It is dialled at least every 30 seconds."""
@@ -101,7 +101,7 @@ class Links:
         for host in filter(is_honest, hosts):
             for link in self.links_of(host):
                 for offence in host.node.queries.offences(link.peer):
-                    if offence not in BAD_LUCK and is_honest(link.other):
+                    if offence not in HARMLESS_OFFENCES and is_honest(link.other):
                         text = f"it has penalised {link.other.name}, which is honest: {offence.value}"
                         self._case.report_violation("honest-peer-penalised", host, text)
 

@@ -232,12 +232,14 @@ class PaymentChecker:
         earlier = history.up_to(transfer)
         match reason:
             case "replaced":
-                rivals = [rival for each in earlier for rival in history.rivals(each) if rival.fee > each.fee]
+                rivals = [
+                    rival for each in earlier for rival in history.conflicting_transfers(each) if rival.fee > each.fee
+                ]
                 return any(tracked.host.name in self._holders.get(rival.txid, ()) for rival in rivals)
             case "conflict" | "bad-tx-sequence-used":
                 # The node need not have the block any more, since a crash may have come before its commit. Blocks
                 # of a node with old rules are invalid for the oracle, which therefore does not know their transfers.
-                rivals = [rival for each in earlier for rival in history.rivals(each)]
+                rivals = [rival for each in earlier for rival in history.conflicting_transfers(each)]
                 return any(accepted.had_old_rules or history.blocks_with(rival) for rival in rivals)
             case "bad-tx-balance":
                 # Funds can be lost only if the transfer depends on payments, and a conflict is among its ancestry.
@@ -264,10 +266,10 @@ class PaymentChecker:
         for tracked in [self._nodes[host.name] for host in hosts if host.name in self._nodes]:
             self._check(tracked)
             kept = [each for each in tracked.unmined.values() if each.reason is None]
-            found += [(tracked.host, each.transfer) for each in kept if not self._may_wait(tracked, each)]
+            found += [(tracked.host, each.transfer) for each in kept if not self._has_excuse_for_waiting(tracked, each)]
         return found
 
-    def _may_wait(self, tracked: _NodePayments, accepted: _Accepted) -> bool:
+    def _has_excuse_for_waiting(self, tracked: _NodePayments, accepted: _Accepted) -> bool:
         """Return True if the node reports a sequence gap or missing funds for a transfer, and is not to blame."""
         obstacle = tracked.host.node.queries.pending.obstacle(accepted.transfer.txid)
         if obstacle == GAP:

@@ -29,7 +29,7 @@ before the next one is asked.
 """
 DELAYS = 20
 """The extra time allowed, in mean link delays. It covers a few round trips of up to three mean delays each."""
-LINKS_A_TRANSFER = 256
+LINKS_PER_TRANSFER = 256
 """The approximate number of links to check per transfer. In larger networks only a sample of transfers is checked."""
 
 
@@ -62,7 +62,7 @@ class RelayChecker:
         elif isinstance(event, TransferAccepted):
             # To bound the cost in a large network, about one in `strides` transfers is checked. The txid selects them,
             # so all hosts check the same transfers.
-            strides = 1 + 8 * len(self._case.scene.hosts) // LINKS_A_TRANSFER
+            strides = 1 + 8 * len(self._case.scene.hosts) // LINKS_PER_TRANSFER
             if event.transfer.txid[0] % strides == 0:
                 self._pending_transfers.append(_PendingRelay(host, self._case.now_ns, txid=event.transfer.txid))
 
@@ -99,7 +99,7 @@ class RelayChecker:
             if (
                 lacks
                 and self._should_have_received(link, pending.since_ns)
-                and not self._chains.was_early(link.other, block, pending.since_ns)
+                and not self._chains.was_in_future(link.other, block, pending.since_ns)
             ):
                 late_s = (self._case.now_ns - pending.since_ns) / NS
                 text = f"it still lacks a block that its peer {pending.host.name} has had for {late_s:.1f} s"

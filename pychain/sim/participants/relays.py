@@ -8,7 +8,7 @@ from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.node.requests import SubmitTransfer
 from pychain.p2p.messages import Block, BlockTxs, CompactBlock, Fields, Headers, Inv, Kind, PushBlocks, Txs, Want
 from pychain.sim.participants.participant import Delayed, Participant
-from pychain.wallet.keys import DEV_KEYS, PrivateKey, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 
 
@@ -66,7 +66,7 @@ class Spammer(Participant):
     def __init__(self, per_second: float = 10.0, keys: Sequence[PrivateKey] = ()) -> None:
         """keys: funded accounts, by default the development accounts. A node limits the pending transfers of each."""
         self._wait_s = 1 / per_second
-        self._keys = keys or [dev_key(index) for index in range(DEV_KEYS)]
+        self._keys = keys or [dev_key(index) for index in range(DEV_KEY_COUNT)]
         self._turn = 0
 
     def started(self) -> None:

@@ -62,7 +62,7 @@ class WithShare(Protocol):
     def alpha(self) -> float: ...
 
 
-def attackers_luck(setting: WithShare) -> tuple[str, float]:
+def attacker_control_variate(setting: WithShare) -> tuple[str, float]:
     """Return the control variate for `Scenario.luck`: the metric `found_share` and its expected value, alpha."""
     return "found_share", setting.alpha
 
@@ -130,5 +130,5 @@ ATTACK = Scenario(
     Attack,
     play,
     ("revenue", "found_share", "stale_rate", "deepest"),
-    luck=attackers_luck,
+    luck=attacker_control_variate,
 )

@@ -17,9 +17,9 @@ from pychain.sim.chronicle import ratio
 from pychain.sim.host import Host
 from pychain.sim.participants.doublespender import DoubleSpender, Purchase
 from pychain.sim.scenario import Interval, Scenario
-from pychain.sim.scenarios.attack import AttackFigures, Setting, attackers_luck, build, finish
+from pychain.sim.scenarios.attack import AttackFigures, Setting, attacker_control_variate, build, finish
 from pychain.sim.stage import FEE, Stage
-from pychain.wallet.keys import DEV_KEYS, dev_key
+from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 
 AMOUNT = 1_000_000
 
@@ -107,7 +107,7 @@ class Merchant:
 
 def play(stage: Stage, doublespend: Doublespend) -> DoublespendFigures:
     """Run double-spend attempts until the chain is long enough, and return their success rate."""
-    key, merchant = dev_key(DEV_KEYS - 2), dev_key(DEV_KEYS - 1).public_key
+    key, merchant = dev_key(DEV_KEY_COUNT - 2), dev_key(DEV_KEY_COUNT - 1).public_key
     attacker = DoubleSpender(Purchase(key, merchant, AMOUNT, FEE), doublespend.give_up)
     honest = build(stage, doublespend, attacker)
     watcher = Merchant(honest[0], merchant, doublespend.confirmations, attacker)
@@ -127,5 +127,5 @@ DOUBLESPEND = Scenario(
     Doublespend,
     play,
     ("success_rate", "expected_success", "deliveries", "deepest"),
-    luck=attackers_luck,
+    luck=attacker_control_variate,
 )

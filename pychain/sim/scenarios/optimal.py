@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pychain.sim.revenue import best_strategy
 from pychain.sim.scenario import Scenario
-from pychain.sim.scenarios.attack import attackers_luck
+from pychain.sim.scenarios.attack import attacker_control_variate
 from pychain.sim.scenarios.duel import Duel, DuelFigures, play
 from pychain.sim.stage import Stage
 
@@ -24,5 +24,5 @@ OPTIMAL = Scenario(
     Duel,
     play_optimal,
     ("revenue", "expected_revenue", "found_share", "seen_gamma"),
-    luck=attackers_luck,
+    luck=attacker_control_variate,
 )

@@ -8,7 +8,7 @@ from __future__ import annotations
 from pychain.base.errors import ConfigError
 from pychain.sim.participants.strategy import selfish
 from pychain.sim.scenario import Grid, Scenario
-from pychain.sim.scenarios.attack import attackers_luck
+from pychain.sim.scenarios.attack import attacker_control_variate
 from pychain.sim.scenarios.duel import Duel, DuelFigures, play
 from pychain.sim.stage import Stage
 
@@ -53,5 +53,5 @@ SELFISH = Scenario(
     play_selfish,
     ("revenue", "expected_revenue", "found_share", "seen_gamma"),
     todays=with_gamma,
-    luck=attackers_luck,
+    luck=attacker_control_variate,
 )

@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from pychain.sim.participants.strategy import stubborn
 from pychain.sim.scenario import Scenario
-from pychain.sim.scenarios.attack import attackers_luck
+from pychain.sim.scenarios.attack import attacker_control_variate
 from pychain.sim.scenarios.duel import Duel, DuelFigures, play
 from pychain.sim.stage import Stage
 
@@ -38,5 +38,5 @@ STUBBORN = Scenario(
     Stubborn,
     play_stubborn,
     ("revenue", "expected_revenue", "found_share", "seen_gamma"),
-    luck=attackers_luck,
+    luck=attacker_control_variate,
 )

@@ -21,7 +21,7 @@ ALLOCATION = 10**12
 """The coins of each rich account in genesis."""
 FUNDING = 10**9
 """What a rich account pays to a new one."""
-QUEUE = 64
+MAX_PENDING_PER_ACCOUNT = 64
 """The maximum number of pending transfers that a node accepts from one account."""
 CALL_NS = 100_000
 """Time between an answer and the next call, as in a batch of JSON-RPC calls."""
@@ -203,7 +203,7 @@ class Payers:
         """
         keys, host = [self._rich.pop() for _ in range(accounts)], self._any_host()
         memo = bytes(MAX_MEMO_BYTES if has_memos else 0)
-        Wallet(self, host, ((key, self._payment(memo=memo)) for key in keys for _ in range(QUEUE)))
+        Wallet(self, host, ((key, self._payment(memo=memo)) for key in keys for _ in range(MAX_PENDING_PER_ACCOUNT)))
         return host
 
 

@@ -16,7 +16,7 @@ from pychain.base.errors import ConfigError
 from pychain.chain.spec import ChainSpec
 from pychain.chain.upgrades import NO_UPGRADES, NewRetarget, Upgrade
 from pychain.sim.stage import spec_of
-from pychain.sim.swarm.payers import EPISODES, QUEUE
+from pychain.sim.swarm.payers import EPISODES, MAX_PENDING_PER_ACCOUNT
 
 GENES = ("rules", "links", "mining", "traffic", "faults", "forgeries", "payers", "upgrade", "settings")
 MAX_NODES = 7
@@ -149,7 +149,7 @@ def _payments(random: Random, spec: ChainSpec) -> Payments:
     """Draw the users' payments. Floods are rare because they take seconds of CPU time, and need large blocks."""
     has_room = spec.max_block_bytes >= 1_000_000
     names = list(EPISODES)
-    sizes = (3, 20, QUEUE + 6, 150) if has_room else (3, 10, 20, QUEUE + 6)
+    sizes = (3, 20, MAX_PENDING_PER_ACCOUNT + 6, 150) if has_room else (3, 10, 20, MAX_PENDING_PER_ACCOUNT + 6)
     episodes = [(names[random.below(len(names))], sizes[random.below(len(sizes))]) for _ in range(random.below(7))]
     reorganisations = [1 + random.below(4) for _ in range(random.below(3))]
     # 40 queues are more calls than a peer accepts messages at once, and 90 more transfers than it tracks at a time.

@@ -14,7 +14,7 @@ FIRST_SEEDS = 10
 """The number of seeds in the first round. Fewer give a poor estimate of the variance."""
 MAX_GROWTH = 4
 """A round multiplies the number of seeds by at most this factor, because the estimated variance is uncertain."""
-RESERVE = 1.1
+SAFETY_FACTOR = 1.1
 
 
 def choose_against(
@@ -45,7 +45,7 @@ def widest_margin(result: Sweep, figure: str) -> float:
     Returns infinity if a row has too few runs for a margin.
     """
     compared = [row for row in result.rows if row.difference]
-    measures = [row.narrowest(figure) for row in compared or result.rows]
+    measures = [row.most_precise(figure) for row in compared or result.rows]
     return max([inf if measure is None or measure.margin is None else measure.margin for measure in measures])
 
 
@@ -54,4 +54,4 @@ def seeds_needed(seeds: int, margin: float, wanted: float) -> int:
     if margin <= wanted:
         return seeds
     # A margin shrinks with the square root of the number of seeds. `SAFETY_FACTOR` makes a further round less likely.
-    return max(seeds + 1, ceil(min(RESERVE * (margin / wanted) ** 2, MAX_GROWTH) * seeds))
+    return max(seeds + 1, ceil(min(SAFETY_FACTOR * (margin / wanted) ** 2, MAX_GROWTH) * seeds))

@@ -61,7 +61,7 @@ class Row(Struct, kw_only=True, omit_defaults=True):
     adjusted: dict[str, Measure] = {}
     difference: dict[str, Measure] = {}
 
-    def narrowest(self, name: str) -> Measure | None:
+    def most_precise(self, name: str) -> Measure | None:
         """Return the most precise statistic of a metric: its paired difference, else adjusted, else plain."""
         return self.difference.get(name) or self.adjusted.get(name) or self.figures.get(name)
 

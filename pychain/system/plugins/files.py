@@ -46,7 +46,7 @@ class UserFile:
 class Source(NamedTuple):
     """A plug-in file's absolute path and contents, which may have been read on another machine."""
 
-    place: str
+    absolute_path: str
     content: bytes
 
 

@@ -8,7 +8,7 @@ import re
 from importlib.resources import files
 
 PAGE = "index.html"
-PLACES = {"explorer/": ("pychain.api.explorer", "static"), "": ("pychain.testing.netview", "static")}
+STATIC_FOLDERS = {"explorer/": ("pychain.api.explorer", "static"), "": ("pychain.testing.netview", "static")}
 """Maps a URL prefix to the package and folder that hold its static files."""
 POLICY = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; img-src data:"
 _IMPORT = re.compile(r'^import (\{[^}]*\}) from "([^"]+)";$', re.MULTILINE)
@@ -69,6 +69,6 @@ def _data_url(path: str) -> str:
 
 def _read(path: str) -> bytes:
     """Read the static file that the page refers to as `path`."""
-    start = next(start for start in PLACES if path.startswith(start))
-    package, folder = PLACES[start]
+    start = next(start for start in STATIC_FOLDERS if path.startswith(start))
+    package, folder = STATIC_FOLDERS[start]
     return (files(package) / folder / path.removeprefix(start)).read_bytes()

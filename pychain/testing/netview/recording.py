@@ -124,7 +124,7 @@ class Recording:
         self.now_s = 0.0
         self.count = 0
         """The number of events recorded so far, including those that compaction has dropped."""
-        self._happenings: list[RecordedEvent] = []
+        self._events: list[RecordedEvent] = []
         self._compact_at = MAX_HAPPENINGS
         self._whole_from = 0
         """A reader that has seen fewer events than this must reload everything, because compaction has changed the
@@ -134,10 +134,10 @@ class Recording:
 
     def add(self, happening: RecordedEvent) -> None:
         """Append an event, and compact the recording if it has grown too large."""
-        self._happenings.append(happening)
+        self._events.append(happening)
         self.count += 1
         self.now_s = max(self.now_s, happening.at)
-        if len(self._happenings) >= self._compact_at:
+        if len(self._events) >= self._compact_at:
             self._compact()
 
     def knows(self, block_hash: str) -> bool:
@@ -158,7 +158,7 @@ class Recording:
         Returns all retained events if `count` is out of range or was compacted.
         """
         whole = not self._whole_from <= count <= self.count
-        fresh = self._happenings if whole else self._happenings[len(self._happenings) - (self.count - count) :]
+        fresh = self._events if whole else self._events[len(self._events) - (self.count - count) :]
         return msgspec.json.encode(_Update(self.title, self.live, self.now_s, self.count, whole or count == 0, fresh))
 
     def rows(self, kind: str) -> list[dict[str, Any]]:
@@ -166,9 +166,9 @@ class Recording:
 
         Node numbers are replaced by names, and a block's number by its `height`.
         """
-        nodes = [each.name for each in self._happenings if isinstance(each, NodeAdded)]
-        heights = [each.height for each in self._happenings if isinstance(each, BlockKnown)]
-        found = [msgspec.structs.asdict(each) for each in self._happenings if each.__struct_config__.tag == kind]
+        nodes = [each.name for each in self._events if isinstance(each, NodeAdded)]
+        heights = [each.height for each in self._events if isinstance(each, BlockKnown)]
+        found = [msgspec.structs.asdict(each) for each in self._events if each.__struct_config__.tag == kind]
         for row in found:
             for field in _NODES & row.keys():
                 row[field] = None if row[field] is None else nodes[row[field]]
@@ -198,19 +198,19 @@ class Recording:
 
         Drop its hops and traffic samples, and all tip changes but each node's last.
         """
-        half = len(self._happenings) // 2
-        tips = {each.node: each for each in self._happenings[:half] if isinstance(each, TipChanged)}
+        half = len(self._events) // 2
+        tips = {each.node: each for each in self._events[:half] if isinstance(each, TipChanged)}
         last = {id(tip) for tip in tips.values()}
         # Node and block events must stay, because later events refer to them by position.
         kept = [
             each
-            for each in self._happenings[:half]
+            for each in self._events[:half]
             if id(each) in last or not isinstance(each, (Carried, TipChanged, Traffic))
         ]
-        self._whole_from = self.count - (len(self._happenings) - half)
-        self._happenings[:half] = kept
+        self._whole_from = self.count - (len(self._events) - half)
+        self._events[:half] = kept
         # Raise the limit if little could be dropped, so that compaction does not run again on every event.
-        self._compact_at = max(MAX_HAPPENINGS, 2 * len(self._happenings))
+        self._compact_at = max(MAX_HAPPENINGS, 2 * len(self._events))
 
 
 def round_time(seconds: float) -> float:

@@ -15,7 +15,7 @@ from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import JSON, NO_SNIFF, Files, Request, Response, RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import HttpServer
-from pychain.testing.netview.document import PLACES, document
+from pychain.testing.netview.document import STATIC_FOLDERS, document
 from pychain.testing.netview.recording import Recording
 
 FILE = "network.html"
@@ -40,7 +40,7 @@ def routes(recording: Recording) -> Iterator[RouteDef]:
         )
         return Response(HTTPStatus.OK, body, headers)
 
-    places = [Files(package, folder, f"/{start}") for start, (package, folder) in PLACES.items()]
+    places = [Files(package, folder, f"/{start}") for start, (package, folder) in STATIC_FOLDERS.items()]
     yield from load_files(places, files)
     yield RouteDef("GET", "/recording", news)
     yield RouteDef("GET", f"/{FILE}", save)

@@ -38,7 +38,7 @@ class Sweeps:
 
     def has(self, account: bytes, sequence: int, digest: bytes) -> bool:
         """Returns True if this payment was made with the amount `all`. `digest` is the payment's `payment_digest`."""
-        return _entry(account, sequence, digest) in self._load()
+        return _record_key(account, sequence, digest) in self._load()
 
     def record(self, account: bytes, sequence: int, digest: bytes, *, is_sweep: bool) -> None:
         """Records whether a payment's amount was given as `all` (`is_sweep`).
@@ -47,7 +47,7 @@ class Sweeps:
         """
         if self.has(account, sequence, digest) == is_sweep:
             return
-        entry = _entry(account, sequence, digest)
+        entry = _record_key(account, sequence, digest)
         with exclusive_lock(self._path.with_suffix(".lock"), "the list of payments of `all`"):
             sweeps = [each for each in self._load() if each != entry] + [entry] * is_sweep
             with atomic_replace(self._path) as out:
@@ -64,5 +64,5 @@ class Sweeps:
             raise KeystoreError(f"{self._path}: {error}. The file can be deleted; only `bump` needs it") from None
 
 
-def _entry(account: bytes, sequence: int, digest: bytes) -> str:
+def _record_key(account: bytes, sequence: int, digest: bytes) -> str:
     return f"{account.hex()}/{sequence}/{digest.hex()}"

@@ -43,7 +43,7 @@ class AgentKey:
 
     def sign(self, message: bytes) -> bytes:
         """Have the agent sign `message`. Raises KeystoreError if it refuses or is no longer running."""
-        answer = _ask(self._directory, self._name, Sign(self._public_key.hex(), message.hex()))
+        answer = _send_request(self._directory, self._name, Sign(self._public_key.hex(), message.hex()))
         if answer is None or answer.error:
             why = "it is locked again" if answer is None else answer.error
             raise KeystoreError(f"wallet '{self._name}' did not sign: {why}")
@@ -57,7 +57,7 @@ def unlocked_until(directory: Path, name: str, public_key: bytes = b"") -> int |
     """
     if not (directory / socket_name(name)).exists():
         return None
-    answer = _ask(directory, name, Status(public_key.hex()))
+    answer = _send_request(directory, name, Status(public_key.hex()))
     return None if answer is None or answer.error else answer.until
 
 
@@ -98,10 +98,10 @@ def renew(directory: Path, name: str, keys: Callable[[], Iterable[PrivateKey]]) 
 
 def lock(directory: Path, name: str) -> bool:
     """Stop the wallet's agent. Returns True if one was running."""
-    return (directory / socket_name(name)).exists() and _ask(directory, name, Lock()) is not None
+    return (directory / socket_name(name)).exists() and _send_request(directory, name, Lock()) is not None
 
 
-def _ask(directory: Path, name: str, request: Request) -> Answer | None:
+def _send_request(directory: Path, name: str, request: Request) -> Answer | None:
     """Send a request to the wallet's agent. Returns its reply, or None if it does not reply."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(CLIENT_TIMEOUT_S)

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from pychain.consensus.state import Account
 from pychain.daemon.store.journal import ROW_BYTES, account_rows, block_rows, replay, row_key
 from pychain.daemon.store.members import BlockAccounts, collect_block_accounts
-from pychain.daemon.store.records import add_checksum, entry_of, history_key
+from pychain.daemon.store.records import add_checksum, history_key, pack_tx_number
 from pychain.ledger.store import DamagedStoreError
 from tests.support.blocks import plain_block, unsigned
 
@@ -51,7 +51,7 @@ def test_rows_are_read_back(
     assert layer.blocks == [members for members, _ in blocks]
     assert layer.end == (first + len(rows) if rows else 0)
     assert dict(struct.iter_unpack(">32sQ", layer.locations.rows())) == {
-        txids[at : at + 32]: entry_of(members.number, at // 32)
+        txids[at : at + 32]: pack_tx_number(members.number, at // 32)
         for members, txids in blocks
         for at in range(0, len(txids), 32)
     }
@@ -64,11 +64,11 @@ def test_members_are_found_by_account() -> None:
 
 def test_touches_are_what_members_name() -> None:
     members, _ = block(3, [(KEYS[1], KEYS[2]), (KEYS[2], KEYS[2]), (KEYS[3], KEYS[0])])
-    joined = members.touches()
+    joined = members.history_records()
     touches = {joined[at : at + 40] for at in range(0, len(joined), 40)}
     assert len(joined) == 40 * len(touches)
     named = {(key, position) for key in KEYS for position in members.positions(key)}
-    assert touches == {history_key(key, entry_of(3, position)) for key, position in named}
+    assert touches == {history_key(key, pack_tx_number(3, position)) for key, position in named}
 
 
 def test_an_account_is_not_found_across_two_others() -> None:

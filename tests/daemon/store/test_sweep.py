@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.daemon.store.history import ROW_ENTRIES, history_rows
+from pychain.daemon.store.history import ROW_TX_NUMBERS, history_rows
 from pychain.daemon.store.records import decode_history, history_key
 from pychain.daemon.store.sweep import MAX_ROWS, MIN_ROWS, STEP_NS, SYNC_SHARE, Pace
 
@@ -29,7 +29,7 @@ def test_histories_are_cut_into_rows(lengths: list[int]) -> None:
     for key, length in zip(KEYS, lengths, strict=True):
         own = [entries for row_key, entries in sorted(rows.items()) if row_key.startswith(key)]
         assert [entry for entries in own for entry in entries] == [7 * i for i in range(length)]
-        assert all(len(entries) == ROW_ENTRIES for entries in own[:-1])
+        assert all(len(entries) == ROW_TX_NUMBERS for entries in own[:-1])
 
 
 @given(lengths=counts, more=counts)

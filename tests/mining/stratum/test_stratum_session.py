@@ -116,7 +116,7 @@ class Line:
 
     def renew(self, made: BlockTemplate) -> Line:
         self.workbook.set_template(made)
-        self.carry(self.session.offer(self.now))
+        self.carry(self.session.send_current_work(self.now))
         return self
 
     def submit(self, found: Found, user: str = MINER) -> Any:
@@ -296,7 +296,7 @@ def test_of_blocks_on_one_parent_the_first_is_submitted_until_it_is_refused_or_u
         return len(line.solved)
 
     assert [found(), found()] == [1, 1]
-    line.workbook.release(line.solved[0].block.header.prev_hash)
+    line.workbook.cancel_reservation(line.solved[0].block.header.prev_hash)
     assert [found(), found()] == [2, 2]
     line.renew(template(bits=bits_from_target(2**252), parent=b"\x22" * 32))
     assert found() == 3

@@ -13,9 +13,9 @@ from pychain.base.entropy import Random
 from pychain.base.time import NS
 from pychain.mining.stratum.difficulty import HASHES_PER_DIFFICULTY, MAX_DIFFICULTY
 from pychain.mining.stratum.server.limits import (
-    IDLE_DIFFICULTY,
     MAX_RETARGET_FACTOR,
     MAX_WORKERS,
+    MIN_AUTO_DIFFICULTY,
     RETARGET_SHARES,
     RETARGET_WINDOW_S,
     SHARE_PERIOD_S,
@@ -61,7 +61,7 @@ def test_every_miner_from_a_script_to_a_rack_of_asics_comes_to_its_share_rate(ex
     vardiffs = [VarDiff(0) for _ in range(5)]
     shares = [mine(vardiff, hash_rate, 1200, seed + number) for number, vardiff in enumerate(vardiffs)]
     assert max(shares) < 10 * RETARGET_SHARES + 1200 / SHARE_PERIOD_S * 3, "no flood on the way there"
-    ideal = max(hash_rate * SHARE_PERIOD_S / HASHES_PER_DIFFICULTY, IDLE_DIFFICULTY)
+    ideal = max(hash_rate * SHARE_PERIOD_S / HASHES_PER_DIFFICULTY, MIN_AUTO_DIFFICULTY)
     assert ideal / 4 <= median([vardiff.difficulty for vardiff in vardiffs]) <= 4 * ideal
     assert all(math.log2(vardiff.difficulty).is_integer() for vardiff in vardiffs)
 
@@ -74,7 +74,7 @@ def test_a_window_without_shares_lowers_the_difficulty_but_not_for_ever() -> Non
     assert before / MAX_RETARGET_FACTOR <= vardiff.difficulty < before
     for window in range(2, 100):
         vardiff.tick(window * RETARGET_WINDOW_S * NS)
-    assert vardiff.difficulty == IDLE_DIFFICULTY
+    assert vardiff.difficulty == MIN_AUTO_DIFFICULTY
 
 
 @pytest.mark.parametrize("hash_rate", [5e11, 1.2e12])
@@ -96,7 +96,7 @@ def test_no_step_is_larger_than_allowed(shares: list[tuple[float, int]]) -> None
         changed = vardiff.add_share(difficulty, vardiff.difficulty, now) if later % 2 else vardiff.tick(now)
         assert changed == (vardiff.difficulty != before)
         assert before / MAX_RETARGET_FACTOR <= vardiff.difficulty <= before * MAX_RETARGET_FACTOR
-        assert min(IDLE_DIFFICULTY, before) <= vardiff.difficulty <= MAX_DIFFICULTY
+        assert min(MIN_AUTO_DIFFICULTY, before) <= vardiff.difficulty <= MAX_DIFFICULTY
 
 
 def test_shares_in_one_read_raise_it_at_once() -> None:
@@ -116,7 +116,7 @@ def test_a_miner_s_requests() -> None:
     for window in range(1, 20):
         for each in (suggested, fixed, floored):
             each.tick(window * RETARGET_WINDOW_S * NS)
-    assert suggested.difficulty == IDLE_DIFFICULTY, "a suggestion is where it begins"
+    assert suggested.difficulty == MIN_AUTO_DIFFICULTY, "a suggestion is where it begins"
     assert fixed.difficulty == 0.7
     assert floored.difficulty == 4
     low = VarDiff(0)

@@ -94,7 +94,7 @@ class JobCache:
             self.network_difficulty = difficulty_of(self.target)
         if template is not None and not self.builds_on(template.prev_hash):
             # After a reorganisation, the tip can be a block on which we have already submitted a child.
-            self.release(template.prev_hash)
+            self.cancel_reservation(template.prev_hash)
         self.template = template
         self._works.clear()
 
@@ -112,7 +112,7 @@ class JobCache:
             work = self._works[key] = Work(self.template, recipient, extranonce2_bytes, self._entropy)
         return work
 
-    def claim(self, parent: bytes) -> bool:
+    def reserve_submission(self, parent: bytes) -> bool:
         """Reserve the right to submit a block on the block with the hash `parent`.
 
         Returns False if a block on that parent was already submitted, because only one child can join the chain.
@@ -123,7 +123,7 @@ class JobCache:
         drop_oldest(self._submitted, keep=MAX_SUBMITTED)
         return True
 
-    def release(self, parent: bytes) -> None:
+    def cancel_reservation(self, parent: bytes) -> None:
         """Cancel the reservation for `parent`, so that another block on it can be submitted.
 
         This is needed if the submitted block was rejected or later disconnected.

@@ -87,7 +87,7 @@ RETARGET_WINDOW_S: Final = 120
 """The longest time between retargets; twelve shares are expected in it."""
 RETARGET_SHARES: Final = 24
 """Shares that trigger an early retarget: twice as many as expected, so the difficulty is too low."""
-SURE_SHARES: Final = 12
+MIN_SHARES_FOR_WORST_SHARE: Final = 12
 """From this many shares on, the worst share reveals the difficulty at which the miner really searches.
 
 The chance that all of them are twice as good as required by luck is 1 in 4,096.
@@ -97,7 +97,7 @@ MAX_RETARGET_FACTOR: Final = 16.0
 
 Shares that arrive in one read are poor evidence, and a few steps suit any miner.
 """
-IDLE_DIFFICULTY: Final = 2.0**-20
+MIN_AUTO_DIFFICULTY: Final = 2.0**-20
 """The lowest automatic difficulty: 4,096 hashes, half a second in pure Python."""
 
 BUSY_FACTOR: Final = 128

@@ -102,7 +102,7 @@ class Session:
         registry: the server's workers and share counts.
         """
         self._spec = spec
-        self._workbook = workbook
+        self._job_cache = workbook
         self._registry = registry
         self._extranonce1 = extranonce1
         self._extranonce2_bytes = EXTRANONCE2_BYTES
@@ -136,7 +136,7 @@ class Session:
         This is the variable difficulty, lowered to the network's difficulty if blocks are easier, but by no more than
         `BUSY_FACTOR`. A difficulty that the miner has fixed is kept, even if the miner then misses blocks.
         """
-        own, network = self.vardiff.difficulty, self._workbook.network_difficulty
+        own, network = self.vardiff.difficulty, self._job_cache.network_difficulty
         if self.vardiff.fixed or not network:
             return own
         return max(min(own, max(network, own / BUSY_FACTOR)), self.vardiff.least)
@@ -153,7 +153,7 @@ class Session:
                     self._serve(message, now)
         return self._drain()
 
-    def offer(self, now: Now) -> list[Effect]:
+    def send_current_work(self, now: Now) -> list[Effect]:
         """Returns the effects that send the current work as a new job, if there is work and the miner is ready."""
         if self.is_ready and not self._ended:
             self._send_job()
@@ -313,12 +313,12 @@ class Session:
             # This comes before the share checks, because a block on a stale parent may still win a race.
             self._submit_if_block(share, worker)
             target = max(sent.target, sent.work.template.target)  # a block always counts
-            check_share(share, target, self._workbook.builds_on(sent.work.template.prev_hash))
+            check_share(share, target, self._job_cache.builds_on(sent.work.template.prev_hash))
         except RefusedError as refused:
             self._count_rejected(refused.code, worker)
             raise
         # A block that misses the share target is credited only with the network's lower difficulty.
-        difficulty = sent.difficulty if share.value <= sent.target else self._workbook.network_difficulty
+        difficulty = sent.difficulty if share.value <= sent.target else self._job_cache.network_difficulty
         self._count_accepted(share, difficulty, worker, now)
         return True
 
@@ -327,7 +327,7 @@ class Session:
     def _submit_if_block(self, share: Share, worker: Worker) -> None:
         """Queue a share for submission if it meets the block target and is the first such share on its parent."""
         template = share.work.template
-        if share.value <= template.target and self._workbook.claim(template.prev_hash):
+        if share.value <= template.target and self._job_cache.reserve_submission(template.prev_hash):
             self._solved = share.work.block(share.extranonces, share.time, share.nonce, share.version), worker
 
     def _count_accepted(self, share: Share, difficulty: float, worker: Worker, now: Now) -> None:
@@ -355,7 +355,7 @@ class Session:
         """Send the current work as a new job, preceded by `mining.set_difficulty` if the difficulty has changed."""
         # All workers of a connection mine to the same address, so any of them will do.
         worker = next(iter(self.workers.values()))
-        work = self._workbook.work_for(worker.recipient, self._extranonce2_bytes, self._current_work)
+        work = self._job_cache.work_for(worker.recipient, self._extranonce2_bytes, self._current_work)
         if work is None:
             return
         if self.difficulty != self._sent_difficulty:
@@ -366,7 +366,7 @@ class Session:
         if len(self._sent) >= MAX_SENT_JOBS:
             self._sent.popitem(last=False)
         self._current_work = work
-        job_id = self._workbook.next_job_id()
+        job_id = self._job_cache.next_job_id()
         self._sent[job_id] = _SentJob(work, self.difficulty, accepted_target(self.difficulty))
         self._send_line(work.notification(job_id, clean))
 

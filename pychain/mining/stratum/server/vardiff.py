@@ -15,13 +15,13 @@ import math
 from pychain.base.time import NS
 from pychain.mining.stratum.difficulty import MAX_DIFFICULTY
 from pychain.mining.stratum.server.limits import (
-    IDLE_DIFFICULTY,
     MAX_RETARGET_FACTOR,
+    MIN_AUTO_DIFFICULTY,
+    MIN_SHARES_FOR_WORST_SHARE,
     RETARGET_SHARES,
     RETARGET_WINDOW_S,
     SHARE_PERIOD_S,
     START_DIFFICULTY,
-    SURE_SHARES,
 )
 
 _HALF_A_SHARE = 0.5
@@ -87,7 +87,7 @@ class VarDiff:
         seconds = max(now_ns - self._since_ns, 1) / NS
         # An ASIC may report only hashes far above our difficulty. With enough shares, the worst one reveals that level,
         # and each share then counts as that much work.
-        searched = self._worst if self._shares >= SURE_SHARES else 0.0
+        searched = self._worst if self._shares >= MIN_SHARES_FOR_WORST_SHARE else 0.0
         work = max(self._work or _HALF_A_SHARE * self.difficulty, self._shares * searched)
         self._start_window(now_ns)
         if self.fixed:
@@ -100,6 +100,6 @@ class VarDiff:
         factor = min(max(factor, 1 / MAX_RETARGET_FACTOR), most)
         wanted = 2.0 ** round(math.log2(self.difficulty * factor))
         # Never go below the automatic minimum. If the miner itself suggested less, that is the floor.
-        floor = max(self.least, min(IDLE_DIFFICULTY, self.difficulty))
+        floor = max(self.least, min(MIN_AUTO_DIFFICULTY, self.difficulty))
         before, self.difficulty = self.difficulty, min(max(wanted, floor), MAX_DIFFICULTY)
         return self.difficulty != before
