@@ -53,6 +53,7 @@ Items = Iterator[tuple[str, Sequence[str]]]
 ROOT = Path(__file__).parent.parent
 RECORD = Path(__file__).with_suffix(".json")
 DOORS = (
+    "apps",
     "chain",
     "client",
     "consensus",

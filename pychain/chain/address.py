@@ -15,8 +15,8 @@ from pychain.base.errors import DecodeError
 from pychain.base.input import describe_character
 from pychain.chain.transaction import KEY_BYTES
 
-_CHARSET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
-_VALUES = {character: value for value, character in enumerate(_CHARSET)}
+CHARSET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
+_VALUES = {character: value for value, character in enumerate(CHARSET)}
 _GENERATOR = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
 _FEEDBACK = tuple(
     reduce(xor, (generator for i, generator in enumerate(_GENERATOR) if top >> i & 1), 0) for top in range(32)
@@ -93,7 +93,7 @@ def bech32m_encode(hrp: str, symbols: list[int]) -> str:
     """Encode a prefix and 5-bit symbols as a bech32m string with a checksum."""
     checksum = _polymod([*_expand_hrp(hrp), *symbols, *[0] * _CHECKSUM_SYMBOLS]) ^ _BECH32M
     tail = [checksum >> 5 * (_CHECKSUM_SYMBOLS - 1 - i) & 31 for i in range(_CHECKSUM_SYMBOLS)]
-    return hrp + "1" + "".join(_CHARSET[symbol] for symbol in [*symbols, *tail])
+    return hrp + "1" + "".join(CHARSET[symbol] for symbol in [*symbols, *tail])
 
 
 def bech32m_decode(text: str) -> tuple[str, list[int]]:

@@ -24,7 +24,7 @@ PACKAGES = (
     "devnet", "sim", "daemon",
     "api", "mining",
     "node", "p2p", "ledger",
-    "libp2p_host", "libp2p", "stamps", "wallet", "client",
+    "libp2p_host", "libp2p", "stamps", "wallet", "client", "apps",
     "consensus", "chain", "system", "base", "native",
 )  # fmt: skip
 """All packages, from the top down. A package imports only packages that come after it."""
@@ -32,7 +32,7 @@ PACKAGES = (
 WITH_IO = (
     "cli", "testing", "devnet", "daemon", "libp2p_host", "client", "system",
     "api.http.connection", "api.http.guard", "api.http.limiter", "api.http.render", "api.http.router",
-    "api.http.server", "sim.sweep", "stamps.fetch", "wallet.keystore",
+    "api.http.server", "apps.loader", "sim.sweep", "stamps.fetch", "wallet.keystore",
     "mining.formatting", "mining.job", "mining.pool", "mining.report", "mining.threads",
 )  # fmt: skip
 """The packages and modules that may use the operating system. All other code is the core."""

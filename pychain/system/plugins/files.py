@@ -8,12 +8,13 @@ import os
 import sys
 import traceback
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from types import ModuleType
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from pychain.base.errors import ConfigError
+from pychain.base.errors import ConfigError, ImpureError
 from pychain.system.plugins.purity import builtins_of_plugins
 from pychain.system.reading import expand_home, read_bytes
 
@@ -40,7 +41,7 @@ class UserFile:
 
     def failure(self, name: str, error: BaseException) -> ConfigError:
         """Return a ConfigError with the file and line for an exception that was raised while using `name`."""
-        return _to_config_error(self.module, self.path, error, self.lines.get(name, self.end))
+        return to_config_error(self.module, self.path, error, self.lines.get(name, self.end))
 
 
 class Source(NamedTuple):
@@ -64,44 +65,64 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
     """
     absolute_path, source = given or read_source(path, MAX_SOURCE_BYTES)
     digest = hashlib.sha256(source).hexdigest()
+    tree = parse_source(path, source)
+    # The module's name depends on the path and the contents, so an edited file is executed again as a new module.
+    name = _MODULE_PREFIX + hashlib.sha256(os.fsencode(absolute_path) + source).hexdigest()[:16]
+    module = sys.modules.get(name) or execute_module(name, path, tree, builtins_of_plugins())
+    return UserFile(path, digest, module, dict(_defined_names(tree.body)), source.count(b"\n") + 1)
+
+
+def parse_source(path: str, source: bytes) -> ast.Module:
+    """Returns the syntax tree of a file's contents. Raises ConfigError, with the file and line, for a syntax error."""
+    with _report_syntax_errors(path):
+        return ast.parse(source, path)
+
+
+def execute_module(name: str, path: str, tree: ast.Module, builtins: dict[str, Any]) -> ModuleType:
+    """Executes a file's syntax tree as a new module with these builtins, and adds the module to `sys.modules`.
+
+    Raises ConfigError, with the file and line, if it cannot be compiled or executed.
+    """
+    with _report_syntax_errors(path):
+        # `python -O` must not remove the file's assertions, because the file would then behave differently.
+        code = compile(tree, path, "exec", dont_inherit=True, optimize=0)
+    module = ModuleType(name)
+    module.__file__ = path
+    module.__dict__["__builtins__"] = builtins
+    sys.modules[name] = module  # dataclasses and Structs resolve their annotations there
     try:
-        tree = ast.parse(source, path)
-        code = compile(tree, path, "exec", dont_inherit=True)
+        exec(code, module.__dict__)
+    except BaseException as error:
+        # Do not leave a half-executed module for the next call to find.
+        del sys.modules[name]
+        # Ctrl-C passes through. A plug-in's `sys.exit()` is reported as its error.
+        if not isinstance(error, (Exception, SystemExit)):
+            raise
+        raise to_config_error(module, path, error, otherwise=1) from None
+    return module
+
+
+@contextmanager
+def _report_syntax_errors(path: str) -> Iterator[None]:
+    try:
+        yield
     except SyntaxError as error:
         raise ConfigError(f"{path}:{error.lineno or 1}: {type(error).__name__}: {error.msg}") from None
     except (ValueError, RecursionError, MemoryError) as error:  # NUL bytes, or thousands of nested brackets
         raise ConfigError(f"{path}:1: {type(error).__name__}: {error}") from None
-    # The module's name depends on the path and the contents, so an edited file is executed again as a new module.
-    identity = hashlib.sha256(os.fsencode(absolute_path) + source).hexdigest()
-    module = ModuleType(_MODULE_PREFIX + identity[:16])
-    if module.__name__ in sys.modules:
-        module = sys.modules[module.__name__]
-    else:
-        module.__file__ = path
-        module.__dict__["__builtins__"] = builtins_of_plugins()
-        sys.modules[module.__name__] = module  # dataclasses and Structs resolve their annotations there
-        try:
-            exec(code, module.__dict__)
-        except BaseException as error:
-            # Do not leave a half-executed module for the next call to find.
-            del sys.modules[module.__name__]
-            # Ctrl-C passes through. A plug-in's `sys.exit()` is reported as its error.
-            if not isinstance(error, (Exception, SystemExit)):
-                raise
-            raise _to_config_error(module, path, error, otherwise=1) from None
-    return UserFile(path, digest, module, dict(_defined_names(tree.body)), source.count(b"\n") + 1)
 
 
-def _to_config_error(module: ModuleType, path: str, error: BaseException, otherwise: int) -> ConfigError:
+def to_config_error(module: ModuleType, path: str, error: BaseException, otherwise: int) -> ConfigError:
     """Convert a plug-in's exception to a one-line ConfigError that starts with the file and line.
 
     The line is the file's innermost one in the traceback, or `otherwise` if the file does not appear there.
     """
     frames = traceback.extract_tb(error.__traceback__)
     lines = [frame.lineno for frame in frames if frame.filename == module.__file__]
+    start = f"{path}:{lines[-1] if lines else otherwise}: "
     kind = "" if isinstance(error, ConfigError) else f"{type(error).__name__}: "
-    text = f"{kind}{error}".partition("\n")[0].removesuffix(": ")
-    return ConfigError(f"{path}:{lines[-1] if lines else otherwise}: {text}")
+    text = str(error).removeprefix(start) if isinstance(error, ImpureError) else str(error)  # it names its line itself
+    return ConfigError(start + f"{kind}{text}".partition("\n")[0].removesuffix(": "))
 
 
 def _defined_names(statements: list[ast.stmt]) -> Iterator[tuple[str, int]]:

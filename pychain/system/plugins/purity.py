@@ -13,37 +13,69 @@ import importlib
 import random
 import sys
 from collections.abc import Callable
+from functools import partial
 from types import ModuleType
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from pychain.base.errors import ImpureError
 
-_RANDOMNESS = "uses system randomness: use `host.random`, or `random.Random` with a seed"
-_CLOCK = "reads the machine's clock: use `host.now`, or the times in headers"
-_THREAD = "depends on real time: use `host.after`"
-_IMPURE = {
-    "os": {"urandom": _RANDOMNESS, "getrandom": _RANDOMNESS},
-    "secrets": dict.fromkeys(
-        ("token_bytes", "token_hex", "token_urlsafe", "randbelow", "randbits", "choice"), _RANDOMNESS
-    ),
-    "threading": {"Thread": _THREAD, "Timer": _THREAD},
-    "time": dict.fromkeys(("time", "time_ns", "monotonic", "monotonic_ns"), _CLOCK) | {"sleep": _THREAD},
-    "uuid": {"uuid1": _RANDOMNESS, "uuid4": _RANDOMNESS},
+
+class Guards(NamedTuple):
+    """What the error messages suggest in place of system randomness, of a clock, and of threads or sleeping.
+
+    allows_timing: whether the code may still measure its speed and format the current time, as for a log.
+    """
+
+    randomness: str
+    clock: str
+    waiting: str
+    allows_timing: bool
+
+    def explain(self, kind: str) -> str:
+        """Returns the end of the error message for a function of this kind, which is the name of a field."""
+        return f"{_OFFENCES[kind]}: {getattr(self, kind)}"
+
+
+_PLUGIN_GUARDS = Guards(
+    randomness="use `host.random`, or `random.Random` with a seed",
+    clock="use `host.now`, or the times in headers",
+    waiting="use `host.after`",
+    allows_timing=True,
+)
+_OFFENCES = {
+    "randomness": "uses system randomness",
+    "clock": "reads the machine's clock",
+    "waiting": "depends on real time",
 }
-"""The blocked names of each module, with the explanation for the error message."""
+_IMPURE = {
+    "os": {"urandom": "randomness", "getrandom": "randomness"},
+    "secrets": dict.fromkeys(
+        ("token_bytes", "token_hex", "token_urlsafe", "randbelow", "randbits", "choice", "SystemRandom"), "randomness"
+    ),
+    "threading": {"Thread": "waiting", "Timer": "waiting"},
+    "time": dict.fromkeys(("time", "time_ns", "monotonic", "monotonic_ns"), "clock") | {"sleep": "waiting"},
+    "uuid": {"uuid1": "randomness", "uuid4": "randomness"},
+}
+"""The blocked names of each module, with their kind."""
+_TIMERS = ("perf_counter", "process_time", "thread_time", "clock_gettime")
+"""Further clocks of `time`. Each has a second form, whose name ends in `_ns`."""
+_TIME_ARGUMENT = {"asctime": 0, "ctime": 0, "gmtime": 0, "localtime": 0, "strftime": 1}
+"""These functions of `time` read the clock unless they get an argument at this position."""
 
 
-def builtins_of_plugins() -> dict[str, Any]:
+def builtins_of_plugins(guards: Guards = _PLUGIN_GUARDS) -> dict[str, Any]:
     """Return the builtins for a plug-in module, with an `__import__` that blocks non-deterministic functions."""
-    return {**vars(builtins), "__import__": _import}
+    return {**vars(builtins), "__import__": partial(_import, guards)}
 
 
-def _import(name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0) -> ModuleType:
+def _import(
+    guards: Guards, name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0
+) -> ModuleType:
     """Import like `__import__`, but return a restricted copy of a module that has non-deterministic functions."""
     module: ModuleType = builtins.__import__(name, globals, locals, fromlist, level)
     # `import a.b` returns the package `a`, but `from a.b import c` needs the module `a.b`.
     found = sys.modules.get(name) if fromlist else module
-    return module if found is None or found.__name__ not in _PURE else _PURE[found.__name__]()
+    return module if found is None or found.__name__ not in _PURE else _PURE[found.__name__](guards)
 
 
 def _blocked_function(what: str, why: str) -> Callable[..., NoReturn]:
@@ -59,9 +91,9 @@ def _blocked_function(what: str, why: str) -> Callable[..., NoReturn]:
     return refused
 
 
-def _restrict_module(name: str) -> ModuleType:
+def _restrict_module(name: str, guards: Guards) -> ModuleType:
     """Return a copy of a module in which the names listed in `_IMPURE` are blocked."""
-    refused = {each: _blocked_function(f"{name}.{each}", why) for each, why in _IMPURE[name].items()}
+    refused = {each: _blocked_function(f"{name}.{each}", guards.explain(kind)) for each, kind in _IMPURE[name].items()}
     return _copy_module(importlib.import_module(name), refused)
 
 
@@ -72,35 +104,55 @@ def _copy_module(module: ModuleType, changed: dict[str, Any]) -> ModuleType:
     return copy
 
 
-def _pure_random() -> ModuleType:
+def _pure_random(guards: Guards) -> ModuleType:
     """Return a copy of `random` in which only explicitly seeded generators work."""
+    why = guards.explain("randomness")
 
     class Random(random.Random):
         def __new__(cls, *seed: Any) -> Random:
             if not seed or seed[0] is None:
-                _blocked_function("random.Random without a seed", _RANDOMNESS)()
+                _blocked_function("random.Random without a seed", why)()
             return super().__new__(cls, *seed)
 
     # Functions such as `random.choice` are methods of one hidden generator, which the system has seeded.
     shared = [name for name, value in vars(random).items() if getattr(value, "__self__", None) is random._inst]
-    refused = {name: _blocked_function(f"random.{name}", _RANDOMNESS) for name in (*shared, "SystemRandom")}
+    refused = {name: _blocked_function(f"random.{name}", why) for name in (*shared, "SystemRandom")}
     return _copy_module(random, {**refused, "Random": Random})
 
 
-def _pure_datetime() -> ModuleType:
+def _pure_datetime(guards: Guards) -> ModuleType:
     """Return a copy of `datetime` in which the functions that read the clock are blocked."""
+    why = guards.explain("clock")
 
     class Moment(datetime.datetime):
-        now = utcnow = today = staticmethod(_blocked_function("datetime.now", _CLOCK))
+        now = utcnow = today = staticmethod(_blocked_function("datetime.now", why))
 
     class Day(datetime.date):
-        today = staticmethod(_blocked_function("date.today", _CLOCK))
+        today = staticmethod(_blocked_function("date.today", why))
 
     return _copy_module(datetime, {"datetime": Moment, "date": Day})
 
 
-_PURE: dict[str, Callable[[], ModuleType]] = {
+def _pure_time(guards: Guards) -> ModuleType:
+    """Return a copy of `time` in which the clocks are blocked."""
+    module = _restrict_module("time", guards)
+    if not guards.allows_timing:
+        why = guards.explain("clock")
+        for name in (*_TIMERS, *[f"{timer}_ns" for timer in _TIMERS]):
+            setattr(module, name, _blocked_function(f"time.{name}", why))
+        for name, position in _TIME_ARGUMENT.items():
+            blocked = _blocked_function(f"time.{name} without a time", why)
+            setattr(module, name, partial(_call_with_time, getattr(module, name), position, blocked))
+    return module
+
+
+def _call_with_time(function: Callable[..., Any], position: int, blocked: Callable[[], Any], *arguments: Any) -> Any:
+    return function(*arguments) if len(arguments) > position and arguments[position] is not None else blocked()
+
+
+_PURE: dict[str, Callable[[Guards], ModuleType]] = {
+    **{name: partial(_restrict_module, name) for name in _IMPURE},
     "random": _pure_random,
     "datetime": _pure_datetime,
-    **{name: (lambda name=name: _restrict_module(name)) for name in _IMPURE},
+    "time": _pure_time,
 }

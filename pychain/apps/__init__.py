@@ -1,0 +1,54 @@
+"""Applications: tables, actions and views in one Python file, which every node computes from the chain.
+
+An application follows the chain and never validates it. Its file imports the names that this package exports.
+
+- `authoring`, `table`: the classes and decorators that an application is written with
+- `values`, `addresses`, `keys`: the declared types, their checks and their bytes
+- `calls`: the bytes of a call
+- `definition`: checks an application's class, and describes its tables, actions and views
+- `faults`: notices errors that depend on the machine, even if the application catches them
+- `rows`, `storage`: the changes of the current block, and where finished blocks are kept
+- `executor`: executes blocks, views and dry runs
+- `loader`: loads a file. This is the only module with I/O.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from pychain import lazy_exports
+
+if TYPE_CHECKING:
+    from pychain.apps.authoring import (
+        Address,
+        Application,
+        Record,
+        Transaction,
+        action,
+        on_payment,
+        replace,
+        require,
+        view,
+    )
+    from pychain.apps.table import Table
+else:
+    __getattr__, __dir__ = lazy_exports(
+        __name__,
+        {
+            "pychain.apps.authoring": "Address Application Record Transaction action on_payment replace require view",
+            "pychain.apps.table": "Table",
+        },
+    )
+
+__all__ = [
+    "Address",
+    "Application",
+    "Record",
+    "Table",
+    "Transaction",
+    "action",
+    "on_payment",
+    "replace",
+    "require",
+    "view",
+]

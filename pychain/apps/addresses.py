@@ -1,0 +1,81 @@
+"""Encodes and checks the addresses of one network, about ten times as fast as `pychain.chain.address`.
+
+Every call needs its sender's address, and computing the checksum symbol by symbol would cost more than the rest of the
+call. Bech32m is linear over GF(2): each bit of the key flips a fixed set of bits in the address's 5-bit symbols,
+checksum included. So an address is the XOR of the zero key's address and one table entry for each byte of the key.
+"""
+
+from __future__ import annotations
+
+from functools import cache, reduce
+from operator import getitem, xor
+
+from pychain.apps.authoring import Address
+from pychain.base.errors import DecodeError
+from pychain.chain.address import CHARSET, decode_address, encode_address
+from pychain.chain.transaction import KEY_BYTES
+
+SYMBOLS = 58
+"""The number of characters after the separator: 52 for the key and 6 for the checksum."""
+_BITS_AFTER_KEY = 5 * SYMBOLS - 8 * KEY_BYTES
+_MAX_REMEMBERED = 4096
+
+_TO_CHARACTERS = bytes.maketrans(bytes(range(32)), CHARSET.encode())
+_TO_SYMBOLS = bytes.maketrans(CHARSET.encode(), bytes(range(32)))
+_TO_BASE_32 = bytes.maketrans(CHARSET.encode(), b"0123456789abcdefghijklmnopqrstuv")
+
+
+def _symbols(hrp: str, key: int) -> int:
+    """Returns the symbols of a key's address as a number, with one symbol in each byte."""
+    address = encode_address(hrp, key.to_bytes(KEY_BYTES))
+    return int.from_bytes(address[-SYMBOLS:].encode().translate(_TO_SYMBOLS))
+
+
+@cache
+def _flips() -> tuple[tuple[int, ...], ...]:
+    """Returns the bits that each value of each byte of a key flips. They do not depend on the prefix."""
+    zero, tables = _symbols("a", 0), []
+    for position in reversed(range(KEY_BYTES)):
+        table = [0]
+        for bit in range(8):
+            flipped = _symbols("a", 1 << 8 * position + bit) ^ zero
+            table += [each ^ flipped for each in table]
+        tables.append(tuple(table))
+    return tuple(tables)
+
+
+class Addresses:
+    """The addresses with the prefix `hrp`. Recent ones are remembered, because a call usually stores its sender."""
+
+    def __init__(self, hrp: str) -> None:
+        self.hrp = hrp
+        self._start = f"{hrp}1"
+        self._zero = _symbols(hrp, 0)
+        self._valid: set[str] = set()
+
+    def encode(self, key: bytes) -> Address:
+        """Returns the address of a 32-byte public key."""
+        symbols: int = reduce(xor, map(getitem, _flips(), key), self._zero)
+        address = self._start + symbols.to_bytes(SYMBOLS).translate(_TO_CHARACTERS).decode()
+        if len(self._valid) >= _MAX_REMEMBERED:
+            self._valid.clear()
+        self._valid.add(address)
+        return address  # type: ignore[return-value]  # calling `Address` would cost time
+
+    def is_valid(self, text: str) -> bool:
+        """Returns True if `text` is a lower-case address of this network."""
+        if text in self._valid:
+            return True
+        try:
+            number = int(text[-SYMBOLS:].encode().translate(_TO_BASE_32), 32)
+            return self.encode((number >> _BITS_AFTER_KEY).to_bytes(KEY_BYTES)) == text
+        except (ValueError, OverflowError):
+            return False
+
+    def explain(self, text: str) -> str:
+        """Says what is wrong with a text that is not a valid address."""
+        try:
+            decode_address(self.hrp, text)
+        except DecodeError as error:
+            return str(error)
+        return "write the address in lower case"

@@ -1,0 +1,107 @@
+"""The classes and functions that an application's file is written with. `Table` has its own module."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable
+from typing import Any, ClassVar, NewType, NoReturn, TypeVar, dataclass_transform
+
+import msgspec
+
+Address = NewType("Address", str)
+"""A lower-case address of this network. At run time it is a plain `str`."""
+
+ROLE = "__pychain_role__"
+"""The attribute in which a decorator records its own name on a method."""
+
+_Method = TypeVar("_Method", bound=Callable[..., object])
+_Record = TypeVar("_Record", bound="Record")
+
+
+class RequirementError(Exception):
+    """The condition of a `require` is false."""
+
+
+class Application:
+    """The base class of an application. A file defines exactly one subclass.
+
+    The subclass sets `name`, declares its tables as annotations such as `counts: Table[str, int]`, and marks methods
+    with `@action`, `@view` and `@on_payment`. It has no state except its tables.
+    """
+
+    name: ClassVar[str]
+
+    def __setattr__(self, name: str, value: object) -> NoReturn:
+        raise AttributeError(f"self.{name} cannot be assigned, because only rows are stored; write a row of a Table")
+
+    def __delattr__(self, name: str) -> NoReturn:
+        raise AttributeError(f"self.{name} cannot be deleted; use clear() to delete all rows of a Table")
+
+    def __repr__(self) -> str:
+        return f"<application {self.name}>"
+
+
+@dataclass_transform(frozen_default=True, field_specifiers=(dataclasses.field,))
+class Record:
+    """The base class of immutable values with named fields. Declare and construct a subclass like a dataclass."""
+
+    def __init_subclass__(cls) -> None:
+        dataclasses.dataclass(frozen=True)(cls)
+
+
+class Transaction(msgspec.Struct, frozen=True, gc=False):
+    """The transfer that an action or the payment hook is executed for.
+
+    txid: its id in hex, as the API shows it.
+    amount: the amount in base units, which is 0 in a call.
+    height: the height of its block. Use this for deadlines.
+    time: the timestamp in its block's header, in Unix seconds. The miner chooses it.
+    """
+
+    txid: str
+    sender: Address
+    recipient: Address
+    amount: int
+    memo: bytes
+    height: int
+    time: int
+
+    @property
+    def text(self) -> str:
+        """The memo as UTF-8, with U+FFFD in place of invalid bytes and NUL."""
+        return self.memo.decode("utf-8", "replace").replace("\0", "\ufffd")
+
+
+def action(method: _Method) -> _Method:
+    """Marks a method that calls execute. Its parameters are `self`, `tx: Transaction` and the call's arguments."""
+    return _mark(method, "action")
+
+
+def view(method: _Method) -> _Method:
+    """Marks a method that clients query. It may read the tables, but not change them."""
+    return _mark(method, "view")
+
+
+def on_payment(method: _Method) -> _Method:
+    """Marks the method that is executed for each transfer with an amount above 0. It cannot refuse the payment."""
+    return _mark(method, "on_payment")
+
+
+def _mark(method: _Method, role: str) -> _Method:
+    if not callable(method) or isinstance(method, (type, staticmethod)):
+        raise TypeError(f"@{role} belongs directly above an ordinary method, and takes no arguments")
+    if getattr(method, ROLE, role) != role:
+        raise TypeError(f"a method cannot be both @{role} and @{getattr(method, ROLE)}; write two methods")
+    setattr(method, ROLE, role)
+    return method
+
+
+def require(condition: object, reason: str) -> None:
+    """Refuses the call or view with the text `reason`, unless `condition` is true. A refused call changes nothing."""
+    if not condition:
+        raise RequirementError(reason)
+
+
+def replace(record: _Record, /, **changes: Any) -> _Record:
+    """Returns a copy of a record in which the given fields have new values."""
+    return dataclasses.replace(record, **changes)  # type: ignore[type-var]

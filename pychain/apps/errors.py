@@ -1,0 +1,39 @@
+"""The exceptions that calls, views and the executor raise."""
+
+from __future__ import annotations
+
+from pychain.base.errors import ConfigError, DecodeError, PychainError
+
+
+class BadCallError(DecodeError):
+    """A call is malformed. The message begins with `bad-call`, and is the reason in the call's receipt."""
+
+    def __str__(self) -> str:
+        return f"bad-call: {super().__str__()}"
+
+
+class ArgumentError(ConfigError):
+    """An argument is unknown, missing or of the wrong type."""
+
+
+class UnknownNameError(ConfigError):
+    """The application has no table or view with this name."""
+
+
+class ViewRefusedError(PychainError):
+    """A `require` failed in a view. The message is its text."""
+
+
+class ViewFailedError(PychainError):
+    """A view raised an exception. The message begins with the file and the line."""
+
+
+class MachineError(PychainError):
+    """The application's code met an error that another machine might not meet, so it has no result.
+
+    txid: the transfer that was being executed, or None in a view or in the new call of a dry run.
+    """
+
+    def __init__(self, message: str, txid: bytes | None = None) -> None:
+        super().__init__(message)
+        self.txid = txid

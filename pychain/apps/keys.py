@@ -1,0 +1,70 @@
+"""The bytes of a row's key. Their order is the order of a table, and rows with the same first parts are neighbours.
+
+A key is the table's name, 0x00, and then each of its parts:
+
+    str and Address: UTF-8 | 0x00        int: (value + 2^63) as 8 bytes, big-endian
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from pychain.apps.values import MIN_INT, AddressType, IntType, MismatchError, StrType, TupleType, ValueType, quote
+
+_INT_BYTES = 8
+
+
+class KeyFormat:
+    """Encodes and decodes the keys of one table. Raises MismatchError if `key_type` cannot be a key."""
+
+    def __init__(self, table: str, key_type: ValueType) -> None:
+        self.type = key_type
+        self._start = table.encode() + b"\0"
+        fixed = key_type.parts if isinstance(key_type, TupleType) and not key_type.is_variable else None
+        self._is_tuple = fixed is not None
+        parts = fixed or (key_type,)
+        if not all(isinstance(part, (StrType, AddressType, IntType)) for part in parts):
+            raise MismatchError(f"cannot be {key_type.name}; use str, int, Address or a fixed-length tuple of these")
+        self._dumps: list[Callable[[Any], Any]] = [part.dump for part in parts]
+        self._is_int = [isinstance(part, IntType) for part in parts]
+
+    def encode(self, key: Any) -> bytes:
+        """Returns the bytes of a key. Raises MismatchError if it does not have the declared type."""
+        if not self._is_tuple:
+            part = self._dumps[0](key)
+            encoded: bytes = part.encode() + b"\0" if type(part) is str else (part - MIN_INT).to_bytes(_INT_BYTES)
+            return self._start + encoded
+        if not isinstance(key, tuple) or len(key) != len(self._dumps):
+            found = f"a tuple of {len(key)}" if isinstance(key, tuple) else quote(key)
+            raise MismatchError(f"must be {self.type.name}, not {found}")
+        return self._encode_parts(key)
+
+    def _encode_parts(self, parts: tuple[Any, ...]) -> bytes:
+        encoded, dumps, index = self._start, self._dumps, 0
+        try:
+            for part in parts:
+                plain = dumps[index](part)
+                encoded += plain.encode() + b"\0" if type(plain) is str else (plain - MIN_INT).to_bytes(_INT_BYTES)
+                index += 1  # faster than `enumerate`, and every read and write comes here
+        except MismatchError as error:
+            raise error.inside(f"[{index}]" if self._is_tuple else "") from None
+        return encoded
+
+    def span(self, prefix: tuple[Any, ...] = ()) -> tuple[bytes, bytes]:
+        """Returns `(low, high)` such that `low <= key < high` holds just for the keys that begin with these parts."""
+        if len(prefix) > len(self._dumps):
+            raise MismatchError(f"is {self.type.name}, so it cannot begin with {len(prefix)} parts")
+        low = self._encode_parts(prefix)
+        stem = low.rstrip(b"\xff")  # an int may end in 0xff, which has no successor
+        return low, stem[:-1] + bytes([stem[-1] + 1])
+
+    def decode(self, encoded: bytes) -> Any:
+        """Returns the key that has these bytes."""
+        parts: list[int | str] = []
+        start = len(self._start)
+        for is_int in self._is_int:
+            end = start + _INT_BYTES if is_int else encoded.index(0, start)
+            parts.append(int.from_bytes(encoded[start:end]) + MIN_INT if is_int else encoded[start:end].decode())
+            start = end if is_int else end + 1
+        return tuple(parts) if self._is_tuple else parts[0]

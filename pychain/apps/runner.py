@@ -1,0 +1,120 @@
+"""Runs one method of an application, and decides what its exceptions mean.
+
+An exception that every node would see becomes an outcome, `refused` or `failed`. Any other one is raised, even if the
+application's code has caught it: an error that depends on the machine as MachineError, and the storage's as it is.
+"""
+
+from __future__ import annotations
+
+import dis
+import traceback
+from typing import Any, NoReturn
+
+import msgspec
+
+from pychain.apps.authoring import RequirementError, Transaction
+from pychain.apps.definition import Definition, Method
+from pychain.apps.errors import MachineError
+from pychain.apps.faults import MACHINE_ERRORS, Interruption
+from pychain.apps.rows import Rows
+from pychain.apps.storage import Status
+from pychain.apps.table import Table
+from pychain.apps.values import MismatchError, dump_untyped
+from pychain.base.errors import ImpureError
+from pychain.base.text import printable
+
+Outcome = tuple[Status, str | None, bytes]
+"""The status, the reason and the JSON of the result."""
+
+NO_RESULT = b"null"
+MAX_ERROR_CHARACTERS = 500
+"""An exception's message is cut here, because it may quote a whole row."""
+
+
+class Runner:
+    """The instance of an application's class, with its tables.
+
+    impurity: describes the use of the clock or of randomness in the last run, if there was one.
+    """
+
+    def __init__(self, definition: Definition, rows: Rows) -> None:
+        self._definition = definition
+        self._faults = definition.file.faults
+        self._instance = object.__new__(definition.cls)
+        for name, table in definition.tables.items():
+            object.__setattr__(self._instance, name, Table(name, table.keys, table.value, rows))
+        self.impurity: str | None = None
+
+    def run(self, method: Method, tx: Transaction | None, arguments: dict[str, Any]) -> Outcome:
+        """Runs a method with checked arguments. A view gets no transaction. The caller keeps or discards the writes."""
+        self._faults.clear()
+        self.impurity = None
+        outcome: Outcome
+        try:
+            function, values = getattr(self._instance, method.name), method.parameters.build(arguments)
+            result = function(**values) if tx is None else function(tx, **values)
+            outcome = "done", None, NO_RESULT if result is None else _encode_result(result)
+        except BaseException as error:
+            outcome = self._on_exception(method, error)
+        if self._faults:
+            self._on_faults(method)
+        return outcome
+
+    def interrupt(self, reason: str) -> NoReturn:
+        """Makes the current run end in a MachineError."""
+        error = self._faults[Interruption] = Interruption(reason)
+        raise error
+
+    def _on_exception(self, method: Method, error: BaseException) -> Outcome:
+        if isinstance(error, KeyboardInterrupt) and not _is_from_raise_statement(error):
+            raise error
+        if isinstance(error, (*MACHINE_ERRORS, ImpureError)):
+            self._faults.setdefault(type(error), error)
+        if isinstance(error, RequirementError) and method is not self._definition.hook:
+            return "refused", _message_of(error), NO_RESULT
+        return "failed", self._describe(method, error), NO_RESULT
+
+    def _on_faults(self, method: Method) -> None:
+        for error in self._faults.values():
+            if isinstance(error, MACHINE_ERRORS):
+                raise MachineError(self._describe(method, error)) from None
+            if not isinstance(error, ImpureError):
+                raise error
+            self.impurity = self._describe(method, error)
+
+    def _describe(self, method: Method, error: BaseException) -> str:
+        """Returns one line for an exception, which begins with the innermost line of the application's file.
+
+        The file's directory is left out, because receipts are public and should be the same on all nodes.
+        """
+        path = self._definition.file.path
+        lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == path]
+        line = lines[-1] if lines else method.line
+        text = _message_of(error).removeprefix(f"{path}:{line}: ")[:MAX_ERROR_CHARACTERS]
+        if not isinstance(error, (RequirementError, ImpureError, Interruption)):
+            text = f"{type(error).__name__}: {text}".removesuffix(": ")
+        return printable(f"{path.rpartition('/')[2]}:{line}: {text}")
+
+
+def _encode_result(result: object) -> bytes:
+    try:
+        return msgspec.json.encode(dump_untyped(result))
+    except MismatchError as error:
+        raise TypeError(error.explain("the result")) from None
+
+
+def _message_of(error: BaseException) -> str:
+    """Returns an exception's message as valid Unicode. The application's own `__str__` may raise, too."""
+    try:
+        return str(error).encode("utf-8", "backslashreplace").decode()
+    except Exception:
+        return ""
+
+
+def _is_from_raise_statement(error: BaseException) -> bool:
+    """Returns True if code has raised an exception. A KeyboardInterrupt from Ctrl-C must stop a simulation instead."""
+    last = error.__traceback__
+    assert last is not None
+    while last.tb_next is not None:
+        last = last.tb_next
+    return dis.opname[last.tb_frame.f_code.co_code[last.tb_lasti]] == "RAISE_VARARGS"
