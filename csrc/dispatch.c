@@ -13,7 +13,7 @@ static const struct sha256_kernel *const TABLE[] = {
 #ifdef PYCHAIN_X86
     &SHA256_AVX512, &SHA256_AVX512_SERIAL,
 #ifdef __x86_64__
-    &SHA256_SHANI,
+    &SHA256_AVX512_SHANI, &SHA256_SHANI,
 #endif
     &SHA256_SHANI_STREAMS, &SHA256_AVX2,
 #endif
@@ -131,25 +131,19 @@ static int searches_right(const struct sha256_kernel *kernel)
     return rolled.hits == 1 && hits[0].nonce == GENESIS_NONCE && hits[0].version == 1 && rolled.hashes == 300;
 }
 
-/* The shortest of a few searches through as many hashes, in seconds. */
+/* The seconds of one short search: about 30 microseconds with AVX-512 or the SHA extensions. */
 static double search_time(const struct sha256_kernel *kernel, size_t versions)
 {
-    enum { RUNS = 3, HASHES = 1024 }; /* 0.3 ms in all with AVX-512 or the SHA extensions */
+    enum { HASHES = 1024 };
     static const uint8_t NO_TARGET[DIGEST];
     static const uint32_t VERSIONS[MAX_VERSIONS];
-    double shortest = 1;
+    struct timespec begin, end;
+    pychain_hit hit;
 
-    for (int run = 0; run < RUNS; run++) {
-        struct timespec begin, end;
-        pychain_hit hit;
-
-        clock_gettime(CLOCK_MONOTONIC, &begin);
-        search_with(kernel, &hit, 1, GENESIS, VERSIONS, versions, NO_TARGET, 0, HASHES / versions, NULL);
-        clock_gettime(CLOCK_MONOTONIC, &end);
-        const double time = (double)(end.tv_sec - begin.tv_sec) + 1e-9 * (double)(end.tv_nsec - begin.tv_nsec);
-        shortest = time < shortest ? time : shortest;
-    }
-    return shortest;
+    clock_gettime(CLOCK_MONOTONIC, &begin);
+    search_with(kernel, &hit, 1, GENESIS, VERSIONS, versions, NO_TARGET, 0, HASHES / versions, NULL);
+    clock_gettime(CLOCK_MONOTONIC, &end);
+    return (double)(end.tv_sec - begin.tv_sec) + 1e-9 * (double)(end.tv_nsec - begin.tv_nsec);
 }
 
 /* Whether the kernel is another form of the last usable one: with the same hashing, and another search. */
@@ -158,17 +152,22 @@ static int is_form_of_last(const struct sha256_kernel *kernel)
     return usable_count != 0 && kernel->many != NULL && kernel->many == usable[usable_count - 1].many;
 }
 
-/* The index of the fastest form of the first kernel in searches under so many versions. */
+/* The index of the fastest form of the first kernel in searches under so many versions. The forms take turns, so that a
+ * change of the clock rate meets them all. */
 static size_t fastest_form(size_t versions)
 {
-    double shortest = search_time(&usable[0], versions);
-    size_t fastest = 0;
+    enum { RUNS = 4 };
+    size_t forms = 1, fastest = 0;
+    double shortest = 1;
 
-    for (size_t i = 1; i < usable_count && usable[i].many == usable[0].many; i++) {
-        const double time = search_time(&usable[i], versions);
-        fastest = time < shortest ? i : fastest;
-        shortest = time < shortest ? time : shortest;
-    }
+    while (forms < usable_count && usable[forms].many == usable[0].many)
+        forms++;
+    for (int run = 0; run < RUNS && forms > 1; run++)
+        for (size_t i = 0; i < forms; i++) {
+            const double time = search_time(&usable[i], versions);
+            fastest = time < shortest ? i : fastest;
+            shortest = time < shortest ? time : shortest;
+        }
     return fastest;
 }
 

@@ -7,10 +7,14 @@
 
 extern const struct sha256_kernel SHA256_PORTABLE;
 #ifdef PYCHAIN_X86
+enum { SHA_ROUNDS = 61 }; /* sha256rnds2 of a nonce: 30 of hash 1, 31 of hash 2 */
 extern const struct sha256_kernel SHA256_SHANI_STREAMS, SHA256_AVX2, SHA256_AVX512, SHA256_AVX512_SERIAL;
 #endif
 #ifdef __x86_64__
-extern const struct sha256_kernel SHA256_SHANI; /* needs the 16 registers that 32-bit programs do not have */
+/* These need the 16 registers that 32-bit programs do not have. Both search with sha256_shani_scan. */
+extern const struct sha256_kernel SHA256_SHANI, SHA256_AVX512_SHANI;
+uint64_t sha256_shani_scan(const struct search_job *jobs, size_t versions, uint32_t first, uint64_t batches,
+                           uint32_t *candidates);
 #endif
 #ifdef PYCHAIN_ARM64
 extern const struct sha256_kernel SHA256_ARMV8;

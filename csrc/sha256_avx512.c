@@ -90,6 +90,23 @@ const struct sha256_kernel SHA256_AVX512_SERIAL = {
     .scan = scan,
 };
 
+#ifdef __x86_64__
+/* Zen 4 searches faster with the SHA extensions, although it hashes in bulk faster in lanes. */
+const struct sha256_kernel SHA256_AVX512_SHANI = {
+    .name = "sha256:avx512-shani",
+    .needs = CPU_AVX512F | CPU_AVX512BW | CPU_SHANI | CPU_AVX,
+    .lanes = LANES,
+    .worthwhile = WORTHWHILE,
+    .many = many,
+    .pairs = pairs,
+    .subtrees = subtrees,
+    .scan_lanes = 1,
+    .unit = UNIT_SHA_ROUNDS,
+    .operations = {SHA_ROUNDS, SHA_ROUNDS},
+    .scan = sha256_shani_scan,
+};
+#endif
+
 #else
 typedef int not_empty; /* ISO C wants at least one declaration */
 #endif

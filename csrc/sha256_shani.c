@@ -7,8 +7,6 @@
 
 #include "kernels.h"
 
-enum { SHA_ROUNDS = 61 }; /* sha256rnds2 of a nonce: 30 of hash 1, 31 of hash 2 */
-
 #define TARGET __attribute__((target("sha,sse4.1,ssse3")))
 typedef __m128i Q;
 
@@ -167,8 +165,8 @@ TARGET static size_t first_candidate(const uint32_t *h7, size_t count, uint32_t 
     return count;
 }
 
-TARGET static uint64_t scan_pipelined(const struct search_job *jobs, size_t versions, uint32_t first, uint64_t batches,
-                                      uint32_t *candidates)
+TARGET uint64_t sha256_shani_scan(const struct search_job *jobs, size_t versions, uint32_t first, uint64_t batches,
+                                  uint32_t *candidates)
 {
     const size_t count = batches * versions, delay = versions == 1 ? ONE_VERSION_DELAY : VERSIONS_DELAY;
     uint32_t h7[MAX_SCAN + ONE_VERSION_DELAY + VERSIONS_DELAY + 4]; /* the last are read four at a time */
@@ -194,7 +192,7 @@ const struct sha256_kernel SHA256_SHANI = {
     .scan_lanes = 1,
     .unit = UNIT_SHA_ROUNDS,
     .operations = {SHA_ROUNDS, SHA_ROUNDS},
-    .scan = scan_pipelined,
+    .scan = sha256_shani_scan,
 };
 
 #endif
