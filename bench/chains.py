@@ -63,12 +63,12 @@ def accounts(count: int) -> list[Account]:
     return [Account(1 + number) for number in range(count)]
 
 
-def network(allocations: Iterable[tuple[bytes, int]]) -> str:
+def network(allocations: Iterable[tuple[bytes, int]], *, spacing_s: int = 60, dev: bool = True) -> str:
     """The spec of a network whose blocks hold some 20,000 transfers; up to 10,000 keys own so much from the first."""
     owned = ",".join([f'{{key="{key.hex()}",amount={amount}}}' for key, amount in allocations])
     return f"""name = "bench"
 hrp = "bench"
-spacing_s = 60
+spacing_s = {spacing_s}
 half_life_s = 43200
 max_future_s = 7200
 pow_limit = "{target_from_bits(BITS):064x}"
@@ -90,7 +90,7 @@ message = "for measurements"
 allocations = [{owned}]
 
 [node]
-dev = true
+dev = {str(dev).lower()}
 """
 
 

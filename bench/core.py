@@ -10,26 +10,22 @@ saves making the chains again; Core's is good for a day. Needs coincurve (PyPI) 
 from __future__ import annotations
 
 import argparse
-import base64
-import json
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
-from http.client import HTTPConnection
+from contextlib import closing, contextmanager
 from pathlib import Path
-from statistics import median, quantiles
-from typing import Any
+from statistics import quantiles
 
 import chains
 import regtest
+from daemons import TIMEOUT_S, Daemon
 from processes import resident_bytes
+from rounds import Results, compare
 
 SHAPE = chains.Shape()
 CONNECTIONS = 16
@@ -37,7 +33,6 @@ SEND_S = 3
 SENT_EACH = 8
 """Transfers of each key that are ready to be sent: more than `SEND_S` allows."""
 PROBE_S = 0.005
-TIMEOUT_S = 300
 WRK = """
 wrk.method = 'POST'
 wrk.headers['Content-Type'] = 'application/json'
@@ -47,21 +42,24 @@ function request()
   return wrk.format(nil, nil, nil, '{"jsonrpc":"2.0","id":1,"method":"sendrawtransaction","params":["'..line()..'"]}')
 end
 """
-Figures = dict[str, float]
 
 
 class Pychain:
-    """One side: its files in `made`, and how to run it."""
+    """One side: how to run it, on a packaged network or on the chain that `prepare` puts into `made`."""
 
     cookie = ".cookie"
     height = (SHAPE.accounts + SHAPE.transfers) // SHAPE.a_block
 
-    def __init__(self, program: str, made: Path) -> None:
-        self.program, self.made = program, made
-        if not (made / "whole").exists():
-            made.mkdir(parents=True, exist_ok=True)
-            (made / "send.txt").write_text("".join([f"{raw.hex()}\n" for raw in self.write()]))
-            self.load(made / "whole")
+    def __init__(self, name: str, program: str, place: Path, network: str | None = None) -> None:
+        self.name, self.program, self.made = name, program, place / name
+        self.network = network or self.made / "network.toml"
+
+    def prepare(self) -> None:
+        """Make the side's files, unless an earlier run has kept them."""
+        if not (self.made / "whole").exists():
+            self.made.mkdir(parents=True, exist_ok=True)
+            (self.made / "send.txt").write_text("".join([f"{raw.hex()}\n" for raw in self.write()]))
+            self.load(self.made / "whole")
 
     def write(self) -> list[bytes]:
         """Make the chain's file. Returns transfers that are valid on its tip."""
@@ -71,7 +69,7 @@ class Pychain:
         return list(chains.transfers(spec.genesis_hash, payers, SENT_EACH))
 
     def command(self, datadir: Path) -> list[str]:
-        return [self.program, "-Pm", "pychain", f"--network={self.made / 'network.toml'}", f"--datadir={datadir}"]
+        return [self.program, "-Pm", "pychain", f"--network={self.network}", f"--datadir={datadir}"]
 
     def loading(self) -> list[str]:
         return ["chain", "import", str(self.made / "chain.dat")]
@@ -105,43 +103,15 @@ class Core(Pychain):
         return ["-listen=1", f"-bind=127.0.0.1:{p2p}", f"-rpcport={api}", f"-rpcthreads={CONNECTIONS}"]
 
 
-class Node:
-    """A running daemon of either side."""
-
-    def __init__(self, side: Pychain, datadir: Path) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
-            self.p2p, self.api = one.getsockname()[1], other.getsockname()[1]
-        command = [*side.command(datadir), *side.serving(self.p2p, self.api)]
-        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        self.connection = HTTPConnection("127.0.0.1", self.api, timeout=TIMEOUT_S)
-        self.login = ""
-
-    def call(self, method: str, *params: object) -> Any:
-        """KeyError where the node refuses."""
-        body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).encode()
-        self.connection.request("POST", "/", body, {"Authorization": self.login, "Content-Type": "application/json"})
-        return json.load(self.connection.getresponse())["result"]
-
-    def close(self) -> None:
-        self.connection.close()
-        self.process.terminate()
-        self.process.wait()
-
-
 @contextmanager
-def running(side: Pychain, datadir: Path) -> Iterator[Node]:
-    with closing(Node(side, datadir)) as node:
-        while True:
-            assert node.process.poll() is None, f"{node.process.args} has ended"
-            with suppress(OSError, KeyError, ValueError), closing(node.connection):
-                node.login = "Basic " + base64.b64encode((datadir / side.cookie).read_bytes().strip()).decode()
-                node.call("getblockcount")
-                break
-            time.sleep(10 * PROBE_S)
+def running(side: Pychain, datadir: Path) -> Iterator[Daemon]:
+    with closing(Daemon(datadir)) as node:
+        node.start([*side.command(datadir), *side.serving(node.p2p, node.api)])
+        node.wait_until_ready(side.cookie)
         yield node
 
 
-def imported(side: Pychain, fresh: Path) -> Figures:
+def imported(side: Pychain, fresh: Path) -> Results:
     begin = time.perf_counter()
     side.load(fresh)
     took = time.perf_counter() - begin
@@ -150,7 +120,7 @@ def imported(side: Pychain, fresh: Path) -> Figures:
     return {"validate from disk, s": took}
 
 
-def synced(side: Pychain, fresh: Path) -> Figures:
+def synced(side: Pychain, fresh: Path) -> Results:
     with running(side, side.made / "whole") as source, running(side, fresh) as node:
         begin, height, waits = time.perf_counter(), 0, []
         node.call("addnode", f"127.0.0.1:{source.p2p}", "onetry")
@@ -165,7 +135,7 @@ def synced(side: Pychain, fresh: Path) -> Figures:
     return {"sync from one peer, s": took, "99 of 100 getblockcount meanwhile, ms": slow}
 
 
-def sent(side: Pychain, fresh: Path) -> Figures:
+def sent(side: Pychain, fresh: Path) -> Results:
     """Counts the transfers that are in the mempool afterwards."""
     shutil.copytree(side.made / "whole", fresh, dirs_exist_ok=True)
     (fresh / "send.lua").write_text(WRK)
@@ -184,28 +154,13 @@ def sent(side: Pychain, fresh: Path) -> Figures:
     return {"sendrawtransaction, a second": accepted / float(seconds)}
 
 
-def at_rest(side: Pychain, fresh: Path) -> Figures:
+def at_rest(side: Pychain, fresh: Path) -> Results:
     with running(side, side.made / "whole") as node:
         time.sleep(1)
         return {"resident memory at rest, MiB": resident_bytes(node.process.pid) / 2**20}
 
 
 WORK = {"import": imported, "sync": synced, "send": sent, "rest": at_rest}
-
-
-def compare(sides: list[Pychain], work: str, rounds: int) -> None:
-    found: dict[str, list[list[float]]] = defaultdict(lambda: [[] for _ in sides])
-    for number in range(rounds):
-        for at, side in list(enumerate(sides))[:: -1 if number % 2 else 1]:
-            with tempfile.TemporaryDirectory() as fresh:
-                for name, figure in WORK[work](side, Path(fresh)).items():
-                    found[name][at].append(figure)
-    for name, columns in found.items():
-        print(name)
-        for side, figures in zip(sides, columns, strict=True):
-            ratio = median([own / core for own, core in zip(figures, columns[0], strict=True)])
-            spread = f"{min(figures):,.2f} to {max(figures):,.2f}"
-            print(f"  {side.made.name:<10}{median(figures):10,.2f} ({spread}), {ratio:.2f} of Core's", flush=True)
 
 
 def main() -> None:
@@ -218,10 +173,12 @@ def main() -> None:
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as temporary:
         place = Path(arguments.keep or temporary).resolve()
-        others = [Pychain(python, place / f"against{at}") for at, python in enumerate(arguments.against, 1)]
-        sides = [Core(arguments.bitcoind, place / "Core"), Pychain(sys.executable, place / "pychain"), *others]
+        others = [Pychain(f"against{at}", python, place) for at, python in enumerate(arguments.against, 1)]
+        sides = [Core("Core", arguments.bitcoind, place), Pychain("pychain", sys.executable, place), *others]
+        for side in sides:
+            side.prepare()
         for work in arguments.only:
-            compare(sides, work, arguments.rounds)
+            compare(sides, WORK[work], arguments.rounds)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,6 @@ from itertools import count, cycle, islice
 from pathlib import Path
 
 from chains import BITS, FEE, Shape
-from coincurve import PrivateKey
 
 from pychain.base.codec import compact_size
 from pychain.chain import new_header, parse_hash_hex, target_from_bits
@@ -42,6 +41,8 @@ class Holder:
     """A key with one coin, which it pays to itself again and again: Core's work does not depend on the recipient."""
 
     def __init__(self, number: int, value: int) -> None:
+        from coincurve import PrivateKey  # not needed by benchmarks that run without Core
+
         self._secret = PrivateKey.from_int(number + 1)
         self._public = self._secret.public_key.format()
         self._hash = hashlib.new("ripemd160", hashlib.sha256(self._public).digest()).digest()

@@ -1,0 +1,118 @@
+"""The CPU time of syncs and imports, and the instructions of short commands, compared with an earlier commit.
+
+    python bench/against.py PYTHON [--only empty full commands] [--rounds N] [--blocks N] [--transfers N]
+
+PYTHON is the interpreter of the other installation. Each side makes its own data directories from the same chain files.
+The CPU time of a sync runs from the connection until both nodes have stopped. `commands` needs valgrind.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import chains
+from core import Pychain, running
+from daemons import TIMEOUT_S, cache_bytecode, wait_for_exit
+from processes import cpu_seconds, peak_resident_bytes
+from rounds import Results, compare
+
+POLL_S = 0.1
+COMMANDS = ("getblockcount", "status")
+
+
+def measure_import(side: Pychain, fresh: Path) -> Results:
+    process = subprocess.Popen([*side.command(fresh), *side.loading()], stdout=subprocess.DEVNULL)
+    spent = wait_for_exit(process)
+    assert process.returncode == 0, f"{process.args} failed"
+    return {"import, CPU s": spent}
+
+
+def measure_sync(side: Pychain, fresh: Path) -> Results:
+    with running(side, side.made / "whole") as source, running(side, fresh) as node:
+        tip = source.call("getbestblockhash")
+        source_before, node_before = cpu_seconds(source.process.pid), cpu_seconds(node.process.pid)
+        begin = time.monotonic()
+        node.call("addnode", f"127.0.0.1:{source.p2p}", "onetry")
+        while node.call("getbestblockhash") != tip:
+            assert time.monotonic() - begin < TIMEOUT_S, "the sync does not end"
+            time.sleep(POLL_S)
+        took = time.monotonic() - begin
+        peak = peak_resident_bytes(node.process.pid)
+        node_spent, source_spent = node.stop() - node_before, source.stop() - source_before
+    return {
+        "sync, CPU s of both nodes": node_spent + source_spent,
+        "of the new node": node_spent,
+        "of the source": source_spent,
+        "sync, s": took,
+        "peak memory of the new node, MiB": peak / 2**20,
+    }
+
+
+def count_instructions(side: Pychain, fresh: Path) -> Results:
+    """Count the instructions of commands that call a node on a packaged network, with valgrind's cachegrind."""
+    results = {}
+    with running(side, fresh):
+        for name in COMMANDS:
+            command = [*side.command(fresh), name]
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # compiles the modules
+            valgrind = ["valgrind", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={fresh / 'counts'}"]
+            subprocess.run([*valgrind, *command], check=True, capture_output=True)
+            (count,) = re.findall(r"(?m)^summary: (\d+)", (fresh / "counts").read_text())
+            results[f"pychain {name}, million instructions"] = int(count) / 1e6
+    return results
+
+
+def prepare(programs: dict[str, str], place: Path, shape: chains.Shape) -> list[Pychain]:
+    """Make one chain, and return a side for each program that has imported it."""
+    chains.write(place / "files", shape)
+    sides = [Pychain(name, program, place) for name, program in programs.items()]
+    for side in sides:
+        shutil.copytree(place / "files", side.made)
+        side.load(side.made / "whole")
+    return sides
+
+
+def compare_syncs(sides: list[Pychain], rounds: int) -> None:
+    for side in sides:  # an unmeasured sync compiles the modules that a node imports late
+        with tempfile.TemporaryDirectory() as fresh:
+            measure_sync(side, Path(fresh))
+    compare(sides, measure_sync, rounds)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("python")
+    parts = ["empty", "full", "commands"]
+    parser.add_argument("--only", nargs="+", choices=parts, default=parts)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--blocks", type=int, default=30_000, help="the length of the chain of empty blocks")
+    parser.add_argument("--transfers", type=int, default=200_000, help="the transfers in the chain of full blocks")
+    arguments = parser.parse_args()
+    programs = {"earlier": arguments.python, "pychain": sys.executable}
+    with tempfile.TemporaryDirectory() as temporary:
+        directory = Path(temporary)
+        cache_bytecode(directory / "bytecode")
+        if "empty" in arguments.only:
+            print(f"# {arguments.blocks:,} empty blocks", flush=True)
+            sides = prepare(programs, directory / "empty", chains.Shape(0, 0, empty=arguments.blocks))
+            compare_syncs(sides, arguments.rounds)
+        if "full" in arguments.only:
+            shape = chains.Shape(transfers=arguments.transfers)
+            print(f"# {shape.accounts + shape.transfers:,} transfers in blocks of {shape.a_block:,}", flush=True)
+            sides = prepare(programs, directory / "full", shape)
+            compare(sides, measure_import, arguments.rounds)
+            compare_syncs(sides, arguments.rounds)
+        if "commands" in arguments.only:
+            sides = [Pychain(name, program, directory, network="dev") for name, program in programs.items()]
+            compare(sides, count_instructions, rounds=1)
+
+
+if __name__ == "__main__":
+    main()

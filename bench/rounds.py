@@ -1,0 +1,44 @@
+"""Comparing programs in alternating rounds, so that a change in the machine's load meets them all."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from statistics import median
+from typing import Protocol, TypeVar
+
+Results = dict[str, float]
+"""The measurements of one round, by name."""
+
+
+class Named(Protocol):
+    name: str
+
+
+Side = TypeVar("Side", bound=Named)
+
+
+def compare(sides: Sequence[Side], measure: Callable[[Side, Path], Results], rounds: int) -> None:
+    """Measure each side `rounds` times, each time in a new directory, and print the medians.
+
+    A ratio is the median of the ratios within the rounds, and refers to the first side.
+    """
+    measured: list[list[Results]] = [[] for _ in sides]
+    for number in range(rounds):
+        for side, results in list(zip(sides, measured, strict=True))[:: -1 if number % 2 else 1]:
+            with tempfile.TemporaryDirectory() as directory:
+                results.append(measure(side, Path(directory)))
+    for name in measured[0][0]:
+        print(name)
+        for side, results in zip(sides, measured, strict=True):
+            values = [result[name] for result in results]
+            line = f"  {side.name:<15}{_describe(values):<36}"
+            if results is not measured[0] and all(first[name] for first in measured[0]):
+                ratios = [value / first[name] for value, first in zip(values, measured[0], strict=True)]
+                line += f"{_describe(ratios)} of {sides[0].name}"
+            print(line.rstrip(), flush=True)
+
+
+def _describe(values: Sequence[float]) -> str:
+    return f"{median(values):9,.2f} ({min(values):,.2f} to {max(values):,.2f})"
