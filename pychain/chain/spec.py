@@ -22,6 +22,9 @@ from pychain import native
 from pychain.base.codec import U32_MAX
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import parse_toml, simplify_error
+from pychain.base.networks import MAX_SPEC_BYTES as MAX_SPEC_BYTES
+from pychain.base.networks import NETWORK_NAME
+from pychain.base.networks import PACKAGED_NETWORKS as PACKAGED_NETWORKS
 from pychain.base.registry import MAX_NAME, NAME_PATTERN
 from pychain.base.text import did_you_mean
 from pychain.chain.address import MAX_ADDRESS_CHARACTERS, decode_address, encode_address
@@ -40,9 +43,6 @@ from pychain.chain.transaction import (
 )
 from pychain.chain.upgrades import MAX_UPGRADES, NO_UPGRADES, HeightRules, NewRetarget, Upgrade, Upgrades
 
-PACKAGED_NETWORKS = ("main", "test", "race", "dev")
-MAX_SPEC_BYTES = 4_000_000
-"""The size limit of a spec file, which is enough for about 30,000 allocations."""
 MAX_BLOCK_BYTES_LIMIT = 64_000_000
 """The largest block size that a spec may set. A frame carries a whole block, and nodes hold several in memory."""
 MIN_BLOCK_BYTES_LIMIT = 80 + 3 + COINBASE_BYTES + MAX_EXTRA_BYTES
@@ -54,11 +54,11 @@ U31 = Annotated[int, msgspec.Meta(ge=0, le=2**31 - 1)]
 U32 = Annotated[int, msgspec.Meta(ge=0, le=U32_MAX)]
 Port = Annotated[int, msgspec.Meta(ge=0, le=65535)]
 RuleName = Annotated[str, msgspec.Meta(min_length=1, max_length=MAX_NAME, pattern=NAME_PATTERN)]
-_NAME = r"^[a-z0-9][a-z0-9_-]{0,31}\Z"
+MineLoad = Annotated[float, msgspec.Meta(ge=0.01, le=1)]
 _HRP = r"^[a-z]{1,16}\Z"
 Hex32 = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{64}\Z")]
 _IN_WORDS = {
-    _NAME: "1 to 32 of a-z, 0-9, '_' and '-'",
+    NETWORK_NAME: "1 to 32 of a-z, 0-9, '_' and '-'",
     _HRP: "1 to 16 of a-z",
     NAME_PATTERN: "only a-z, 0-9, '.', '_' and '-'",
 }
@@ -94,6 +94,9 @@ class _Node(_Table):
     dev: bool = False
     plain: bool = False
     libp2p: bool = True
+    mine_load: MineLoad = 1.0
+    free_transfers: bool | None = None
+    max_pending_per_account: Annotated[int, msgspec.Meta(ge=1, le=10_000)] | None = None
 
 
 BlockBytes = Annotated[int, msgspec.Meta(ge=MIN_BLOCK_BYTES_LIMIT, le=MAX_BLOCK_BYTES_LIMIT)]
@@ -120,7 +123,7 @@ class _Upgrades(_Table):
 
 
 class _SpecFile(_Table):
-    name: Annotated[str, msgspec.Meta(pattern=_NAME)]
+    name: Annotated[str, msgspec.Meta(pattern=NETWORK_NAME)]
     hrp: Annotated[str, msgspec.Meta(pattern=_HRP)]
     spacing_s: Positive
     half_life_s: Positive
@@ -221,6 +224,12 @@ class ChainSpec:
     """Nodes also accept libp2p connections."""
     upgrades: Upgrades = NO_UPGRADES
     """The hard forks that are scheduled for this chain."""
+    mine_load: float = 1.0
+    """The default share of the time in which a mining thread searches."""
+    free_transfers: bool | None = None
+    """Whether closed and development networks accept transfers that cost nothing. None if the spec does not say."""
+    max_pending_per_account: int | None = None
+    """The number of pending transfers that one account may have. None if the spec does not say."""
 
     def __post_init__(self) -> None:
         """Raise ConfigError if the values are out of range or contradict each other."""
@@ -387,6 +396,9 @@ def parse_spec(text: str) -> ChainSpec:
         plain=file.node.plain,
         libp2p=file.node.libp2p,
         upgrades=_parse_upgrades(file),
+        mine_load=file.node.mine_load,
+        free_transfers=file.node.free_transfers,
+        max_pending_per_account=file.node.max_pending_per_account,
     )
 
 

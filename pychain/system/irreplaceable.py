@@ -19,6 +19,7 @@ _DOCUMENTS = {
     b"pychain-wallet": "a wallet or its backup",
     b"pychain-contacts": "an address book",
     b"pychain-shared-account": "a shared account with the confirmations of its members",
+    b"pychain-faucet-key": "the key of a faucet",
     b"pychain-stamp": "the proof of a stamp",
 }
 _MEMBER_SIGNATURE = re.compile(rb'"signatures"\s*:\s*\{\s*"')

@@ -1,0 +1,195 @@
+"""Finds a network's data directory and chain spec from flags, environment variables and `pychain.toml`.
+
+A network is named in one of three ways: by a packaged name, by the path of a chain spec, or by the name in a data
+directory's `spec.toml`. If nothing names a network, the data directory's `spec.toml` is used, or else `main`.
+
+Every command starts here, so this module imports no chain code and reads only the name from a spec.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from pychain.base.errors import ConfigError, DecodeError
+from pychain.base.input import parse_toml
+from pychain.base.networks import DEFAULT_NETWORK, MAX_SPEC_BYTES, NETWORK_NAME, PACKAGED_NETWORKS
+from pychain.base.text import did_you_mean
+from pychain.system.reading import NoFileError, read_text, user_directory
+
+APP_NAME = "pychain"
+SPEC_FILE = "spec.toml"
+CONFIG_FILE = "pychain.toml"
+MAX_CONFIG_BYTES = 1_000_000
+"""A larger file is refused before it is parsed."""
+
+
+class UnnamedSpecError(ConfigError):
+    """A spec file has no valid name. The full parser can say more about what is wrong with `file`."""
+
+    def __init__(self, file: Path, reason: str) -> None:
+        super().__init__(f"{file}: invalid chain spec: {reason}")
+        self.file = file
+
+
+class Location(NamedTuple):
+    """Where a network is on this machine.
+
+    datadir: the absolute path of the data directory, which need not exist.
+    spec_file, spec_text: the chain spec's path and contents, or None for a packaged network.
+    is_chosen: False if nothing named a network, a data directory or a configuration file.
+    """
+
+    name: str
+    datadir: Path
+    spec_file: Path | None = None
+    spec_text: str | None = None
+    is_chosen: bool = True
+
+
+def locate(
+    network: str | os.PathLike[str] | None = None,
+    datadir: str | os.PathLike[str] | None = None,
+    config: str | os.PathLike[str] | None = None,
+    environ: Mapping[str, str] = os.environ,
+) -> Location:
+    """Find the network that a command uses. Arguments come first, then variables, then the configuration file.
+
+    config: the configuration file. Default: PYCHAIN_CONFIG, or else `pychain.toml` in the data directory.
+
+    Raises ConfigError if the network is unknown or a file is invalid.
+    """
+    given = {"network": network, "datadir": datadir, "config": config}
+    values = {name: environ.get(f"PYCHAIN_{name.upper()}") or None for name in given}
+    values |= {name: os.fspath(value) for name, value in given.items() if value is not None}
+    chosen = {name: value for name, value in values.items() if value is not None}
+    for name, value in chosen.items():
+        if not value:
+            raise ConfigError(f"--{name} is empty")
+    if "config" in chosen:
+        return find_network(**_selection_in(Path(chosen.pop("config")), required=True) | chosen)
+
+    # The file is in the data directory, which itself depends on the network. So look once without the file.
+    first = find_network(**chosen) if "network" in chosen else None
+    directory = first.datadir if first else data_directory(chosen.get("datadir"), DEFAULT_NETWORK)
+    selection = _selection_in(directory / CONFIG_FILE, required=False) | chosen
+    found = first if first and selection == chosen else find_network(**selection)
+    if found.datadir != directory:
+        raise ConfigError(
+            f"{directory / CONFIG_FILE} sets another data directory, {found.datadir}: use --datadir to select it"
+        )
+    return found._replace(is_chosen=bool(selection))
+
+
+def find_network(network: str | None = None, datadir: str | None = None) -> Location:
+    """Find a network from the values of the settings `network` and `datadir`, where None means "not set".
+
+    Raises ConfigError if the network is unknown, or its spec cannot be read.
+    """
+    if network is None:
+        directory = data_directory(datadir, DEFAULT_NETWORK)
+        return _kept_network(directory) or Location(DEFAULT_NETWORK, directory)
+    if network in PACKAGED_NETWORKS:
+        return Location(network, data_directory(datadir, network))
+    if "/" in network or network.endswith(".toml"):
+        name, text = _read_spec(Path(network))
+        return Location(name, data_directory(datadir, name), Path(network), text)
+    if re.match(NETWORK_NAME, network):
+        directory = data_directory(datadir, network)
+        for place in (datadir, None):
+            kept = _kept_network(data_directory(place, network))
+            if kept is not None and kept.name == network:
+                return kept._replace(datadir=directory)
+    known = known_networks()
+    raise ConfigError(
+        f"network '{network}' is unknown; there are {', '.join(known)}, or a file's path"
+        + (did_you_mean(network, known) or ". To add a network, see `pychain network --help` for `create` and `join`")
+    )
+
+
+def data_directory(datadir: str | None, name: str) -> Path:
+    """Return the absolute path of `datadir`, or if that is None, of the default directory of the network `name`."""
+    if datadir is None:
+        return user_directory(APP_NAME, "--datadir") / name
+    try:
+        return Path(datadir).expanduser().absolute()
+    except (RuntimeError, ValueError, OSError) as error:
+        raise ConfigError(f"datadir {datadir!r} is not a path: {error}") from None
+
+
+def known_networks() -> list[str]:
+    """Return the names that select a network: the packaged ones, then those with a spec in their default directory."""
+    try:
+        names = sorted(file.parent.name for file in user_directory(APP_NAME, "--datadir").glob(f"*/{SPEC_FILE}"))
+    except (ConfigError, OSError):
+        names = []
+    return [*PACKAGED_NETWORKS, *[each for each in names if each not in PACKAGED_NETWORKS]]
+
+
+def other_networks(location: Location, has_it: Callable[[Path], bool]) -> list[str]:
+    """Return the user's other networks whose data directory passes `has_it`, for an error about a missing --network.
+
+    The list is empty if the user chose `location`, because the option was then not forgotten.
+    """
+    if location.is_chosen:
+        return []
+    return [name for name in known_networks() if name != location.name and has_it(data_directory(None, name))]
+
+
+def read_config(path: Path, *, required: bool) -> dict[str, Any]:
+    """Read a configuration file without checking its values. A missing file is an error only if it is `required`."""
+    try:
+        return parse_toml(read_text(path, MAX_CONFIG_BYTES))
+    except NoFileError:
+        if required:
+            raise
+        return {}
+    except DecodeError as error:
+        raise ConfigError(f"{path}: {error}") from None
+
+
+def resolve_relative_path(config: Path, named: str) -> str:
+    """Resolve a `FILE` or `FILE:NAME` value from the configuration file `config`.
+
+    If the file is not in the working directory but is next to `config`, returns that path. Otherwise returns the value
+    unchanged.
+    """
+    file = named.partition(":")[0]
+    is_there = "." in file and not os.path.exists(file) and (config.parent / file).is_file()
+    return str(config.parent / named) if is_there else named
+
+
+def _selection_in(config: Path, *, required: bool) -> dict[str, str]:
+    """Return the settings `network` and `datadir`, as far as a configuration file has them."""
+    table = read_config(config, required=required)
+    selection = {name: table[name] for name in ("network", "datadir") if name in table}
+    for name, value in selection.items():
+        if not isinstance(value, str) or not value:
+            raise ConfigError(f"{config}: {name}: expected a text in quotes, not {value!r}")
+    if "network" in selection:
+        selection["network"] = resolve_relative_path(config, selection["network"])
+    return selection
+
+
+def _kept_network(datadir: Path) -> Location | None:
+    """Return the network of a data directory's `spec.toml`, or None if there is no such file."""
+    file = datadir / SPEC_FILE
+    if not os.path.isfile(file):
+        return None
+    name, text = _read_spec(file)
+    return Location(name, datadir, file, text)
+
+
+def _read_spec(file: Path) -> tuple[str, str]:
+    """Return the network's name and the text of a spec file. Raises ConfigError if it is unreadable or has no name."""
+    text = read_text(file, MAX_SPEC_BYTES)
+    try:
+        name = parse_toml(text).get("name")
+    except DecodeError as error:
+        raise UnnamedSpecError(file, str(error)) from None
+    if not isinstance(name, str) or not re.match(NETWORK_NAME, name):
+        raise UnnamedSpecError(file, "`name` must be 1 to 32 of a-z, 0-9, '_' and '-'")
+    return name, text
