@@ -1,0 +1,34 @@
+"""The data directory of a closed network. The directory decides whether a node is closed, and the spec does not.
+
+| file | content | present |
+|---|---|---|
+| `member.key` | the member's name, secret and certificate, and the address at which it joined; mode 0600 | always |
+| `manifest.json` | the newest signed manifest that this node has seen | always |
+| `network.key` | the secret network key; mode 0600 | only for the administrator |
+| `invited.json` | the names that were invited | only for the administrator |
+
+Every command imports this module, so it only checks which files exist. `files` reads and writes them.
+"""
+
+from __future__ import annotations
+
+from os.path import lexists
+from pathlib import Path
+
+MEMBER_FILE = "member.key"
+MANIFEST_FILE = "manifest.json"
+NETWORK_KEY_FILE = "network.key"
+INVITED_FILE = "invited.json"
+
+
+def is_closed(datadir: Path) -> bool:
+    """Returns True if the directory belongs to a closed network.
+
+    Any one of the files is enough, so that losing another cannot open the node.
+    """
+    return any(lexists(datadir / name) for name in (MEMBER_FILE, MANIFEST_FILE, NETWORK_KEY_FILE))
+
+
+def holds_network_key(datadir: Path) -> bool:
+    """Returns True if this is the data directory of a closed network's administrator."""
+    return lexists(datadir / NETWORK_KEY_FILE)
