@@ -78,7 +78,7 @@ class Node:
         self._ledger = parts.ledger
         self.queries = parts.queries
         # Every message needs these, so they are cached here to save an attribute lookup each.
-        self._protocol, self._outbox = parts.protocol, parts.outbox
+        self._protocol, self._peers, self._outbox = parts.protocol, parts.peers, parts.outbox
         self._deadlines, self._message_deadlines = parts.deadlines, parts.message_deadlines
         self._turn_ns: int | None = None
         """The time of the last turn, if it left work that can be done without waiting for a result."""
@@ -129,7 +129,7 @@ class Node:
                 needs_turn = self._turn_ns is not None or self._message_deadlines.next > mono_ns
             elif type(incoming) is BytesDrained:
                 parts = self._parts
-                parts.peers.on_drained(incoming.peer, incoming.count, now)
+                self._peers.on_drained(incoming.peer, incoming.count, now)
                 # Room in a send buffer matters only if this peer's requests were paused for lack of it.
                 if not parts.serving.waits_for(incoming.peer):
                     return []
@@ -144,6 +144,8 @@ class Node:
                 self._message_deadlines.poll(now)
         except OSError as error:  # the disk could not read something that the node needs
             self._fail(str(error))
+        if self._peers.unsealed:
+            self._peers.flush()
         return self._outbox.pop_effects()
 
     def deadline(self) -> int | None:
@@ -239,9 +241,8 @@ class Node:
 
     def _disconnect_peers(self) -> None:
         """Disconnect all peers with the reason that this node is shutting down."""
-        peers = self._parts.peers
-        for peer in list(peers.all()):
-            peers.hang_up(peer.peer_id, GoodbyeCode.SHUTTING_DOWN, "this node is stopping")
+        for peer in list(self._peers.all()):
+            self._peers.hang_up(peer.peer_id, GoodbyeCode.SHUTTING_DOWN, "this node is stopping")
 
     def _finish_stop(self, fault: str | None) -> None:
         """Answer all open requests and emit `Stopped`. `fault` is the error message, or None for a clean stop."""

@@ -10,7 +10,7 @@ Invariants:
 - A message is returned only if the current state allows its type.
 - The frame limit bounds the memory that a peer can occupy. It is 4 KiB before hello and `UNASKED_FRAME` after it. It is
   large enough for a block only while we expect a block from this peer.
-- `sent.bytes - drained_bytes` is the number of bytes that the runtime still buffers for this peer.
+- `sent.bytes - drained_bytes` is the number of bytes that wait for this peer: unsealed frames and the runtime's buffer.
 """
 
 from __future__ import annotations
@@ -334,6 +334,10 @@ class Peer:
 
     def pack(self, message: Fields) -> bytes:
         """Encode, frame and encrypt a message, count it as sent, and return the bytes to write to the stream."""
+        return self.seal(self.frame(message))
+
+    def frame(self, message: Fields) -> bytes:
+        """Encode and frame a message, and count it as sent. Unless the channel is bare, `seal` must follow."""
         # A request for a block raises the frame limit, so that the response fits.
         if type(message) in REQUESTS and self._large_answers.record_request(message):
             self._update_frame_limit()
@@ -342,9 +346,13 @@ class Peer:
             self.sent.messages[data[LENGTH_BYTES]] += 1
         except KeyError:
             self.sent.count(data[LENGTH_BYTES])
-        if not self.is_bare:
-            data = self.channel.seal(data)
         self.sent.bytes += len(data)
+        return data
+
+    def seal(self, frames: bytes) -> bytes:
+        """Encrypt one or more results of `frame`, and return the bytes to write to the stream."""
+        data = self.channel.seal(frames)
+        self.sent.bytes += len(data) - len(frames)  # the frames are counted already
         return data
 
     def on_drained(self, count: int) -> None:

@@ -1,4 +1,8 @@
-"""The table of a node's connections, through which managers send messages."""
+"""The table of a node's connections, through which managers send messages.
+
+The messages that one input causes for a peer are encrypted together and leave in one write, because a call of the
+cipher and a system call cost far more than a small message. So the node must call `flush` after each input.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +37,8 @@ class Peers:
         """The connections by their numbers. Read-only for other classes."""
         self.get: Callable[[int], Peer | None] = self.by_id.get
         """Returns the peer with the given number, or None if it is no longer connected."""
+        self.unsealed: dict[int, list[bytes]] = {}
+        """The frames that wait for `flush`, by the number of their peer. Read-only for other classes."""
         self._received = Traffic()
         self._sent = Traffic()
         """The traffic of the connections that have closed."""
@@ -66,12 +72,14 @@ class Peers:
 
     def on_goodbye(self, peer: Peer) -> None:
         """Close the connection of a peer that has sent goodbye, without sending anything more."""
+        self._flush_peer(peer)
         peer.on_goodbye()
         self.outbox.emit(HangUp(peer.peer_id, peer.goodbye_reason or "peer said goodbye"))
 
     def remove_peer(self, peer_id: int) -> Peer | None:
         """Remove a closed connection and add its traffic to the totals. Returns the peer, or None if it is unknown."""
         peer = self.by_id.pop(peer_id, None)
+        self.unsealed.pop(peer_id, None)
         if peer is not None:
             peer.on_closed()
             self._received.add(peer.received)
@@ -107,12 +115,25 @@ class Peers:
         peer = self.by_id.get(peer_id)
         if peer is None or not peer.can_be_sent_to:
             return
-        data = peer.pack(message)
-        if data:  # empty if the channel's flow control holds the bytes back
-            self.outbox.effects.append(Send(peer_id, data))
+        frame = peer.frame(message)
+        if peer.is_bare:  # there is nothing to encrypt
+            self.outbox.effects.append(Send(peer_id, frame))
+        else:
+            self.unsealed.setdefault(peer_id, []).append(frame)
         # For a plaintext channel the queue length is computed inline, which saves a call for each message.
         if not peer.is_bare or peer.sent.bytes - peer.drained_bytes > self._unsent_limit:
             self._check_unsent(peer)
+
+    def flush(self) -> None:
+        """Encrypt the waiting frames of each peer, and emit them as one `Send`."""
+        for peer_id in list(self.unsealed):
+            self._flush_peer(self.by_id[peer_id])
+
+    def _flush_peer(self, peer: Peer) -> None:
+        frames = self.unsealed.pop(peer.peer_id, None)
+        # The result of `seal` is empty if the channel's flow control holds the bytes back.
+        if frames and (data := peer.seal(b"".join(frames))):
+            self.outbox.emit(Send(peer.peer_id, data))
 
     def _check_unsent(self, peer: Peer) -> None:
         """Disconnect the peer if its send queue is over the limit."""
@@ -124,6 +145,7 @@ class Peers:
         peer = self.by_id.get(peer_id)
         if peer is None or not peer.is_open:
             return
+        self._flush_peer(peer)
         is_backlogged = peer.unsent() > MAX_UNSENT_FOR_GOODBYE
         goodbye = peer.hang_up(code, text)
         if goodbye:
@@ -134,6 +156,7 @@ class Peers:
         """Close a connection immediately, without sending a goodbye."""
         peer = self.by_id.get(peer_id)
         if peer is not None and peer.is_open:
+            self._flush_peer(peer)
             peer.on_goodbye()
             self.outbox.emit(HangUp(peer_id, reason, at_once=True))
 
