@@ -119,7 +119,7 @@ async def fetch_funded_account(node: Client, spec: ChainSpec, sender: AccountInf
     """Fetch the sender's account from the node. Raises WalletError if it cannot cover the amount and the fee."""
     await require_same_chain(node, spec)
     account = await node.account(encode_address(spec.hrp, sender.public_key))
-    require_funds(sender, account, payment.amount + payment.fee)
+    await require_funds(node, sender, account, payment.amount + payment.fee)
     return account
 
 
@@ -143,9 +143,12 @@ def query_if_running(context: Context, question: Callable[[Client], Awaitable[T]
         return None
 
 
-def require_funds(sender: AccountInfo, account: Account, cost: int) -> None:
-    """Raise WalletError if the account cannot spend `cost`. An empty account cannot even send a free transfer."""
-    if account.balance == 0:
+async def require_funds(node: Client, sender: AccountInfo, account: Account, cost: int) -> None:
+    """Raise WalletError if the account cannot spend `cost`.
+
+    An empty account can send a transfer that costs nothing only if the node has `free_transfers`.
+    """
+    if account.balance == 0 and (cost > 0 or not (await node.mempool_info()).free_transfers):
         immature = f", {format_coins(account.immature)} are immature" if account.immature else ""
         raise WalletError(f"account '{sender.label}' has no coins yet{immature}")
     if cost > account.available:

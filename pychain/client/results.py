@@ -150,6 +150,8 @@ class MempoolInfo(Struct, frozen=True):
     bytes: int
     maxmempool: int
     minrelaytxfee: int
+    max_pending_per_account: int = 64
+    free_transfers: bool = False
 
 
 class MempoolEntry(Struct, frozen=True):

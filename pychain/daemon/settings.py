@@ -23,7 +23,8 @@ from pychain.chain.spec import MAX_SPEC_BYTES, PACKAGED_NETWORKS, ChainSpec, pac
 from pychain.consensus.fork_choice import FORK_CHOICE_RULES
 from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.rulebook import Rulebook
-from pychain.ledger.mempool import DEFAULT_MAX_BYTES, DEFAULT_RELAY_FEE, MempoolLimits
+from pychain.daemon.closed import is_closed
+from pychain.ledger.mempool import DEFAULT_MAX_BYTES, MempoolLimits, network_limits
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import PING_INTERVAL_NS
 from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
@@ -197,7 +198,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     min_relay_fee: Annotated[int, msgspec.Meta(ge=0, le=10**12)] | None = None
     """The lowest fee rate that the mempool accepts, in base units per 1,000 bytes.
 
-    Default: 1,000, but 0 on dev networks.
+    Default: 1,000, but 0 on dev networks and where the spec's `free_transfers` has an effect.
     """
     log_level: Literal["debug", "info", "warning", "error"] = "info"
     """The least severe level that is logged: `debug`, `info`, `warning` or `error`."""
@@ -313,10 +314,11 @@ def resolve(options: Options) -> Settings:
     _check_libp2p(options, spec, has_relayed_peers=bool(relayed))
     listen = _listen_hosts(options, spec)
     _check_allowed_hosts(options.api_allowed_hosts)
+    datadir = _resolve_datadir(options.datadir, spec.name)
     return Settings(
         options=options,
         spec=spec,
-        datadir=_resolve_datadir(options.datadir, spec.name),
+        datadir=datadir,
         listen=listen,
         p2p_port=spec.p2p_port if options.p2p_port is None else options.p2p_port,
         api_port=spec.api_port if options.api_port is None else options.api_port,
@@ -329,7 +331,7 @@ def resolve(options: Options) -> Settings:
         proxy=proxy,
         mine_to=None if options.mine is None else _parse_account("mine", spec, options.mine),
         watched=tuple(_parse_account("watch", spec, address) for address in options.watch),
-        mempool=_mempool_limits(options, spec),
+        mempool=_mempool_limits(options, spec, datadir),
         api_users=_parse_users(options.api_users),
     )
 
@@ -403,11 +405,11 @@ def _check_allowed_hosts(hosts: Iterable[str]) -> None:
             raise ConfigError(f'api_allowed_hosts: \'{host}\' is not one host; list them separately, as in ["a", "b"]')
 
 
-def _mempool_limits(options: Options, spec: ChainSpec) -> MempoolLimits:
-    """Return the mempool's size limit and minimum fee rate. Dev networks need no fee by default."""
-    default_fee = 0 if spec.dev else DEFAULT_RELAY_FEE
-    relay_fee = default_fee if options.min_relay_fee is None else options.min_relay_fee
-    return MempoolLimits(max_bytes=options.max_mempool_bytes, relay_fee=relay_fee)
+def _mempool_limits(options: Options, spec: ChainSpec, datadir: Path) -> MempoolLimits:
+    """Return the mempool's limits: the network's defaults, with the operator's size limit and minimum fee rate."""
+    limits = network_limits(spec, is_closed=is_closed(datadir))
+    relay_fee = limits.relay_fee if options.min_relay_fee is None else options.min_relay_fee
+    return msgspec.structs.replace(limits, max_bytes=options.max_mempool_bytes, relay_fee=relay_fee)
 
 
 def _check_faults(faults: str, spec: ChainSpec) -> None:

@@ -4,7 +4,7 @@ Invariants of every queue that is not stale:
 
 - Its sequences are consecutive, and begin at the account's next sequence at the working tip.
 - The account's confirmed balance covers all its amounts and fees. Incoming pending transfers do not count.
-- It has at most `MAX_PENDING_PER_ACCOUNT` transfers, all with verified signatures.
+- It has at most `max_pending_per_account` transfers, all with verified signatures.
 
 So queues do not depend on each other: any prefix of any queue can be mined, in any order among accounts, and there are
 no ancestor packages to track. It also follows that only the last transfer of a queue can be evicted.
@@ -27,6 +27,7 @@ from typing import Any, NamedTuple, Protocol
 from msgspec import Struct
 
 from pychain.base.errors import PychainError
+from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import SHARED_TYPE, TRANSFER_BYTES, SharedTransfer, Transfer
 from pychain.consensus.state import Account, AccountReader
 from pychain.ledger.eviction import QueueEnds, Victim
@@ -34,7 +35,9 @@ from pychain.ledger.mempool_indexes import PackedTxids, Recipients
 from pychain.ledger.pending import Pending, Queue, cost_of, fee_rate
 
 MAX_PENDING_PER_ACCOUNT = 64
-"""Bounds the work when one account changes, and how much of the pool one funded key can fill cheaply."""
+"""The default of `max_pending_per_account`. It bounds how much of the pool one funded key can fill cheaply."""
+MAX_PENDING_WITH_APPS = 10_000
+"""The default on a development node with an application, where one account often sends all calls."""
 DEFAULT_MAX_BYTES = 64 * 1024 * 1024
 """About 400,000 transfers without a memo."""
 DEFAULT_RELAY_FEE = 1_000
@@ -53,6 +56,7 @@ class Policy(Enum):
     KNOWN = "txn-already-in-mempool"
     SEQUENCE_USED = "bad-tx-sequence-used"
     SEQUENCE_GAP = "bad-tx-sequence-gap"
+    SEQUENCE_PENDING = "sequence-pending"
     TOO_MANY_PENDING = "too-many-pending"
     UNFUNDED = "bad-tx-balance"
     SIGNATURE = "bad-tx-signature"
@@ -91,6 +95,27 @@ class MempoolLimits(Struct, frozen=True):
     max_bytes: int = DEFAULT_MAX_BYTES
     relay_fee: int = DEFAULT_RELAY_FEE
     expiry_s: int = DEFAULT_EXPIRY_S
+    max_pending_per_account: int = MAX_PENDING_PER_ACCOUNT
+    free_transfers: bool = False
+    """Whether an account without coins may send transfers that cost nothing."""
+
+
+def network_limits(spec: ChainSpec, *, is_closed: bool = False, runs_apps: bool = False) -> MempoolLimits:
+    """Returns the default mempool limits of a node on this network. A value in the spec wins over the other arguments.
+
+    is_closed: whether the network admits only its members.
+    runs_apps: whether the node runs an application.
+    """
+    develops_apps = spec.dev and runs_apps
+    wants_free = develops_apps if spec.free_transfers is None else spec.free_transfers
+    # On an open network anyone could fill the mempool at no cost.
+    is_free = wants_free and (spec.dev or is_closed)
+    default_pending = MAX_PENDING_WITH_APPS if develops_apps else MAX_PENDING_PER_ACCOUNT
+    return MempoolLimits(
+        relay_fee=0 if spec.dev or is_free else DEFAULT_RELAY_FEE,
+        max_pending_per_account=spec.max_pending_per_account or default_pending,
+        free_transfers=is_free,
+    )
 
 
 class Change(NamedTuple):
@@ -304,10 +329,8 @@ class Mempool:
             raise PolicyError(
                 Policy.SEQUENCE_USED, f"sequence {transfer.sequence}, the account's next is {account.sequence}"
             )
-        if index >= MAX_PENDING_PER_ACCOUNT:
-            raise PolicyError(
-                Policy.TOO_MANY_PENDING, f"an account may have {MAX_PENDING_PER_ACCOUNT} pending transfers"
-            )
+        if index >= (most := self.limits.max_pending_per_account):
+            raise PolicyError(Policy.TOO_MANY_PENDING, f"an account may have {most} pending transfers")
         self._check_funds(transfer, account, queue, coming)
         growth = size
         # The queue has a transfer with this sequence, so the new one must replace it by fee.
@@ -349,7 +372,7 @@ class Mempool:
             costs[transfer.sequence] = cost
             total = sum(costs.values())
         # With a relay fee of 0 a transfer can cost nothing, and keys without coins could then fill the mempool.
-        if account.balance == 0:
+        if account.balance == 0 and not self.limits.free_transfers:
             raise PolicyError(Policy.UNFUNDED, "the account's confirmed balance is 0")
         if total > account.balance:
             raise PolicyError(Policy.UNFUNDED, f"all that is pending costs {total}, the account has {account.balance}")
@@ -499,14 +522,15 @@ class Mempool:
         for pending in before:
             if pending.transfer.txid not in stays:
                 self._unregister(
-                    pending, _exclusion_reason(pending.transfer.sequence - account.sequence, len(queue), obstacle)
+                    pending,
+                    _exclusion_reason(pending.transfer.sequence - account.sequence, len(queue), obstacle, self.limits),
                 )
         for pending in returning.values():
             if pending.transfer.txid in stays:
                 self._register(pending)
                 self._changes.append(Change(pending.transfer, None))
             elif pending.transfer.txid not in self._mined:
-                why = _exclusion_reason(pending.transfer.sequence - account.sequence, len(queue), obstacle)
+                why = _exclusion_reason(pending.transfer.sequence - account.sequence, len(queue), obstacle, self.limits)
                 self._changes.append(Change(pending.transfer, why))
         self._set_queue(sender, tuple(queue))
 
@@ -521,7 +545,7 @@ class Mempool:
         """Returns the longest valid queue that can be built from `offered`, and the reason why it ends there."""
         queue: list[Pending] = []
         left = account.balance
-        while len(queue) < MAX_PENDING_PER_ACCOUNT:
+        while len(queue) < self.limits.max_pending_per_account:
             pending = offered.get(account.sequence + len(queue))
             if pending is None:
                 return queue, Policy.SEQUENCE_GAP
@@ -605,7 +629,7 @@ class Mempool:
                 self._drop_last(victim.pending, Policy.FULL)
 
 
-def _exclusion_reason(index: int, length: int, obstacle: Policy) -> Policy:
+def _exclusion_reason(index: int, length: int, obstacle: Policy, limits: MempoolLimits) -> Policy:
     """Returns the reason why a transfer is not in its account's rebuilt queue.
 
     index: the transfer's sequence minus the account's next sequence.
@@ -615,7 +639,7 @@ def _exclusion_reason(index: int, length: int, obstacle: Policy) -> Policy:
     # The chain or the rebuilt queue has another transfer with this sequence.
     if index < length:
         return Policy.CONFLICT
-    if index >= MAX_PENDING_PER_ACCOUNT:
+    if index >= limits.max_pending_per_account:
         return Policy.TOO_MANY_PENDING
     # Only the first transfer after the queue's end hit the obstacle. The later ones lack their predecessor.
     return obstacle if index == length else Policy.SEQUENCE_GAP

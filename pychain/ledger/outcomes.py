@@ -103,6 +103,7 @@ class Candidate(Struct):
     disconnected block.
 
     is_own: whether it was submitted to this node, now or earlier.
+    is_new: whether it must be refused if a transfer with its sender and sequence is pending.
     waiting_since: the wall second at which it began to wait outside the mempool, None if it has not.
     queue_index, losses: arguments of `Mempool.is_check_current`.
     """
@@ -111,6 +112,7 @@ class Candidate(Struct):
     peer: int | None
     request: int | None = None
     is_own: bool = False
+    is_new: bool = False
     waiting_since: int | None = None
     queue_index: int = 0
     losses: int = -1

@@ -211,16 +211,18 @@ class TransferIntake:
         """Returns the candidates that are being verified, are queued for that, or wait as contenders."""
         return chain(*self._jobs.values(), self._batch, *self._contenders.values())
 
-    def offer(self, raw: bytes, request: int, now: Now) -> None:
+    def offer(self, raw: bytes, request: int, now: Now, *, is_new: bool = False) -> None:
         """Start admitting a transfer from the API at once.
 
-        The result appears in the outcomes under the id `request`.
+        The result appears in the outcomes under the id `request`. See `Candidate` for `is_new`.
         """
         self._is_busy = True
         (read,) = self._read((raw,))
-        self._process_parsed(read, None, request, now)
+        self._process_parsed(read, None, request, now, is_new=is_new)
 
-    def _process_parsed(self, read: ReadTransfer, peer: int | None, request: int | None, now: Now) -> None:
+    def _process_parsed(
+        self, read: ReadTransfer, peer: int | None, request: int | None, now: Now, *, is_new: bool = False
+    ) -> None:
         """Refuse a transfer that failed to parse, or start admitting it. Its source is a peer, a request or neither."""
         txid, transfer = read
         if isinstance(transfer, RuleError):
@@ -228,7 +230,7 @@ class TransferIntake:
             self._outcomes.refused.append(Refusal(txid, self._parse_error(transfer), peer, request))
         else:
             is_own = request is not None or (peer is None and txid in self.adopted)
-            self._start_admission(Candidate(transfer, peer, request, is_own), now)
+            self._start_admission(Candidate(transfer, peer, request, is_own, is_new), now)
 
     def _parse_error(self, error: RuleError) -> RuleError:
         """Returns the error to report for a malformed transfer.
@@ -259,6 +261,14 @@ class TransferIntake:
             self._holding.check_submission(transfer)
         return index
 
+    def _check_new(self, transfer: Transfer) -> None:
+        """Raise PolicyError if this transfer, or another one with its sender and sequence, is pending."""
+        sender, sequence = transfer.sender, transfer.sequence
+        is_queued = self._accounts.account(sender).sequence <= sequence < self.mempool.next_sequence(sender)
+        is_deferred = any(each.sequence == sequence for each in self.own.deferred_of(sender))
+        if is_queued or is_deferred or transfer.txid in self._checking:
+            raise PolicyError(Policy.SEQUENCE_PENDING, f"a transfer with sequence {sequence} is pending already")
+
     def _begin_check(self, transfer: Transfer) -> None:
         """Count a transfer's signatures as waiting for verification."""
         count = transfer.parts.signers.bit_count() if isinstance(transfer, SharedTransfer) else 1
@@ -274,6 +284,8 @@ class TransferIntake:
         transfer = candidate.transfer
         coming = self._unverified_by_sender.get(transfer.sender)
         try:
+            if candidate.is_new:
+                self._check_new(transfer)
             candidate.queue_index = self._check(transfer, candidate.is_own)
         except PolicyError as error:
             self._refuse(candidate, error, now)
@@ -305,7 +317,9 @@ class TransferIntake:
             contenders.append(candidate)
         else:
             text = f"{MAX_CONTENDERS} others with its sequence wait for a signature check"
-            self._refuse(candidate, PolicyError(Policy.CONFLICT, text), now)
+            self._refuse(
+                candidate, PolicyError(Policy.SEQUENCE_PENDING if candidate.is_new else Policy.CONFLICT, text), now
+            )
             if candidate.peer is not None:
                 self._outcomes.missed.append(candidate.peer)
 
@@ -334,6 +348,9 @@ class TransferIntake:
         An own transfer that is already pending is reported as accepted instead.
         """
         transfer, policy = candidate.transfer, error.policy
+        if policy is Policy.SEQUENCE_PENDING:  # the transfer itself may be fine, so nothing is remembered about it
+            self._outcomes.refused.append(Refusal(transfer.txid, error, None, candidate.request))
+            return
         is_deferred = transfer.txid in self.own.unmined and policy is not Policy.SEQUENCE_USED
         if candidate.is_own and (transfer.txid in self._pending or is_deferred):
             # A pending transfer was submitted again. It is an own transfer from now on, and is announced again.
@@ -405,6 +422,8 @@ class TransferIntake:
         try:
             # The tip or the mempool may have changed while the signature was being verified.
             if not self.mempool.is_check_current(transfer, candidate.queue_index, candidate.losses):
+                if candidate.is_new:
+                    self._check_new(transfer)
                 self.mempool.check(transfer)
             if candidate.is_own:
                 self._holding.check_submission(transfer)

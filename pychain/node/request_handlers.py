@@ -151,7 +151,7 @@ class RequestHandlers:
     # --- transfers
 
     def _submit_transfer(self, request_id: int, request: SubmitTransfer, now: Now) -> None:
-        self._transfers.offer(request.raw, request_id, now)
+        self._transfers.offer(request.raw, request_id, now, is_new=request.is_new)
 
     def _test_transfer(self, request_id: int, request: TestTransfer, now: Now) -> None:
         try:

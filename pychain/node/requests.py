@@ -45,9 +45,13 @@ class AwaitRest(Struct, frozen=True):
 
 class SubmitTransfer(Struct, frozen=True):
     """Submit a raw transfer to the mempool and announce it, again if it is pending already. The node keeps it until it
-    is deep in the chain or dropped. Answer: its txid, or `Refused`."""
+    is deep in the chain or dropped. Answer: its txid, or `Refused`.
+
+    is_new: refuse the transfer ("sequence-pending") if any transfer with its sender and sequence is pending.
+    """
 
     raw: bytes
+    is_new: bool = False
 
 
 class TestTransfer(Struct, frozen=True):

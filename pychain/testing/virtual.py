@@ -23,7 +23,7 @@ from pychain.daemon.log import describe
 from pychain.devnet.keys import node_key
 from pychain.devnet.links import Quality, check_quality, complete_groups
 from pychain.devnet.topology import Links
-from pychain.ledger.mempool import MempoolLimits
+from pychain.ledger.mempool import network_limits
 from pychain.node.config import NodeConfig
 from pychain.node.events import Event as NodeEvent
 from pychain.node.requests import SetNetworking
@@ -127,9 +127,7 @@ class VirtualNetwork(Runtime):
         """
         rulebook = Rulebook(spec)
         simulation = World(rulebook, seed, LinkModel(latency_ns=LATENCY_NS))
-        config = NodeConfig(
-            rulebook, ping_interval_s=PING_S, mempool=MempoolLimits(relay_fee=0) if spec.dev else MempoolLimits()
-        )
+        config = NodeConfig(rulebook, ping_interval_s=PING_S, mempool=network_limits(spec))
         driven = participants or {}
         for index in range(count):
             simulation.add(

@@ -70,6 +70,10 @@ class MempoolInfo(Struct, kw_only=True):
         ),
     ]
     fullrbf: Annotated[bool, Meta(description="whether any transfer can be replaced by one that pays more")]
+    max_pending_per_account: Annotated[int, Meta(ge=1, description="how many pending transfers one account may have")]
+    free_transfers: Annotated[
+        bool, Meta(description="whether an account without coins may send transfers that cost nothing")
+    ]
 
 
 class Acceptance(Struct, kw_only=True):
@@ -231,6 +235,8 @@ def getmempoolinfo(context: Context) -> MempoolInfo:
         minrelaytxfee=mempool.limits.relay_fee,
         incrementalrelayfee=mempool.limits.relay_fee,
         fullrbf=True,
+        max_pending_per_account=mempool.limits.max_pending_per_account,
+        free_transfers=mempool.limits.free_transfers,
     )
 
 

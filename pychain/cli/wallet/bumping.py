@@ -151,4 +151,6 @@ async def _require_replaceable(
     if old.sequence < account.next_sequence:
         raise WalletError("the payment is mined already, or another one with its sequence")
     # The available balance already has the old payment subtracted, so only the difference is needed.
-    require_funds(sender, account, new.payment.amount + new.payment.fee - old.payment.amount - old.payment.fee)
+    await require_funds(
+        node, sender, account, new.payment.amount + new.payment.fee - old.payment.amount - old.payment.fee
+    )

@@ -307,7 +307,7 @@ def _prepare_publication(context: Context, name: str, condition: Condition) -> t
         draft = Payment(others[0], amount=0, memo=condition.raw)
         payment = (await quote(node, context.spec, sender, draft, FeeChoice(fee=None))).payment
         account = await node.account(encode_address(context.spec.hrp, sender.public_key))
-        require_funds(sender, account, payment.fee * len(others))
+        await require_funds(node, sender, account, payment.fee * len(others))
         return [replace(payment, recipient=key) for key in others]
 
     return sender, context.query_node(ask)
