@@ -76,6 +76,10 @@ class Definition:
         """The SHA-256 of the file, in hex."""
         return self.file.sha256
 
+    def locate(self, line: int) -> str:
+        """Returns `FILE:LINE: `. The directory is left out, because receipts should be the same on all nodes."""
+        return f"{self.file.path.rpartition('/')[2]}:{line}: "
+
     def schemas(self) -> dict[str, dict[str, Schema]]:
         """Returns the JSON Schemas of the `tables`, the `actions` and the `views`, each by their names."""
         return {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pychain.base.errors import ConfigError, DecodeError, PychainError
+from pychain.chain.hashes import hash_hex
 
 
 class BadCallError(DecodeError):
@@ -31,9 +32,11 @@ class ViewFailedError(PychainError):
 class MachineError(PychainError):
     """The application's code met an error that another machine might not meet, so it has no result.
 
+    cause: the error, beginning with the file and the line.
     txid: the transfer that was being executed, or None in a view or in the new call of a dry run.
     """
 
-    def __init__(self, message: str, txid: bytes | None = None) -> None:
-        super().__init__(message)
+    def __init__(self, cause: str, txid: bytes | None = None) -> None:
+        super().__init__(cause if txid is None else f"{cause} (in transaction {hash_hex(txid)})")
+        self.cause = cause
         self.txid = txid

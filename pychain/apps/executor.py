@@ -207,9 +207,7 @@ class Executor:
         try:
             return self._runner.run(method, tx, arguments)
         except MachineError as error:
-            if txid == ZERO_HASH:
-                raise
-            raise MachineError(f"{error} (in transaction {tx.txid})", txid) from None
+            raise MachineError(error.cause, None if txid == ZERO_HASH else txid) from None
 
     def _unexecuted_receipt(self, call: Transfer, status: Status) -> Receipt:
         sender = self.definition.addresses.encode(call.sender)

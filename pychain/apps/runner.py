@@ -83,17 +83,14 @@ class Runner:
             self.impurity = self._describe(method, error)
 
     def _describe(self, method: Method, error: BaseException) -> str:
-        """Returns one line for an exception, which begins with the innermost line of the application's file.
-
-        The file's directory is left out, because receipts are public and should be the same on all nodes.
-        """
+        """Returns one line for an exception, which begins with the innermost line of the application's file."""
         path = self._definition.file.path
         lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == path]
         line = lines[-1] if lines else method.line
         text = _message_of(error).removeprefix(f"{path}:{line}: ")[:MAX_ERROR_CHARACTERS]
         if not isinstance(error, (RequirementError, ImpureError, Interruption)):
             text = f"{type(error).__name__}: {text}".removesuffix(": ")
-        return printable(f"{path.rpartition('/')[2]}:{line}: {text}")
+        return printable(self._definition.locate(line) + text)
 
 
 def _encode_result(result: object) -> bytes:

@@ -39,6 +39,7 @@ _SECTIONS = {
         "peers": "list, add and ban peers",
         "stamp": "timestamp files on the chain",
         "verify": "verify a timestamp proof",
+        "app": "create, check and use applications",
     },
     "Development and mining": {
         "mine": "mine blocks on a development network",

@@ -1,0 +1,26 @@
+"""`pychain app`: create and check applications, and use those that a node runs."""
+
+from __future__ import annotations
+
+import click
+
+from pychain.cli.app.check import check
+from pychain.cli.app.new import new
+from pychain.cli.context import common_options
+
+
+@click.group("app")
+@common_options
+def command() -> None:
+    """Create, check and use applications: your own tables and rules on the chain.
+
+    \b
+    Create an application, check it, and run it on a development node:
+        pychain app new registry
+        pychain app check registry/registry.py
+        pychain node --network dev --app registry/registry.py
+    """
+
+
+for _command in (new, check):
+    command.add_command(_command)

@@ -1,0 +1,55 @@
+"""`pychain app check`: searches an application for code that is not deterministic, without a node."""
+
+from __future__ import annotations
+
+import click
+
+from pychain.base.text import escape_controls
+from pychain.cli.arguments import FilePath
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.failures import FAILED
+from pychain.cli.output import print_json, print_table
+
+
+@click.command("check")
+@click.argument("file", type=FilePath(readable=False))
+@click.option("--seed", type=int, default=1, show_default=True, metavar="N", help="The seed of the generated calls.")
+@common_options
+@pass_context
+def check(context: Context, file: str, seed: int) -> None:
+    """Search an application for code that would make nodes disagree.
+
+    Generates calls, payments and views from the declared types, and compares several executions of each. This finds
+    globals, caches, mutable defaults, set order, hash(), clocks, random numbers and environment variables. It needs no
+    node. Exceptions are listed too, but do not fail the check, because they are the same on all nodes.
+
+    \b
+        pychain app check registry/registry.py
+        pychain app check registry/registry.py --seed 7 --json
+    """
+    from pychain.apps.loader import read_application
+    from pychain.cli.app.checking.search import Search
+
+    search = Search(read_application(file), seed)
+    search.run()
+    is_ok = all(problem.kind == "exception" for problem in search.problems)
+    if context.json:
+        problems = [problem._asdict() for problem in search.problems]
+        print_json({"ok": is_ok, "actions": search.actions, "problems": problems})
+    else:
+        _print_counts(search.actions)
+        for kind, action, message in search.problems:
+            click.echo(escape_controls(f"{kind} in {action or file}: {message}"))
+        click.echo("ok: all executions agreed" if is_ok else "not ok: nodes that run this file may disagree or stall")
+    if not is_ok:
+        raise click.exceptions.Exit(FAILED)
+
+
+def _print_counts(actions: dict[str, dict[str, int]]) -> None:
+    if actions:
+        columns = ("done", "refused", "failed")
+        print_table(("action", *columns), [(name, *counts.values()) for name, counts in actions.items()], right=columns)
+    if unreached := [name for name, counts in actions.items() if not counts["done"]]:
+        click.echo(
+            f"No generated call of {', '.join(unreached)} succeeded, so the check did not reach all of the code."
+        )
