@@ -49,11 +49,12 @@ class Commits:
         """Whether everything is on disk."""
         return self._in_progress is None and self._overlay.empty and not self._tree.changed
 
-    def work(self, block_follows: bool) -> None:
+    def work(self, block_follows: bool, hold: bool = False) -> None:
         """Start a commit of the accumulated changes, unless one is in progress.
 
         block_follows: whether a block is about to be connected. If so, a small batch that does not move the tip waits
             for it.
+        hold: start no commit in this turn, as if one were in progress.
         """
         overlay = self._overlay
         if (
@@ -63,10 +64,11 @@ class Commits:
             and self._tree.changed < ENCODE_THRESHOLD
         ):
             return
+        may_start = self._in_progress is None and not hold
         # Headers are also encoded while a commit is in progress, so that a large backlog does not stall a single turn.
-        if self._in_progress is None or self._tree.changed >= ENCODE_THRESHOLD:
+        if may_start or self._tree.changed >= ENCODE_THRESHOLD:
             self._overlay.put_index(self._tree.pop_changes())
-        if self._in_progress is None and not self._overlay.empty:
+        if may_start and not self._overlay.empty:
             job = self._outbox.new_job()
             # Remember the tip now, because the working tip may move on while the batch is being written.
             self._in_progress = (job, self._tree.tip)

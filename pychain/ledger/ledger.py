@@ -210,14 +210,15 @@ class Ledger:
         text = f"block {entry.height} ({hash_hex(entry.hash)}) {how} and will be fetched again"
         self.outbox.publish(Notice("warning", text))
 
-    def commit(self, *, at_once: bool = False) -> None:
+    def commit(self, *, at_once: bool = False, hold: bool = False) -> None:
         """Start a commit of the pending changes.
 
         The commit is put off if a block is about to be connected, so that both share one write. `at_once` prevents
-        that.
+        that. `hold` puts it off in any case, and the caller must then call again later.
         """
         if self.tree.changed or not self.overlay.empty:
-            self.commits.work(block_follows=not at_once and (self.activation.wants_turn or self.bodies.verifying > 0))
+            block_follows = not at_once and (self.activation.wants_turn or self.bodies.verifying > 0)
+            self.commits.work(block_follows, hold)
 
     @property
     def wants_turn(self) -> bool:

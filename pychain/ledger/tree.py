@@ -105,7 +105,7 @@ class BlockTree:
     @property
     def lead(self) -> int:
         """The best header's height minus the tip's height."""
-        return 0 if self._best == self.tip.row else self.best_header.height - self.tip.height
+        return 0 if self._best == self.tip.row else self.headers.height(self._best) - self.tip.height
 
     @property
     def best_excluded(self) -> Entry | None:

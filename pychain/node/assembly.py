@@ -15,6 +15,7 @@ from pychain.ledger.store import Store
 from pychain.libp2p.gossipsub import Gossipsub
 from pychain.libp2p.kademlia import Kademlia, key_of
 from pychain.node.block_requests import BlockRequests
+from pychain.node.commit_pace import CommitPace
 from pychain.node.config import Libp2pConfig, NodeConfig
 from pychain.node.events import Notice
 from pychain.node.libp2p.announcer import Announcer
@@ -273,6 +274,7 @@ class Parts:
         # The seeds are not used where the operator has configured peers to connect to.
         names = () if config.connect or config.connect_only else config.seeds
         self.seeds = Seeds(names, self.addresses, self.slots, peers, outbox, self.deadlines, proxied=config.proxied)
+        self.commit_pace = CommitPace(ledger, self.sync)
         self.blocks = BlockRequests(ledger, self.sync, pace)
         self.requests = RequestHandlers(
             self.blocks,

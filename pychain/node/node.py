@@ -196,7 +196,7 @@ class Node:
         # The tables and the block requests are called in every turn, because timers and finished commits affect them
         # without an outcome. The tables come before the commit, so that their changes are part of it.
         parts.tables.on_outcomes(outcomes, now)
-        ledger.commit(at_once=self._stopping)
+        ledger.commit(at_once=self._stopping, hold=not self._stopping and parts.commit_pace.should_hold(now))
         if not self._stopping:
             parts.blocks.on_outcomes(outcomes, now)
         elif ledger.commits.idle:

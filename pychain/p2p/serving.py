@@ -39,8 +39,11 @@ from pychain.p2p.peers import Peers
 from pychain.p2p.transfer_announcer import TransferAnnouncer
 
 READ_BYTES = 512 * 1024
-READ_BLOCKS = 64
-"""The most bytes and blocks in one disk read for a peer. Small blocks share a read, and a large one has its own."""
+READ_BLOCKS = limits.SYNC_BLOCKS_A_PEER
+"""The most bytes and blocks in one disk read for a peer.
+
+A whole request for small blocks is one read and one write. A large block has a read of its own.
+"""
 MAX_READS = 4
 """The most pending disk reads for all peers. Each holds at most one block of the maximum size, plus small ones."""
 MAX_QUEUED_BLOCKS = 2 * limits.MAX_INV

@@ -1,0 +1,53 @@
+"""A node that is far behind commits many small blocks at once, but never holds them back for long."""
+
+from __future__ import annotations
+
+from functools import cache
+
+import pytest
+
+from pychain.base.time import NS
+from pychain.node.commit_pace import FAR_BEHIND_BLOCKS, INTERVAL_NS
+from pychain.node.inputs import Stop
+from pychain.node.requests import SubmitBlock
+from pychain.testing.chainspec.forge import Forged, genesis
+from tests.node.test_sync_fetching import NETWORK, height, mute, owed, serve_all
+from tests.support.puppet import ChainPuppet, Stage, grow
+
+
+@cache
+def chain() -> list[Forged]:
+    return grow(NETWORK, genesis(NETWORK), FAR_BEHIND_BLOCKS + 100)
+
+
+@pytest.fixture
+def peer() -> ChainPuppet:
+    """A peer that has delivered the first 16 blocks of a long chain, and now stalls."""
+    peer = mute(Stage(NETWORK), chain())
+    serve_all(peer)
+    assert len(peer.served) == 16
+    assert height(peer.stage) == 0
+    return peer
+
+
+def test_held_blocks_become_durable_after_the_interval_although_the_peer_stalls(peer: ChainPuppet) -> None:
+    peer.stage.wait(INTERVAL_NS / NS)
+    assert height(peer.stage) == 16
+
+
+def test_a_stop_commits_the_held_blocks(peer: ChainPuppet) -> None:
+    peer.stage.feed(Stop())
+    assert peer.stage.stopped is not None
+    assert peer.stage.store.tip() == chain()[15].hash
+
+
+def test_blocks_near_the_end_of_a_sync_are_committed_at_once(peer: ChainPuppet) -> None:
+    for _ in range(100 - 16):
+        peer.serve(owed(peer)[0])
+    assert height(peer.stage) == 100
+
+
+def test_a_submitted_block_is_not_held_while_nothing_is_downloaded(peer: ChainPuppet) -> None:
+    peer.leave()
+    assert peer.stage.ask(SubmitBlock(chain()[16].raw)) is None
+    assert height(peer.stage) == 17
