@@ -36,7 +36,7 @@ MOVED = MappingProxyType(
         "api.settling": "api.consistency",
         "api.statehash": "api.services.statehash",
         "api.substitutes": "api.unknown_methods",
-        "api.txcounts": "api.services.txcounts",
+        "api.txcounts": "api.services.block_index",
         "api.verify": "api.services.verify",
         "api.waiting": "api.services.waiting",
         "chain.genesis": "chain.spec",

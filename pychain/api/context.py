@@ -9,6 +9,7 @@ from pychain.api.dev.snapshots import Snapshots
 from pychain.api.events.broadcast import Broadcaster
 from pychain.api.events.ring import Ring
 from pychain.api.meters import CallMeter, EventMeter
+from pychain.api.services.block_index import BlockIndex
 from pychain.api.services.block_summaries import BlockSummaryCache
 from pychain.api.services.fees import FeeEstimator
 from pychain.api.services.forecast import SyncForecast
@@ -16,7 +17,6 @@ from pychain.api.services.projection import Projection
 from pychain.api.services.records import Records
 from pychain.api.services.richest import RichestAccounts
 from pychain.api.services.search import AbbreviationSearch
-from pychain.api.services.txcounts import TransactionCounts
 from pychain.api.views.stratum import StratumInfo, stratum_info
 
 RUN_ID_BYTES = 4
@@ -48,7 +48,7 @@ class Context:
         Dev networks may delay blocks on this parent.
         """
         self.block_summaries = BlockSummaryCache(backend)
-        self.transaction_counts = TransactionCounts(backend)
+        self.block_index = BlockIndex(backend)
         self.automine = Automine(backend)
         self.faults = ApiFaults(backend)
         self.broadcaster = Broadcaster(backend, Ring(backend.entropy.bytes(RUN_ID_BYTES).hex()))

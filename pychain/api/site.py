@@ -19,6 +19,7 @@ from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import method_table
 from pychain.api.methods.control import GROUPS, help, openrpc
 from pychain.api.methods.core import with_core_variants
+from pychain.api.rest.activity import activity
 from pychain.api.rest.branches import branches
 from pychain.api.rest.chain import chain
 from pychain.api.rest.find import find
@@ -29,7 +30,7 @@ RPC_PATH, CORE_PATH = "/rpc", "/"
 """Bitcoin Core's clients post to the root."""
 MIN_BODY_BYTES = 4 * 1024 * 1024
 """Large enough for a batch of 1,000 transfers with the longest memos."""
-RESOURCES = (node_resources, chain, branches, ledger, find)
+RESOURCES = (node_resources, chain, activity, branches, ledger, find)
 """All REST resources, in the order of the documentation."""
 FILES = (Files("pychain.api.explorer", "static", "/"), Files("pychain.api", "docs", "/docs/"))
 """The static files of the explorer and of the API documentation."""

@@ -282,9 +282,10 @@ def resources(story: Story) -> dict[str, list[str]]:
         "/header/{block}": [f"/header/{name}" for name in ("0", "tip", story.left, unknown)],
         "/block/{block}/raw": ["/block/3/raw", f"/block/{story.stale}/raw", f"/block/{unknown}/raw"],
         "/tips": ["/tips"],
-        "/tree": ["/tree", "/tree?depth=10"],
+        "/tree": ["/tree", "/tree?depth=10&contents=true"],
         "/reorgs": ["/reorgs"],
-        "/series": ["/series", "/series?points=7&blocks=30"],
+        "/series": ["/series", "/series?points=7&blocks=30", "/series?points=7&contents=true"],
+        "/transfers": ["/transfers", "/transfers?limit=1"],
         "/tx/{txid}": [
             f"/tx/{txid}?include_dropped={shown}"
             for txid in (story.mined, story.pending, story.replaced, unknown)

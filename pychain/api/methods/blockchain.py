@@ -332,12 +332,12 @@ async def getchaintxstats(
         window_final_block_height=last.height,
         window_block_count=nblocks,
     )
-    total = await context.transaction_counts.up_to(last)
+    total = await context.block_index.count_transactions(last.height)
     if total is not None:
         stats.txcount = total
     if nblocks:
         stats.window_interval = interval = queries.median_time(last) - queries.median_time(first)
-        before = None if total is None else await context.transaction_counts.up_to(first)
+        before = None if total is None else await context.block_index.count_transactions(first.height)
         if total is not None and before is not None:
             stats.window_tx_count = total - before
             if interval > 0:

@@ -13,9 +13,10 @@ from pychain.api.endpoint import Resources
 from pychain.api.events.views import ReorgEvent, reorg_view
 from pychain.api.methods import blockchain
 from pychain.api.methods.blockchain import ChainTipView
-from pychain.api.types import HashHex, Height, UnixTime
-from pychain.api.views.blocks import parent_hash_hex
+from pychain.api.types import Bytes, Count, HashHex, Height, UnixTime
+from pychain.api.views.blocks import SizeLimit, parent_hash_hex
 from pychain.chain.hashes import hash_hex
+from pychain.consensus.upgrades import rules_at
 from pychain.ledger.tree import Entry
 from pychain.node.queries import BranchStatus, Queries
 
@@ -23,6 +24,8 @@ branches = Resources("Branches")
 
 MAX_TREE_BLOCKS = 2_000
 """The number of blocks at which no more side-branch blocks are added to a tree."""
+MAX_CONTENTS = 200
+"""The number of blocks in a tree whose bodies may be read, counted from the highest block."""
 LATEST = 3
 """The number of heights below the tip that every tree shows."""
 TIPS_PER_HEIGHT = 16
@@ -30,13 +33,19 @@ TIPS_PER_HEIGHT = 16
 
 
 class TreeBlock(Struct, kw_only=True):
-    """A block in the tree. `status` describes this block, with the values that `getchaintips` uses for tips."""
+    """A block in the tree. `status` describes this block, with the values that `getchaintips` uses for tips.
+
+    `transactions`, `size` and `max_size` need `contents` and a stored block.
+    """
 
     hash: HashHex
     previousblockhash: HashHex | UnsetType = UNSET
     height: Height
     time: UnixTime
     status: BranchStatus
+    transactions: Count | UnsetType = UNSET
+    size: Bytes | UnsetType = UNSET
+    max_size: SizeLimit | UnsetType = UNSET
 
 
 class TreeView(Struct, kw_only=True):
@@ -59,11 +68,14 @@ def tips(context: Context) -> list[ChainTipView]:
 
 
 @branches.get("/tree")
-def tree(
+async def tree(
     context: Context,
     depth: Annotated[int, Meta(ge=1, le=500, description="how many heights below the tip to include")] = 50,
     forks: Annotated[
         bool, Meta(description="skip heights without side branches, to make room for older forks")
+    ] = False,
+    contents: Annotated[
+        bool, Meta(description="include transaction counts and sizes of the highest 200 blocks")
     ] = False,
 ) -> TreeView:
     """Returns the most recent part of the block tree with all its branches, for drawing."""
@@ -87,7 +99,14 @@ def tree(
                 break
             found[entry.hash] = entry
     ordered = sorted(found.values(), key=lambda each: (each.height, hash_hex(each.hash)))
-    return TreeView(tip=hash_hex(tip.hash), blocks=[_block(queries, entry) for entry in ordered])
+    blocks = [_block(queries, entry) for entry in ordered]
+    if contents:
+        for entry, block in zip(ordered[-MAX_CONTENTS:], blocks[-MAX_CONTENTS:], strict=True):
+            content = await context.block_summaries.get_summary(entry)
+            if content is not None:
+                block.transactions, block.size = content.transactions, content.size
+                block.max_size = rules_at(context.spec, entry.height).max_block_bytes
+    return TreeView(tip=hash_hex(tip.hash), blocks=blocks)
 
 
 def _block(queries: Queries, entry: Entry) -> TreeBlock:

@@ -1,8 +1,7 @@
-"""REST resources for blocks, headers and chart data."""
+"""REST resources for blocks and headers."""
 
 from __future__ import annotations
 
-from itertools import pairwise
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
@@ -15,7 +14,6 @@ from pychain.api.methods.lookups import load_block
 from pychain.api.render import encode_in_thread
 from pychain.api.types import (
     Address,
-    Amount,
     Bits,
     Bytes,
     Count,
@@ -24,13 +22,13 @@ from pychain.api.types import (
     Height,
     UnixTime,
 )
-from pychain.api.views.blocks import HeaderView, header_view, parent_hash_hex
+from pychain.api.views.blocks import HeaderView, SizeLimit, header_view, parent_hash_hex
 from pychain.api.views.targets import bits_hex, difficulty
 from pychain.api.views.transactions import CoinbaseView, TransferView, transaction_view
 from pychain.chain.address import encode_address
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex, parse_hash_hex
-from pychain.consensus.subsidy import subsidy
+from pychain.consensus.upgrades import rules_at
 from pychain.ledger.tree import Entry
 
 chain = Resources("Chain")
@@ -51,6 +49,7 @@ class BlockSummary(Struct, kw_only=True):
     time: UnixTime
     bits: Bits
     difficulty: Difficulty
+    max_size: SizeLimit
     transactions: Count | UnsetType = UNSET
     size: Bytes | UnsetType = UNSET
     miner: Address | UnsetType = UNSET
@@ -77,35 +76,13 @@ class BlockDetail(HeaderDetail, kw_only=True):
     """A block with a page of transactions. Pass `next` as `offset` for the next page. It is null on the last page."""
 
     size: Bytes
+    max_size: SizeLimit
     miner: Address
     reward: Reward
     fees: Annotated[int, Meta(ge=0, description="the total fees of its transfers, in base units")]
     transactions: Count
     tx: list[TransferView | CoinbaseView]
     next: Offset | None
-
-
-class Sample(Struct, kw_only=True):
-    """One point of a chart.
-
-    `interval` and `hashrate` are averages since the previous point. The other fields describe the block at `height`.
-    `transactions`, `size` and `fees` need `contents` and a stored block.
-    """
-
-    height: Height
-    time: UnixTime
-    difficulty: Difficulty
-    interval: Annotated[float, Meta(ge=0, description="seconds per block")]
-    hashrate: Annotated[float, Meta(ge=0, description="hashes per second, from the work")]
-    transactions: Count | UnsetType = UNSET
-    size: Bytes | UnsetType = UNSET
-    fees: Amount | UnsetType = UNSET
-
-
-class Series(Struct, kw_only=True):
-    """Difficulty and hash rate over a part of the active chain."""
-
-    samples: list[Sample]
 
 
 @chain.get("/blocks")
@@ -136,7 +113,8 @@ async def block(
     entry = resolve_block_name(context, block)
     raw = await load_block(context, entry)
     header, hrp = _header(context, entry), context.spec.hrp
-    return await encode_in_thread(context.backend, lambda: _detail(hrp, header, raw, offset, limit))
+    max_size = rules_at(context.spec, entry.height).max_block_bytes
+    return await encode_in_thread(context.backend, lambda: _detail(hrp, header, raw, max_size, offset, limit))
 
 
 @chain.get("/block/{block}/raw", media=BYTES_MEDIA, errors=BLOCK_UNKNOWN, example=("0",))
@@ -149,31 +127,6 @@ async def raw_block(context: Context, block: BlockName) -> bytes:
 def header(context: Context, block: BlockName) -> HeaderDetail:
     """Returns a block's header and its position in the chain, even if the block has not been downloaded."""
     return _header(context, resolve_block_name(context, block))
-
-
-@chain.get("/series")
-async def series(
-    context: Context,
-    points: Annotated[int, Meta(ge=2, le=300)] = 100,
-    blocks: Annotated[int, Meta(ge=1, description="the number of recent blocks to cover, by default all")]
-    | None = None,
-    contents: Annotated[bool, Meta(description="include transaction counts, sizes and fees")] = False,
-) -> Series:
-    """Returns the difficulty, block interval and hash rate at evenly spaced heights, for charts."""
-    tip = context.queries.tip
-    # Start at block 1 at the earliest, because the genesis timestamp does not show when mining began.
-    first = 1 if blocks is None else max(1, tip.height - blocks)
-    count = min(points, tip.height - first + 1)
-    heights = dict.fromkeys(first + (tip.height - first) * each // max(1, count - 1) for each in range(count))
-    entries = [tip.ancestor(height) for height in heights]
-    samples = [_sample(entry, before) for before, entry in pairwise(entries)]
-    if contents:
-        for entry, sample in zip(entries[1:], samples, strict=True):
-            content = await context.block_summaries.get_summary(entry)
-            if content is not None:
-                sample.transactions, sample.size = content.transactions, content.size
-                sample.fees = max(0, content.reward - subsidy(context.spec, entry.height))
-    return Series(samples=samples)
 
 
 def resolve_block_name(context: Context, name: BlockName) -> Entry:
@@ -198,6 +151,7 @@ async def _summary(context: Context, entry: Entry) -> BlockSummary:
         time=entry.header.time,
         bits=bits_hex(entry.header.bits),
         difficulty=difficulty(entry.header.bits),
+        max_size=rules_at(context.spec, entry.height).max_block_bytes,
     )
     if content is not None:
         summary.transactions, summary.size = content.transactions, content.size
@@ -213,7 +167,7 @@ def _header(context: Context, entry: Entry) -> HeaderDetail:
     return view
 
 
-def _detail(hrp: str, header: HeaderDetail, raw: bytes, offset: int, limit: int) -> BlockDetail:
+def _detail(hrp: str, header: HeaderDetail, raw: bytes, max_size: int, offset: int, limit: int) -> BlockDetail:
     """Decode a block and build its view with one page of transactions. Safe to run on a worker thread."""
     block = decode_block(raw)
     shown = [block.transaction(position) for position in range(block.count)[offset : offset + limit]]
@@ -223,23 +177,11 @@ def _detail(hrp: str, header: HeaderDetail, raw: bytes, offset: int, limit: int)
     return BlockDetail(
         **structs.asdict(header),
         size=len(raw),
+        max_size=max_size,
         miner=encode_address(hrp, coinbase.recipient),
         reward=coinbase.amount,
         fees=sum([fee for _, _, _, _, fee in block.moves]),
         transactions=len(block.transactions),
         tx=[transaction_view(hrp, each) for each in shown],
         next=end if shown and end < len(block.transactions) else None,
-    )
-
-
-def _sample(entry: Entry, before: Entry) -> Sample:
-    """Build the chart point for `entry`, with the averages since its ancestor `before`."""
-    blocks = entry.height - before.height
-    elapsed = max(entry.header.time - before.header.time, 0)
-    return Sample(
-        height=entry.height,
-        time=entry.header.time,
-        difficulty=difficulty(entry.header.bits),
-        interval=elapsed / blocks,
-        hashrate=(entry.work - before.work) / max(elapsed, 1),
     )

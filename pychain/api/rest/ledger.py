@@ -18,7 +18,7 @@ from pychain.api.methods.mempool import NOT_PENDING, MempoolInfo
 from pychain.api.services.projection import Projected
 from pychain.api.services.records import Dropped
 from pychain.api.services.richest import MAX_RICHEST
-from pychain.api.types import Address, Amount, Bytes, Count, FeeRate, HashHex, Height, UnixTime
+from pychain.api.types import Address, Amount, Bytes, Count, FeeRate, HashHex, Height, Hex, UnixTime
 from pychain.api.views.codes import qr_code
 from pychain.api.views.history import HistoryView
 from pychain.api.views.transactions import CoinbaseView, PendingView, TransferView, pending_view, transaction_view
@@ -98,6 +98,7 @@ class PendingTransfer(PendingView, kw_only=True):
     txid: HashHex
     recipient: Address
     amount: Amount
+    memo: Hex
 
 
 class WaitingTransfer(PendingTransfer, kw_only=True):
@@ -291,4 +292,5 @@ def _pending_transfer_view(hrp: str, pending: Pending) -> PendingTransfer:
         txid=hash_hex(transfer.txid),
         recipient=encode_address(hrp, transfer.recipient),
         amount=transfer.amount,
+        memo=transfer.memo.hex(),
     )

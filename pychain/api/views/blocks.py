@@ -14,11 +14,12 @@ from pychain.chain.address import encode_address
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import HEADER_BYTES
-from pychain.chain.transaction import decode_transaction, transaction_end
+from pychain.chain.transaction import Transaction, decode_transaction, transaction_end
 from pychain.ledger.tree import Entry
 from pychain.node.queries import Queries
 
 Confirmations = Annotated[int, Meta(description="the block's depth: 1 for the tip, -1 if not in the active chain")]
+SizeLimit = Annotated[int, Meta(ge=0, description="the largest size in bytes that a block at this height may have")]
 
 
 class HeaderView(Struct, kw_only=True):
@@ -99,7 +100,12 @@ def block_view(hrp: str, header: HeaderView, block: Block, *, whole: bool) -> Bl
 
 def block_content(hrp: str, raw: bytes) -> BlockContent:
     """Summarise a serialised block. Only its coinbase is decoded."""
+    count, coinbase = read_count_and_coinbase(raw)
+    return BlockContent(len(raw), count, encode_address(hrp, coinbase.recipient), coinbase.amount)
+
+
+def read_count_and_coinbase(raw: bytes) -> tuple[int, Transaction]:
+    """Returns the number of transactions in a serialised block, and its coinbase."""
     reader = Reader(raw, HEADER_BYTES)
     count = reader.compact_size()
-    coinbase = decode_transaction(raw[reader.position : transaction_end(raw, reader.position)])
-    return BlockContent(len(raw), count, encode_address(hrp, coinbase.recipient), coinbase.amount)
+    return count, decode_transaction(raw[reader.position : transaction_end(raw, reader.position)])

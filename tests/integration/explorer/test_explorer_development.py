@@ -36,8 +36,8 @@ def test_mining_funding_and_moving_the_clock(node: ApiNode, browser: Browser) ->
         assert node.call("getaccount", customer)["balance"] == 250_000_000
         press(browser, "+1 h")
         browser.says("The node's clock is 1 h ahead.")
-        press(browser, "Right time")
-        browser.says("The node's clock is right.")
+        press(browser, "Reset clock")
+        browser.says("The node's clock is reset.")
         Select(browser.one(".controls select")).select_by_value("transaction")
         browser.says("automatic blocks: for each transfer")
         assert node.call("dev_automine", "off")["mode"] == "off"

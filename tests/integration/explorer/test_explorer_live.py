@@ -49,7 +49,7 @@ def test_a_reorganisation_redraws_the_tree(node: ApiNode, browser: Browser) -> N
         assert places[old[0]][1] > places[new[0]][1], "the branch that lost lies below it"
         assert [places[key][0] for key in old] == [places[key][0] for key in new[:2]], "one height is one column"
         browser.says("2 blocks above")
-        assert browser.texts("table tbody .badge")[:2] == ["active", "valid"]
+        assert browser.texts("table tbody .badge")[:2] == ["active", "stale"]
 
 
 def _place(browser: Browser, block_hash: str) -> tuple[float, float]:

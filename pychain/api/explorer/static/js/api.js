@@ -8,7 +8,7 @@ export class ApiError extends Error {
   }
 }
 
-/** GET /api/v1/`path`; null parameters are skipped. ApiError, or TypeError if no node answers. */
+/** GET /api/v1/`path`; null parameters are skipped. Throws ApiError, or TypeError if the node is unreachable. */
 export async function get(path, parameters = {}, signal = undefined) {
   const given = Object.entries(parameters).filter(([, value]) => value !== null && value !== undefined);
   const query = given.length ? `?${new URLSearchParams(given)}` : "";
@@ -18,7 +18,7 @@ export async function get(path, parameters = {}, signal = undefined) {
   throw new ApiError(response.status, messageOf(text));
 }
 
-/** Integers beyond 2^53 as BigInt, if the browser provides a number's source; amounts are exact in any case. */
+/** Parses integers above 2^53 as BigInt, if the browser provides a number's source text. */
 function exact(key, value, context) {
   if (typeof value !== "number" || Number.isSafeInteger(value) || !/^\d+$/.test(context?.source ?? "")) return value;
   return BigInt(context.source);

@@ -4,11 +4,11 @@
  */
 
 const SVG = "http://www.w3.org/2000/svg";
-const PAGES_BESIDE = new Set(["docs", "openapi.json"]);
+const OTHER_PAGES = new Set(["docs", "openapi.json"]);
 /** The explorer's own pages, and the node's resources. */
 const OWN = /^(#\/|api\/v1\/[\w/]+$)/;
-/** Attributes that the reader has set, and an update keeps. */
-const OF_THE_READER = new Set(["open", "data-whole"]);
+/** Attributes that the user's clicks set. An update keeps them. */
+const SET_BY_USER = new Set(["open", "data-whole"]);
 const still = matchMedia("(prefers-reduced-motion: reduce)");
 const GLOW = [{ backgroundColor: "var(--glow)" }, { backgroundColor: "transparent" }];
 
@@ -22,7 +22,7 @@ export function s(tag, attributes, ...children) {
   return fill(document.createElementNS(SVG, tag), attributes, children);
 }
 
-/** A picture from the sprites of index.html. */
+/** An icon from the sprites of index.html. */
 export function icon(name) {
   const use = s("use");
   use.setAttribute("href", `#i-${name}`);
@@ -32,7 +32,7 @@ export function icon(name) {
 function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes ?? {})) {
     if (value === null || value === undefined || value === false) continue;
-    if ((name === "href" || name === "src") && !(OWN.test(value) || PAGES_BESIDE.has(value))) {
+    if ((name === "href" || name === "src") && !(OWN.test(value) || OTHER_PAGES.has(value))) {
       throw new Error(`a link may lead only to the explorer's own pages, not to ${value}`);
     }
     element.setAttribute(name, value === true ? "" : String(value));
@@ -67,7 +67,7 @@ export function patch(parent, ...children) {
     }
     if (match === at) at = at.nextSibling;
     else parent.insertBefore(match, at);
-    become(match, node);
+    morph(match, node);
   }
   while (at) {
     const next = at.nextSibling;
@@ -76,13 +76,13 @@ export function patch(parent, ...children) {
   }
 }
 
-function become(old, fresh) {
+function morph(old, fresh) {
   if (old.isEqualNode(fresh) || (old.dataset?.live && old.dataset.live === fresh.dataset?.live)) return;
   if (old.nodeType !== Node.ELEMENT_NODE || old.nodeName !== fresh.nodeName) {
     old.replaceWith(fresh);
     return;
   }
-  for (const { name } of [...old.attributes]) if (!fresh.hasAttribute(name) && !OF_THE_READER.has(name)) old.removeAttribute(name);
+  for (const { name } of [...old.attributes]) if (!fresh.hasAttribute(name) && !SET_BY_USER.has(name)) old.removeAttribute(name);
   for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   patch(old, ...fresh.childNodes);
 }

@@ -19,10 +19,10 @@ export function coins(units) {
   return grouped.format(whole) + decimals;
 }
 
-/** Coins as base units: "1.5" -> 150000000. Error for what is no amount. */
+/** Coins as base units: "1.5" -> 150000000. Throws an Error if the text is not an amount. */
 export function units(text) {
   const [, whole, decimals = ""] = /^(\d+)(?:\.(\d{0,8}))?$/.exec(text.trim()) ?? [];
-  if (whole === undefined) throw new Error(`"${text}" is no amount of coins`);
+  if (whole === undefined) throw new Error(`"${text}" is not an amount of coins`);
   return Number(BigInt(whole) * COIN + BigInt(decimals.padEnd(8, "0")));
 }
 

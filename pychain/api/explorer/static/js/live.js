@@ -2,7 +2,7 @@
  * The node's events, live: one event stream for all pages.
  *
  * Dispatches the node's own kinds (`tip`, `reorg`, `tx`, `peer`) with their data in `detail`; `resync` if events
- * may have been missed, so that all must be read again; `state` when it changes.
+ * may have been missed, so that pages must reload their data; `state` when it changes.
  */
 
 const KINDS = ["tip", "reorg", "tx", "peer"];
@@ -17,7 +17,7 @@ export class Live extends EventTarget {
   #timer = 0;
 
   open() {
-    document.addEventListener("visibilitychange", () => this.#visibility());
+    document.addEventListener("visibilitychange", () => this.#onVisibilityChange());
     // A page in the back/forward cache keeps no connection.
     addEventListener("pagehide", () => this.#source.close());
     addEventListener("pageshow", (event) => event.persisted && this.#connect());
@@ -31,35 +31,35 @@ export class Live extends EventTarget {
     this.#source = source;
     source.onopen = () => {
       const missed = this.state !== "live";
-      this.#become("live");
-      if (missed) this.#tell("resync");
+      this.#setState("live");
+      if (missed) this.#dispatch("resync");
     };
     source.onerror = () => {
-      this.#become("away");
+      this.#setState("away");
       // The browser retries by itself after a broken connection, but not after an answer that is not a stream.
       if (source.readyState === EventSource.CLOSED) this.#timer = setTimeout(() => this.#connect(), RETRY_MS);
     };
-    source.addEventListener("reset", () => this.#tell("resync"));
-    for (const kind of KINDS) source.addEventListener(kind, (event) => this.#tell(kind, JSON.parse(event.data)));
+    source.addEventListener("reset", () => this.#dispatch("resync"));
+    for (const kind of KINDS) source.addEventListener(kind, (event) => this.#dispatch(kind, JSON.parse(event.data)));
   }
 
-  #visibility() {
+  #onVisibilityChange() {
     clearTimeout(this.#timer);
     if (document.hidden) {
       this.#timer = setTimeout(() => this.#source.close(), HIDDEN_MS);
     } else if (this.#source.readyState !== EventSource.OPEN) {
-      this.#become("connecting");
+      this.#setState("connecting");
       this.#connect();
     }
   }
 
-  #become(state) {
+  #setState(state) {
     if (state === this.state) return;
     this.state = state;
-    this.#tell("state");
+    this.#dispatch("state");
   }
 
-  #tell(kind, detail = null) {
+  #dispatch(kind, detail = null) {
     this.dispatchEvent(new CustomEvent(kind, { detail }));
   }
 }

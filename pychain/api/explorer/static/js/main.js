@@ -21,7 +21,7 @@ import { search as searching } from "./views/search.js";
 import { transaction } from "./views/transaction.js";
 
 const VIEWS = { account, accounts, block, blocks, charts, forks, mempool, mining, overview, peers, search: searching, tx: transaction };
-/** The tab that a page without one belongs to. */
+/** The tab to highlight for pages that have no tab of their own. */
 const HOME = { account: "accounts", block: "blocks", tx: "blocks" };
 /** A shorter interruption, such as a restart, does not show the banner. */
 const AWAY_MS = 1_500;
@@ -29,7 +29,7 @@ const AWAY_MS = 1_500;
 const live = new Live();
 const main = document.getElementById("main");
 let page = null;
-/** Whether the page shows a height of its own, which the corner repeats. */
+/** Whether the page reports its own height. The header then shows that height, so that the two agree. */
 let hasHeight = false;
 
 function route() {
@@ -64,7 +64,7 @@ function search(event) {
   const text = field.value.trim();
   if (!text) return;
   const address = `#/search?${new URLSearchParams({ q: text })}`;
-  if (location.hash === address) route(); // the same text again: something may have come meanwhile
+  if (location.hash === address) route(); // Search again, because the result may have changed.
   else location.hash = address;
   field.blur();
 }

@@ -4,12 +4,12 @@ import { get } from "./api.js";
 import { patch } from "./dom.js";
 import { failure } from "./parts.js";
 
-/** What is assumed while the page has no width, as in a tab that was never shown. */
+/** The width that is assumed while the page has none, as in a tab that was never shown. */
 const LEAST_PX = 280;
-/** Reads of several resources until they are of one moment; where blocks come faster, the last one counts. */
+/** How often several resources are read to get a consistent set. If blocks arrive too fast, the last read is used. */
 const TRIES = 3;
 
-/** What `read` gives once `agree` says that its parts belong together. */
+/** Calls `read` until `agree` accepts its results as consistent, and returns them. */
 export async function agreeing(read, agree) {
   for (let left = TRIES; ; left -= 1) {
     const parts = await read();
@@ -48,20 +48,7 @@ export class Page {
     this.#live.dispatchEvent(new CustomEvent("shown", { detail: { height } }));
   }
 
-  /** A function that schedules `paint` for the next frame, once for all calls until then. */
-  painter(paint) {
-    let asked = false;
-    return () => {
-      if (asked) return;
-      asked = true;
-      requestAnimationFrame(() => {
-        asked = false;
-        paint();
-      });
-    };
-  }
-
-  /** A resource of the node. */
+  /** Reads a REST resource. The request is cancelled when the page ends. */
   get(path, parameters) {
     return get(path, parameters, this.#ended.signal);
   }
@@ -92,9 +79,9 @@ export class Page {
   }
 
   /**
-   * A function that schedules `load`: at once if it did not run in the last `gapMs`, else after them, once for
-   * all calls meanwhile, and never twice at a time. After a failure the page stays, unless it is empty or its subject
-   * no longer exists.
+   * Runs `load`, and returns a function that schedules it again. Runs never overlap, and are at least `gapMs` apart.
+   * All calls during that time cause one more run. After a failure the page keeps its content, unless it is empty or
+   * its subject no longer exists.
    */
   refresher(load, gapMs = 400) {
     let running = false;

@@ -1,7 +1,10 @@
 /** The components of pages. */
 
-import { h, icon } from "./dom.js";
-import { ago, coins, date, number } from "./format.js";
+import { h, icon, s } from "./dom.js";
+import { ago, bytes, coins, date, number, percent } from "./format.js";
+
+/** The number of colours that style.css has for addresses. */
+const HUES = 8;
 
 /** A Unix time as "12 s ago", kept up to date by `tick`; the date is in its title. */
 export function since(time) {
@@ -25,21 +28,37 @@ function iso(time) {
 }
 
 /**
- * A hash or an address, its middle elided if there is no room; with `href` a link, with `copy` a button. One that is no
- * link is shown whole by a click.
+ * Returns a hash or an address that loses its middle if there is no room. `href` makes it a link, and `copy` adds a copy
+ * button. If it is not a link, a click shows all of it.
  */
-export function long(text, { href = null, copy = false, label = null } = {}) {
+export function long(text, { href = null, copy = false, hue = null } = {}) {
   const parts = [h("span", { class: "head" }, text.slice(0, -6)), h("span", { class: "tail" }, text.slice(-6))];
   const shown = href
-    ? h("a", { class: "long", href, title: text, "aria-label": label ?? text }, parts)
+    ? h("a", { class: "long", href, title: text, "aria-label": text, "data-hue": hue }, parts)
     : h("span", { class: "long", title: text }, parts);
   return copy ? h("span", { class: "copied-from" }, shown, copyButton(text)) : shown;
 }
 
 export const blockLink = (hash) => long(hash, { href: `#/block/${hash}` });
 export const transactionLink = (txid) => long(txid, { href: `#/tx/${txid}` });
-export const accountLink = (address) => long(address, { href: `#/account/${address}` });
+/** Each address has a coloured dot, so that the reader can recognise it in a list. */
+export const accountLink = (address) => long(address, { href: `#/account/${address}`, hue: hueOf(address) });
 export const heightLink = (height, hash) => h("a", { class: "height", href: `#/block/${hash ?? height}` }, number(height));
+
+function hueOf(address) {
+  return [...address].reduce((sum, character) => sum + character.charCodeAt(0), 0) % HUES;
+}
+
+/** Returns a bar that is filled to `share`, from 0 to 1. A very small share is still visible. */
+export function bar(share) {
+  const track = s("rect", { class: "track", width: "100%", height: "100%", rx: 3 });
+  return s("svg", { class: "bar", "aria-hidden": "true" }, track, s("rect", { width: `${Math.max(1, share * 100)}%`, height: "100%", rx: 3 }));
+}
+
+/** Returns how full a block is, as a bar and a percentage of the size limit. */
+export function fullness({ size, max_size: limit }) {
+  return h("span", { class: "fullness", title: `${bytes(size)} of ${bytes(limit)}` }, bar(size / limit), `${percent(size / limit)} full`);
+}
 
 /** Links to a resource as JSON and as the bytes that nodes send. */
 export function sources(path, file) {
@@ -56,7 +75,7 @@ export function copyButton(text, label = null) {
   return h("button", { type: "button", class: label ? "copy button" : "copy", "data-copy": text, title: "Copy", "aria-label": label ?? "Copy" }, icon("copy"), label);
 }
 
-/** Serve all copy buttons and elided texts of the document. */
+/** Handle clicks on all copy buttons and shortened texts of the document. */
 export function listenForClicks() {
   document.addEventListener("click", async (event) => {
     const elided = event.target.closest?.("span.long");
@@ -73,7 +92,7 @@ export function listenForClicks() {
   });
 }
 
-/** The clipboard API exists only on loopback and HTTPS, and may be refused; then use the old way. */
+/** The clipboard API exists only on loopback and HTTPS, and the browser may refuse it, so there is a fallback. */
 async function copy(text) {
   try {
     return await navigator.clipboard.writeText(text);
@@ -96,7 +115,7 @@ export function card(title, aside, ...children) {
   return h("section", { class: "card" }, h("header", null, h("h2", null, title), aside), children);
 }
 
-/** A figure with its name: the tiles at the top of pages. */
+/** A value with its name, for the row of tiles at the top of a page. */
 export function tile(name, value, note = null) {
   return h(
     "div",
@@ -160,9 +179,9 @@ export function heading(title, ...more) {
   return h("div", { class: "heading" }, h("h1", { tabindex: "-1" }, title), more);
 }
 
-/** Why a page is not shown. */
+/** Explains why a page cannot be shown. */
 export function failure(error) {
-  if (error.status === 404) return empty(`Nothing here: ${error.message}.`, "It may be on another network, or still on its way to this node.");
-  if (error.status) return empty(`The node answers: ${error.message}`);
-  return empty("The node does not answer.", "This page loads as soon as the node is back.");
+  if (error.status === 404) return empty(`Nothing here: ${error.message}.`, "It may be on another network, or this node may not have received it yet.");
+  if (error.status) return empty(`The node returned an error: ${error.message}`);
+  return empty("The node is not reachable.", "This page loads as soon as the node is back.");
 }

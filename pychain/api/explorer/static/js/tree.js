@@ -4,18 +4,22 @@
  */
 
 import { s } from "./dom.js";
-import { number } from "./format.js";
+import { count, number, percent } from "./format.js";
 
 /** Lanes below the active branch; branches that do not fit are counted, not drawn. */
 const MAX_LANES = 6;
-const LANE_PX = 34;
-const TOP_PX = 20;
-const AXIS_PX = 36;
+const LANE_PX = 40;
+const TOP_PX = 22;
+const AXIS_PX = 40;
 const LABEL_PX = 64;
+/** A block shows its number of transfers if it is at least this wide. */
+const COUNT_PX = 20;
+/** A block with any transfer is drawn at least this full, so that it differs from an empty block. */
+const LEAST_FILL = 0.12;
 const NAMES = {
   active: "active",
-  "valid-fork": "valid, on a branch",
-  "valid-headers": "its transfers were not checked yet",
+  "valid-fork": "stale",
+  "valid-headers": "stale, not fully validated",
   "headers-only": "only its header is known",
   invalid: "invalid",
 };
@@ -60,7 +64,7 @@ export function drawTree(tree, width) {
   const high = shown.at(-1).height;
   const columns = new Map([...new Set(shown.map((block) => block.height))].map((height, column) => [height, column]));
   const pitch = Math.min(52, width / (columns.size + 0.5));
-  const size = Math.max(5, Math.min(18, pitch * 0.62));
+  const size = Math.max(5, Math.min(30, pitch * 0.72));
   const depth = Math.max(...shown.map((block) => lanes.get(block.hash)));
   const bottom = TOP_PX + depth * LANE_PX + AXIS_PX;
   const x = (height) => (columns.get(height) + 0.75) * pitch;
@@ -84,17 +88,23 @@ function edge(block, x, y, columns, lanes, pitch) {
 }
 
 function node(block, x, y, size, isTip) {
-  const title = `Block ${number(block.height)}, ${NAMES[block.status]}${isTip ? ", the tip" : ""}`;
+  const transfers = block.transactions - 1;
+  const share = block.size / block.max_size;
+  const contents = block.size === undefined ? "" : `, ${count(transfers, "transfer")}, ${percent(share)} full`;
+  const title = `Block ${number(block.height)}, ${NAMES[block.status]}${isTip ? ", the tip" : ""}${contents}`;
+  const filled = (size - 2) * Math.max(LEAST_FILL, share);
   const half = size / 2;
   return s(
     "a",
     { href: `#/block/${block.hash}`, "data-key": block.hash, class: `node ${block.status}${isTip ? " tip" : ""}`, "aria-label": title, tabindex: block.status === "active" && !isTip ? -1 : null },
     s("title", null, title),
-    s("rect", { x: x - half, y: y - half, width: size, height: size, rx: size * 0.28 }),
+    s("rect", { x: x - half, y: y - half, width: size, height: size, rx: size * 0.16 }),
+    transfers > 0 && s("rect", { class: "fill", x: x - half + 1, y: y + half - 1 - filled, width: size - 2, height: filled, rx: size * 0.1 }),
+    transfers > 0 && size >= COUNT_PX && s("text", { x, y: y + 4, "text-anchor": "middle" }, transfers < 1_000 ? String(transfers) : `${Math.floor(transfers / 1_000)}k`),
   );
 }
 
-/** Labels of round heights, and of those behind a gap, as far as there is room. */
+/** Returns labels for round heights and for the heights after a gap, as far as there is room. */
 function axis(columns, x, bottom, pitch) {
   const step = Math.max(1, niceStep(LABEL_PX / pitch));
   const heights = [...columns.keys()];

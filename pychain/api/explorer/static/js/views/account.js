@@ -1,17 +1,19 @@
 /** One account: its balance, and its transactions, newest first. */
 
 import { h } from "../dom.js";
-import { coins, count, memoText, number } from "../format.js";
+import { coins, count, number } from "../format.js";
+import { MEMO_COLUMN } from "../memos.js";
+import { findSentTransfer, multisigBadge, policyCard } from "../multisig.js";
 import { accountLink, badge, card, copyButton, empty, failure, heading, heightLink, pager, since, sum, table, tile, tiles, transactionLink } from "../parts.js";
 
 const LIMIT = 25;
 const DIRECTIONS = { in: ["received", "good"], out: ["sent", ""], self: ["to itself", ""], mined: ["mined", "good"] };
 
 const COLUMNS = [
-  { title: "What", kind: "key", cell: (tx) => badge(...DIRECTIONS[tx.direction]) },
-  { title: "Transaction", kind: "wide", cell: (tx) => transactionLink(tx.txid) },
-  { title: "With", kind: "wide", cell: (tx) => (tx.counterparty && accountLink(tx.counterparty)) },
-  { title: "Memo", kind: "memo-short", cell: (tx) => short(tx.memo) },
+  { title: "Type", kind: "key", cell: (tx) => badge(...DIRECTIONS[tx.direction]) },
+  { title: "Transaction", kind: "short", cell: (tx) => transactionLink(tx.txid) },
+  { title: "From or to", kind: "short", cell: (tx) => (tx.counterparty && accountLink(tx.counterparty)) },
+  MEMO_COLUMN,
   { title: "Amount", kind: "number amount", cell: (tx) => amount(tx) },
   { title: "Block", kind: "number", cell: (tx) => (tx.height === null ? badge("waiting", "warn") : heightLink(tx.height, tx.blockhash)) },
   { title: "Time", kind: "number when", cell: (tx) => since(tx.time) },
@@ -19,6 +21,8 @@ const COLUMNS = [
 
 export function account(page) {
   const before = page.parameters.get("before");
+  /** A transfer that the account has sent. It is undefined until the search, and null if the search has failed. */
+  let sent;
   const refresh = page.refresher(async () => {
     const state = await page.get(`account/${page.name}`);
     let history;
@@ -27,18 +31,29 @@ export function account(page) {
     } catch (error) {
       history = { error };
     }
-    page.show(
-      `Account ${state.address.slice(0, 12)}…`,
-      heading("Account"),
-      address(state.address),
-      figures(state),
-      card("History", h("span", { class: "quiet" }, before ? "older ones" : "newest first"), list(history)),
-      pager(before && `#/account/${state.address}`, history.next && `#/account/${state.address}?before=${history.next}`, ["Newest", "Older"]),
-    );
+    const show = () => page.show(`Account ${state.address.slice(0, 12)}…`, ...content(state, history, sent, before));
+    show();
+    if (!sent && state.pending_sequence > 0 && history.transactions) {
+      sent = await findSentTransfer(page, state.address, history.transactions, sent === undefined);
+      show();
+    }
   }, 1_000);
   page.on("tip reorg", refresh);
   const own = page.name.toLowerCase();
   page.on("tx", ({ sender, recipient }) => (sender === own || recipient === own) && refresh());
+}
+
+function content(state, history, sent, before) {
+  const route = `#/account/${state.address}`;
+  return [
+    heading("Account", sent?.shared && multisigBadge(sent.shared)),
+    address(state.address),
+    figures(state),
+    sent?.shared && policyCard({ ways: sent.shared.ways }),
+    sent === null && h("p", { class: "quiet" }, "This may be a multisig account: the transfers that it has sent are pruned or too far back in its history to check."),
+    card("History", h("span", { class: "quiet" }, before ? "older transactions" : "newest first"), list(history)),
+    pager(before && route, history.next && `${route}?before=${history.next}`, ["Newest", "Older"]),
+  ];
 }
 
 function address(text) {
@@ -55,19 +70,19 @@ function figures(state) {
   return tiles(
     tile("Balance", sum(state.balance), "coins"),
     tile("Available", sum(state.available), held ? `${coins(held)} in waiting transfers` : "all of it"),
-    tile("Incoming", sum(state.incoming), state.incoming ? "waiting to be mined" : "nothing waits"),
+    tile("Incoming", sum(state.incoming), state.incoming_is_partial ? "at least; too many transfers to add up" : state.incoming ? "waiting to be mined" : "nothing waits"),
     tile("Immature", sum(state.immature), "rewards that are not credited yet"),
-    tile("Next sequence", number(state.pending_sequence), state.pending ? `${count(state.pending, "transfer")} waiting` : "none waiting"),
+    tile("Next sequence (nonce)", number(state.pending_sequence), state.pending ? `${count(state.pending, "transfer")} waiting` : "none waiting"),
   );
 }
 
 function list(history) {
   if (history.error) return failure(history.error);
   if (!history.transactions.length) return empty("No transactions yet.", "Transactions of this account are listed here, pending ones too.");
-  const shown = history.transactions.filter((tx, row) => tx.confirmations || row < LIMIT); // anybody can send it thousands
+  const shown = history.transactions.filter((tx, row) => tx.confirmations || row < LIMIT); // Anybody can send it thousands of pending transfers.
   const hidden = history.transactions.length - shown.length;
   return [
-    hidden > 0 && h("p", { class: "more-rows quiet" }, `${count(hidden, "older pending transaction")} not shown`),
+    hidden > 0 && h("p", { class: "more-rows quiet" }, `At least ${count(hidden, "older pending transaction")} not shown`),
     table("History", COLUMNS, shown, (tx) => tx.txid),
     history.pruned > 0 && h("p", { class: "more-rows quiet" }, `${count(history.pruned, "transaction")} left out: this node no longer stores their blocks`),
   ];
@@ -78,10 +93,4 @@ function amount(tx) {
   const units = spent ? BigInt(tx.fee) + (tx.direction === "out" ? BigInt(tx.amount) : 0n) : BigInt(tx.amount);
   const title = spent && tx.fee ? `fee ${coins(tx.fee)} included` : null;
   return h("span", { class: spent ? "less" : "more", title }, `${spent && units ? "−" : "+"}${coins(units)}`);
-}
-
-function short(memo) {
-  if (!memo) return null;
-  const text = memoText(memo);
-  return h("span", { class: "clipped", dir: "auto", title: text ?? memo }, text ?? `${count(memo.length / 2, "byte")}`);
 }

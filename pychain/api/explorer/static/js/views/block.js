@@ -2,14 +2,16 @@
 
 import { h } from "../dom.js";
 import { bytes, coins, count, date, duration, number, quantity } from "../format.js";
-import { accountLink, badge, blockLink, card, empty, facts, heading, long, pager, since, sources, sum, table, tile, tiles, transactionLink } from "../parts.js";
+import { MEMO_COLUMN } from "../memos.js";
+import { accountLink, badge, blockLink, card, empty, facts, fullness, heading, long, pager, since, sources, sum, table, tile, tiles, transactionLink } from "../parts.js";
 
 const LIMIT = 50;
 
 const COLUMNS = [
-  { title: "Transaction", kind: "wide key", cell: (tx) => transactionLink(tx.txid) },
-  { title: "From", kind: "wide", cell: (tx) => (tx.type === "coinbase" ? badge("the coinbase", "good") : accountLink(tx.sender)) },
-  { title: "To", kind: "wide", cell: (tx) => accountLink(tx.recipient) },
+  { title: "Transaction", kind: "short key", cell: (tx) => transactionLink(tx.txid) },
+  { title: "From", kind: "short", cell: (tx) => (tx.type === "coinbase" ? badge("coinbase", "good") : accountLink(tx.sender)) },
+  { title: "To", kind: "short", cell: (tx) => accountLink(tx.recipient) },
+  MEMO_COLUMN,
   { title: "Amount", kind: "number amount", cell: (tx) => coins(tx.amount) },
   { title: "Fee", kind: "number", cell: (tx) => (tx.type === "coinbase" ? null : coins(tx.fee)) },
   { title: "Fee rate", kind: "number", cell: (tx) => (tx.type === "coinbase" ? null : quantity((tx.fee * 1000) / tx.size)) },
@@ -47,34 +49,34 @@ function top(header) {
   const step = (hash, text, label, rel) => (hash ? h("a", { class: "button", href: `#/block/${hash}`, rel, "aria-label": label, title: `${label} (arrow key)` }, text) : null);
   return heading(
     `Block ${number(header.height)}`,
-    place(header),
+    chainStatus(header),
     h("nav", { class: "steps", "aria-label": "Neighbours" },
-      step(header.previousblockhash, `← ${number(header.height - 1)}`, "The block before", "prev"),
-      step(header.nextblockhash, `${number(header.height + 1)} →`, "The block after", "next"),
+      step(header.previousblockhash, `← ${number(header.height - 1)}`, "Previous block", "prev"),
+      step(header.nextblockhash, `${number(header.height + 1)} →`, "Next block", "next"),
     ),
   );
 }
 
-function place({ confirmations }) {
-  return confirmations < 0 ? badge("not in the active chain", "warn") : badge(count(confirmations, "confirmation"), "good");
+function chainStatus({ confirmations }) {
+  return confirmations < 0 ? badge("stale: not in the active chain", "warn") : badge(count(confirmations, "confirmation"), "good");
 }
 
 function figures(header, content) {
   return tiles(
-    tile("Found", since(header.time), header.interval === undefined ? "the first block" : after(header.interval)),
+    tile("Mined", since(header.time), header.interval === undefined ? "the first block" : after(header.interval)),
     tile("Reward", sum(content.reward), "coins, fees included"),
     tile("Fees", sum(content.fees), "coins"),
-    tile("Transactions", number(content.transactions), bytes(content.size)),
+    tile("Transactions", number(content.transactions), [bytes(content.size), " ", fullness(content)]),
   );
 }
 
-/** By their own clocks, a block may be older than its parent. */
+/** Miners' clocks differ, so a block's timestamp can be earlier than its parent's. */
 function after(interval) {
-  return interval < 0 ? `${duration(-interval)} before its parent, by its clock` : `${duration(interval)} after its parent`;
+  return interval < 0 ? `${duration(-interval)} before its parent's timestamp` : `${duration(interval)} after its parent`;
 }
 
 function missing() {
-  return card("Transactions", null, empty("This node does not have the block's transactions.", "Its header is known. They have yet to arrive, or were removed to save space."));
+  return card("Transactions", null, empty("This node does not have the block's transactions.", "Its header is known. Its body has not been downloaded yet, or has been pruned."));
 }
 
 function details(header, content) {
@@ -91,7 +93,7 @@ function details(header, content) {
       ["Target", long(header.target)],
       ["Nonce", number(header.nonce)],
       ["Version", header.versionHex],
-      ["Work up to here", `${quantity(Number(BigInt(`0x${header.chainwork}`)))} hashes`],
+      ["Chain work", `${quantity(Number(BigInt(`0x${header.chainwork}`)))} hashes`],
     ]),
   );
 }

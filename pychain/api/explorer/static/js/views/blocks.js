@@ -1,16 +1,17 @@
 /** The blocks of the active chain, newest first, a page at a time. */
 
 import { bytes, coins, number } from "../format.js";
-import { accountLink, blockLink, card, heading, heightLink, pager, since, table } from "../parts.js";
+import { accountLink, blockLink, card, fullness, heading, heightLink, pager, since, table } from "../parts.js";
 
 const LIMIT = 25;
 
 const COLUMNS = [
   { title: "Height", kind: "key", cell: (block) => heightLink(block.height, block.hash) },
-  { title: "Hash", kind: "wide", cell: (block) => blockLink(block.hash) },
-  { title: "Miner", kind: "wide", cell: (block) => (block.miner ? accountLink(block.miner) : null) },
+  { title: "Hash", kind: "short", cell: (block) => blockLink(block.hash) },
+  { title: "Miner", kind: "rest", cell: (block) => (block.miner ? accountLink(block.miner) : null) },
   { title: "Transactions", kind: "number", cell: (block) => known(block.transactions, number) },
   { title: "Size", kind: "number", cell: (block) => known(block.size, bytes) },
+  { title: "Capacity", kind: "capacity", cell: (block) => known(block.size, () => fullness(block)) },
   { title: "Reward", kind: "number", cell: (block) => known(block.reward, coins) },
   { title: "Time", kind: "number when", cell: (block) => since(block.time) },
 ];
@@ -32,7 +33,7 @@ export function blocks(page) {
   page.on("reorg", refresh);
 }
 
-/** Placeholder for values of a block whose body is missing. */
+/** Formats a value, or returns null if it is missing because the block's body is not stored. */
 function known(value, format) {
   return value === undefined ? null : format(value);
 }

@@ -1,4 +1,4 @@
-/** The fork tree, the ends of its branches, and the reorganisations that the node remembers. */
+/** The block tree, the tips of its branches, and the recent reorganisations. */
 
 import { h } from "../dom.js";
 import { count, number } from "../format.js";
@@ -6,26 +6,28 @@ import { agreeing } from "../page.js";
 import { badge, blockLink, card, empty, heading, heightLink, since, table } from "../parts.js";
 import { drawTree } from "../tree.js";
 
-/** The last heights, as an alternative to those with forks. */
+/** The numbers of recent heights that the reader can choose instead of the heights with forks. */
 const DEPTHS = [20, 40, 100];
-/** About as many heights with forks fit on a narrow screen, and on a wide one. */
+/** The number of heights with forks that fit on a narrow screen and on a wide screen. */
 const NARROW = 16;
 const WIDE = 40;
 const STATUS = {
   active: ["active", "good"],
-  "valid-fork": ["valid", "warn"],
-  "valid-headers": ["not checked yet", ""],
+  "valid-fork": ["stale", "warn"],
+  "valid-headers": ["stale, not validated", ""],
   "headers-only": ["headers only", ""],
   invalid: ["invalid", "bad"],
 };
 const MAX_ROWS = 100;
+/** The node keeps this many reorganisations. */
+const MAX_REORGS = 100;
 /** The width of a drawing's frame. */
 const FRAME_PX = 36;
 
 const COLUMNS = [
   { title: "Height", kind: "key", cell: (tip) => heightLink(tip.height, tip.hash) },
   { title: "Tip", kind: "wide", cell: (tip) => blockLink(tip.hash) },
-  { title: "Own blocks", kind: "number", cell: (tip) => (tip.branchlen ? number(tip.branchlen) : null) },
+  { title: "Branch length", kind: "number", cell: (tip) => (tip.branchlen ? number(tip.branchlen) : null) },
   { title: "Status", kind: "flag", cell: (tip) => badge(...STATUS[tip.status]) },
 ];
 
@@ -33,16 +35,16 @@ export function forks(page) {
   const asked = Number(page.parameters.get("depth"));
   const depth = asked || (page.width < 600 ? NARROW : WIDE);
   const refresh = page.refresher(async () => {
-    const parts = () => Promise.all([page.get("tree", { depth, forks: asked ? null : true }), page.get("tips"), page.get("reorgs")]);
+    const parts = () => Promise.all([page.get("tree", { depth, forks: asked ? null : true, contents: true }), page.get("tips"), page.get("reorgs")]);
     const [tree, tips, reorgs] = await agreeing(parts, ([{ tip }, [active]]) => tip === active.hash);
     page.at(tips[0].height);
     const { drawing, hidden } = drawTree(tree, page.width - FRAME_PX);
     page.show(
       "Forks",
       heading("Forks", h("p", { class: "sub" }, `${tips.length === 1 ? "one branch" : `${number(tips.length)} branches`}, the active one in green`)),
-      card("Block tree", depths(asked), h("div", { class: "canvas" }, drawing, hidden > 0 && h("p", { class: "quiet" }, `${number(hidden)} more not drawn`)), legend(tree)),
-      card("Branches", tips.length > MAX_ROWS ? h("span", { class: "quiet" }, `the first ${MAX_ROWS}`) : null, table("Branches", COLUMNS, tips.slice(0, MAX_ROWS), (tip) => tip.hash)),
-      card("Reorganisations", h("span", { class: "quiet" }, "since the node started"), reorganisations(reorgs)),
+      card("Block tree", depths(asked), h("div", { class: "canvas" }, drawing, hidden > 0 && h("p", { class: "quiet" }, `${number(hidden)} more branches are not drawn`)), legend(tree)),
+      card("Branches", tips.length > MAX_ROWS ? h("span", { class: "quiet" }, `the highest ${MAX_ROWS} of ${number(tips.length)}`) : null, table("Branches", COLUMNS, tips.slice(0, MAX_ROWS), (tip) => tip.hash)),
+      card("Reorganisations", h("span", { class: "quiet" }, reorgs.length < MAX_REORGS ? "since the node started" : `the latest ${MAX_REORGS}`), reorganisations(reorgs)),
     );
   }, 250);
   page.on("tip reorg", refresh);

@@ -1,15 +1,17 @@
 /** The transfers in the mempool, highest fee rates first, and their sizes by fee rate. */
 
-import { h, s } from "../dom.js";
+import { h } from "../dom.js";
 import { bytes, coins, count, duration, number, percent, quantity } from "../format.js";
-import { accountLink, card, empty, heading, pager, since, sum, table, tile, tiles, transactionLink } from "../parts.js";
+import { MEMO_COLUMN } from "../memos.js";
+import { accountLink, bar, card, empty, heading, pager, since, sum, table, tile, tiles, transactionLink } from "../parts.js";
 
 const LIMIT = 50;
 
 const COLUMNS = [
-  { title: "Transfer", kind: "wide key", cell: (tx) => transactionLink(tx.txid) },
-  { title: "From", kind: "wide", cell: (tx) => accountLink(tx.sender) },
-  { title: "To", kind: "wide", cell: (tx) => accountLink(tx.recipient) },
+  { title: "Transfer", kind: "short key", cell: (tx) => transactionLink(tx.txid) },
+  { title: "From", kind: "short", cell: (tx) => accountLink(tx.sender) },
+  { title: "To", kind: "short", cell: (tx) => accountLink(tx.recipient) },
+  MEMO_COLUMN,
   { title: "Amount", kind: "number amount", cell: (tx) => coins(tx.amount) },
   { title: "Fee", kind: "number", cell: (tx) => coins(tx.fee) },
   { title: "Fee rate", kind: "number", cell: (tx) => quantity(tx.feerate) },
@@ -30,7 +32,7 @@ function figures(pool) {
     tile("Waiting", count(pool.size, "transfer")),
     tile("Size", bytes(pool.bytes), `${percent(pool.usage / pool.maxmempool)} of ${bytes(pool.maxmempool)}`),
     tile("Fees", sum(pool.total_fee), "coins for the miners"),
-    tile("Least fee rate", quantity(pool.minrelaytxfee), "base units per kB"),
+    tile("Minimum fee rate", quantity(pool.minrelaytxfee), "base units per kB"),
   );
 }
 
@@ -41,7 +43,7 @@ function content(pool, offset) {
   const at = (start) => (start > 0 ? `#/mempool?offset=${start}` : "#/mempool");
   const end = offset + pool.transactions.length;
   return [
-    card("Next blocks", h("span", { class: "quiet" }, "as miners would fill them now; fee rates in base units per kB"), projection(pool.projected)),
+    card("Next blocks", h("span", { class: "quiet" }, "up to eight, as miners would fill them now; fee rates in base units per kB"), projection(pool.projected)),
     card("By fee rate", h("span", { class: "quiet" }, "base units per kB; bars by bytes"), bands(pool.bands)),
     card(
       "Highest fee rate first",
@@ -74,7 +76,7 @@ function bands(list) {
       "li",
       { "data-key": band.feerate },
       h("span", { class: "rate" }, band.feerate ? `≥ ${quantity(band.feerate)}` : "none"),
-      s("svg", { class: "bar", "aria-hidden": "true" }, s("rect", { width: `${Math.max(0.5, (band.bytes / most) * 100)}%`, height: "100%", rx: 4 })),
+      bar(band.bytes / most),
       h("span", { class: "much" }, `${number(band.count)}`, h("span", { class: "quiet" }, ` · ${bytes(band.bytes)}`)),
     ),
   );

@@ -5,7 +5,7 @@ import { count, duration, hashRate, number, percent, quantity } from "../format.
 import { accountLink, badge, card, empty, heading, since, table, tile, tiles } from "../parts.js";
 
 /** Seconds between reads of rates and shares, which have no events. */
-const LOOK_S = 3;
+const POLL_S = 3;
 const MAX_ROWS = 100;
 /** Hashes that a block of difficulty 1 takes: 2^256 / (0xffff * 2^208). */
 const HASHES_AT_1 = 2 ** 48 / 65_535;
@@ -21,7 +21,7 @@ const SHARES = [
 const WORKERS = [
   { title: "Worker", kind: "wide key", cell: (worker) => accountLink(worker.address) },
   { title: "Name", kind: "agent", cell: (worker) => worker.user.slice(worker.address.length + 1) || null },
-  { title: "Connections", kind: "number", cell: (worker) => (worker.connections ? number(worker.connections) : badge("gone", "")) },
+  { title: "Connections", kind: "number", cell: (worker) => (worker.connections ? number(worker.connections) : badge("disconnected", "")) },
   ...SHARES,
 ];
 const CONNECTIONS = [
@@ -39,16 +39,16 @@ export function mining(page) {
     page.show("Mining", heading("Mining"), figures(own), node(own), server(stratum));
   });
   page.on("tip", refresh);
-  page.every(LOOK_S, refresh);
+  page.every(POLL_S, refresh);
 }
 
 function figures(own) {
   const share = own.networkhashps > 0 ? Math.min(1, own.hashespersec / own.networkhashps) : 0;
   return tiles(
     tile("This node", own.mining ? hashRate(own.hashespersec) : "off", own.mining ? count(own.threads, "thread") : "does not mine"),
-    tile("Network", hashRate(own.networkhashps), own.mining ? `about ${percent(share)} of it here` : "estimated from the chain"),
+    tile("Network", hashRate(own.networkhashps), own.mining ? `about ${percent(share)} of it is this node` : "estimated from the chain"),
     tile("Next block", number(own.next.height), `difficulty ${quantity(own.next.difficulty)}`),
-    own.hashespersec > 0 && tile("A block takes", duration((own.next.difficulty * HASHES_AT_1) / own.hashespersec), "on average, for this node alone"),
+    own.hashespersec > 0 && tile("A block takes", duration((own.next.difficulty * HASHES_AT_1) / own.hashespersec), "on average, if only this node mines"),
   );
 }
 
@@ -87,7 +87,7 @@ function bounded(label, columns, rows, key) {
 }
 
 function rejected({ rejected: reasons }) {
-  const told = Object.entries(reasons).filter(([, times]) => times);
-  const sum = told.reduce((total, [, times]) => total + times, 0);
-  return h("span", { title: told.map(([reason, times]) => `${reason} ${times}`).join(", ") || null }, number(sum));
+  const counted = Object.entries(reasons).filter(([, times]) => times);
+  const sum = counted.reduce((total, [, times]) => total + times, 0);
+  return h("span", { title: counted.map(([reason, times]) => `${reason} ${times}`).join(", ") || null }, number(sum));
 }

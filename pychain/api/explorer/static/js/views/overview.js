@@ -1,72 +1,65 @@
-/** The first page: the node at a glance, live. */
+/** The first page: a live summary of the node. */
 
-import { controls, figures as developed } from "../development.js";
+import { controls, developmentTiles } from "../development.js";
 import { h } from "../dom.js";
 import { bytes, coins, count, duration, hashRate, number, percent, quantity } from "../format.js";
+import { memoLine } from "../memos.js";
 import { agreeing } from "../page.js";
-import { accountLink, badge, blockLink, card, empty, heading, since, tile, tiles, transactionLink } from "../parts.js";
-import { Recent } from "../recent.js";
+import { accountLink, badge, blockLink, card, empty, fullness, heading, long, since, tile, tiles } from "../parts.js";
 import { drawTree } from "../tree.js";
 
 const BLOCKS = 8;
+const TRANSFERS = 8;
 /** Pixels per height in the drawing of the tree, on a wide screen and a narrow one, and the width of its frame. */
-const PITCH_PX = [40, 26];
+const PITCH_PX = [44, 30];
 const FRAME_PX = 36;
-/** Seconds between reads of values without events: rates while mining, steps of a sync. */
-const LOOK_S = 3;
+/** Seconds between polls of values that have no events: hash rates and the sync progress. */
+const POLL_S = 3;
 
 export function overview(page) {
-  const recent = new Recent(page);
-  let state = null;
-  const show = page.painter(() => {
-    if (!state) return;
-    page.show("Overview", ...content(state, recent.items, page.width - FRAME_PX, read));
-    page.at(state.status.height);
-  });
+  let status = null;
   const read = page.refresher(async () => {
-    const depth = Math.floor((page.width - FRAME_PX) / PITCH_PX[page.width < 600 ? 1 : 0]) - 2;
-    const parts = () => Promise.all([page.get("status"), page.get("blocks", { limit: BLOCKS }), page.get("tree", { depth: Math.max(8, depth) })]);
-    const [status, latest, tree] = await agreeing(parts, ([{ tip }, { blocks: [newest] }, branches]) => tip === newest.hash && tip === branches.tip);
-    await recent.follow(latest.blocks);
-    state = { status, blocks: latest.blocks, tree };
-    show();
+    const width = page.width - FRAME_PX;
+    const depth = Math.max(8, Math.floor(width / PITCH_PX[page.width < 600 ? 1 : 0]) - 2);
+    const parts = () => Promise.all([page.get("status"), page.get("blocks", { limit: BLOCKS }), page.get("tree", { depth, contents: true }), page.get("transfers", { limit: TRANSFERS })]);
+    const [node, { blocks }, tree, transfers] = await agreeing(parts, ([{ tip }, { blocks: [newest] }, branches]) => tip === newest.hash && tip === branches.tip);
+    status = node;
+    page.show("Overview", ...content({ status, blocks, tree, transfers }, width, read));
+    page.at(status.height);
+    // The node searches a limited number of blocks for each request, so ask again until its search is complete.
+    if (!transfers.complete) read();
   }, 500);
-  page.on("tip peer", read);
-  page.on("tx", (event) => {
-    recent.note(event);
-    read();
-    show();
-  });
+  page.on("tip peer tx", read);
   page.onResize(read);
-  page.every(LOOK_S, () => (state?.status.mining || state?.status.sync.behind) && read());
+  page.every(POLL_S, () => (status?.mining || status?.sync.behind) && read());
 }
 
-function content({ status, blocks: latest, tree }, transfers, width, changed) {
+function content({ status, blocks: latest, tree, transfers }, width, changed) {
   return [
     heading("Overview", h("p", { class: "sub" }, tipLine(status))),
     ...status.warnings.map((line) => h("p", { class: "card warning" }, line)),
     status.sync.behind && sync(status),
     figures(status, latest),
     status.development && controls(status.development, changed),
-    card("Chain", h("a", { href: "#/forks" }, "Forks"), h("div", { class: "canvas" }, drawTree(tree, width).drawing)),
+    card("Chain", [h("span", { class: "quiet method" }, "transfers in each block"), h("a", { href: "#/forks" }, "Forks")], h("div", { class: "canvas" }, drawTree(tree, width).drawing)),
     h("div", { class: "columns" }, blocks(latest, status), transactions(transfers)),
   ];
 }
 
 function tipLine(status) {
-  return [h("span", null, "Block ", h("strong", null, number(status.height)), " came ", since(status.time)), blockLink(status.tip)];
+  return [h("span", null, "Block ", h("strong", null, number(status.height)), " was mined ", since(status.time)), blockLink(status.tip)];
 }
 
 function figures(status, latest) {
   const { development, mempool, peers } = status;
   const mined = [
-    tile("Hash rate", hashRate(status.networkhashps), status.mining ? `${hashRate(status.hashespersec)} here` : "of the network"),
+    tile("Hash rate", hashRate(status.networkhashps), status.mining ? `${hashRate(status.hashespersec)} here` : "estimated from the chain"),
     tile("Difficulty", quantity(status.difficulty), "1 is Bitcoin's easiest"),
     tile("Mining", status.mining ? "on" : "off", status.mining ? hashRate(status.hashespersec) : "pychain node --mine"),
   ];
   return tiles(
     tile("Height", number(status.height), development ? "on this node" : `target: every ${duration(status.spacing)}`),
-    development ? developed(development, latest) : mined,
+    development ? developmentTiles(status, latest) : mined,
     tile("Mempool", count(mempool.size, "transfer"), `${bytes(mempool.bytes)}, ${coins(mempool.total_fee)} in fees`),
     tile("Peers", number(peers.inbound + peers.outbound), `${peers.inbound} in, ${peers.outbound} out`),
   );
@@ -93,11 +86,18 @@ function blocks(list, status) {
       "li",
       { "data-key": block.hash },
       h("a", { class: "height", href: `#/block/${block.hash}` }, number(block.height)),
-      h("div", { class: "middle" }, blockLink(block.hash), h("span", { class: "quiet" }, block.transactions === undefined ? "body not stored" : [count(block.transactions, "transaction"), " · ", bytes(block.size)])),
-      h("div", { class: "end" }, since(block.time), block.reward !== undefined && h("span", { class: "quiet" }, `+${coins(block.reward)}`)),
+      h("div", { class: "middle" }, block.miner ? blockContents(block) : [blockLink(block.hash), h("span", { class: "quiet" }, "body not stored")]),
+      h("div", { class: "end" }, since(block.time), block.reward !== undefined && h("span", { class: "quiet roomy" }, `+${coins(block.reward)}`)),
     ),
   );
   return card("Latest blocks", all, h("ol", { class: "feed", id: "latest-blocks" }, rows));
+}
+
+function blockContents(block) {
+  return [
+    h("span", { class: "route" }, h("span", { class: "quiet roomy" }, "miner"), accountLink(block.miner)),
+    h("span", { class: "quiet contents" }, count(block.transactions - 1, "transfer"), fullness(block)),
+  ];
 }
 
 function mineHint(status) {
@@ -105,23 +105,26 @@ function mineHint(status) {
   return ["Mine one: ", h("code", null, how)];
 }
 
-function transactions(items) {
+function transactions({ transfers, complete, pruned }) {
   const all = h("a", { href: "#/mempool" }, "Mempool");
-  if (!items.length) {
-    return card("Latest transfers", all, empty("No transfers yet.", ["Send one: ", h("code", null, "pychain wallet send ADDRESS 1.5")]));
+  const gap = complete ? pruned && "Transfers in pruned blocks are not listed." : "Searching older blocks …";
+  if (!transfers.length) {
+    return card("Latest transfers", all, gap ? empty(gap) : empty("No transfers yet.", ["Send one: ", h("code", null, "pychain wallet send ADDRESS 1.5")]));
   }
-  const rows = items.map((item) =>
+  const rows = transfers.map((tx) =>
     h(
       "li",
-      { "data-key": item.txid },
-      h("div", { class: "middle" }, transactionLink(item.txid), h("span", { class: "quiet route" }, accountLink(item.sender), "→", accountLink(item.recipient))),
-      h("div", { class: "end" }, h("span", { class: "amount" }, coins(item.amount)), state(item)),
+      { "data-key": tx.txid },
+      h("div", { class: "middle" },
+        h("a", { class: "subject", href: `#/tx/${tx.txid}` }, memoLine(tx) ?? long(tx.txid)),
+        h("span", { class: "quiet route" }, accountLink(tx.sender), "→", accountLink(tx.recipient)),
+      ),
+      h("div", { class: "end" }, h("span", { class: "amount" }, coins(tx.amount)), chainStatus(tx)),
     ),
   );
-  return card("Latest transfers", all, h("ol", { class: "feed", id: "latest-transfers" }, rows));
+  return card("Latest transfers", all, h("ol", { class: "feed", id: "latest-transfers" }, rows), gap && h("p", { class: "more-rows quiet" }, gap));
 }
 
-function state(item) {
-  if (item.block) return h("a", { class: "badge good", href: `#/block/${item.block.hash}` }, `in ${number(item.block.height)}`);
-  return badge("waiting", "warn");
+function chainStatus({ blockhash, blockheight }) {
+  return blockhash ? h("a", { class: "badge good", href: `#/block/${blockhash}` }, `in ${number(blockheight)}`) : badge("waiting", "warn");
 }

@@ -5,13 +5,13 @@ import { bytes, count, number, seconds } from "../format.js";
 import { badge, card, empty, facts, heading, long, since, table, tile, tiles } from "../parts.js";
 
 /** Seconds between reads of latency and traffic, which have no events. */
-const LOOK_S = 5;
+const POLL_S = 5;
 const MAX_ROWS = 250;
 
 const COLUMNS = [
   { title: "Address", kind: "key", cell: (peer) => h("span", { class: "host" }, peer.addr) },
   { title: "Direction", kind: "flag", cell: (peer) => badge(peer.inbound ? "in" : "out", peer.inbound ? "" : "good") },
-  { title: "Software", kind: "agent", cell: (peer) => peer.subver ?? badge("no hello yet", "warn") },
+  { title: "Software", kind: "agent", cell: (peer) => peer.subver ?? badge("in handshake", "warn") },
   { title: "Latency", kind: "number", cell: latency },
   { title: "Sent", kind: "number", cell: (peer) => bytes(peer.bytessent) },
   { title: "Received", kind: "number", cell: (peer) => bytes(peer.bytesrecv) },
@@ -25,7 +25,7 @@ export function peers(page) {
     page.show("Peers", heading("Peers"), figures(list, network), connections(list), self(network));
   });
   page.on("peer", refresh);
-  page.every(LOOK_S, refresh);
+  page.every(POLL_S, refresh);
 }
 
 function latency(peer) {
@@ -39,7 +39,7 @@ function figures(list, network) {
     tile("Connected", number(network.connections), `${network.connections_in} in, ${network.connections_out} out`),
     tile("Sent", bytes(sum("bytessent")), "to current peers"),
     tile("Received", bytes(sum("bytesrecv")), "from current peers"),
-    tile("Known addresses", number(network.knownaddresses), count(network.addednodes.length, "kept peer")),
+    tile("Known addresses", number(network.knownaddresses), count(network.addednodes.length, "manual peer")),
   );
 }
 

@@ -16,7 +16,7 @@ export function search(page) {
     const found = await page.get("search", { q: text });
     const route = ROUTES[found.kind];
     if (route) location.replace(route(found));
-    else if (found.kind === "several") page.show("Several found", heading("Several found", h("p", { class: "sub" }, "A few more characters tell them apart")), several(found.matches));
+    else if (found.kind === "several") page.show("Several found", heading("Several found", h("p", { class: "sub" }, "Type a few more characters to narrow the search")), several(found.matches));
     else page.show("Nothing found", heading("Nothing found"), nothing(text));
   }, 1_000);
   page.on("tip tx", refresh);
@@ -33,12 +33,12 @@ function several(matches) {
 
 function nothing(text) {
   return card(
-    "Looked for",
-    h("span", { class: "quiet" }, "looks again with every block and transfer"),
+    "Searched for",
+    h("span", { class: "quiet" }, "repeats after every block and transfer"),
     h("div", { class: "empty" },
       h("p", { class: "memo hex" }, text || "nothing entered"),
-      h("p", { class: "hint" }, "A search finds a block by its height or hash, a transaction by its id, and an account by its address. Four characters from the beginning are enough where only one thing has them."),
-      h("p", { class: "hint" }, "Older transactions are found by their whole ids. Labels of accounts are in wallets, not in the chain."),
+      h("p", { class: "hint" }, "A search finds a block by its height or hash, a transaction by its id, and an account by its address. The first four characters are enough if they are unique."),
+      h("p", { class: "hint" }, "Transactions older than 1,000 blocks need their whole id. Account labels are stored in wallets, so the explorer cannot find them."),
     ),
   );
 }

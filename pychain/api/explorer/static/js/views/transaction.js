@@ -2,7 +2,9 @@
 
 import { dropping } from "../development.js";
 import { h } from "../dom.js";
-import { bytes, coins, count, date, duration, memoText, number, quantity } from "../format.js";
+import { bytes, coins, count, date, duration, number, quantity } from "../format.js";
+import { wholeMemo } from "../memos.js";
+import { multisigBadge, policyCard } from "../multisig.js";
 import { accountLink, badge, card, copyButton, facts, heading, heightLink, long, since, sources, sum, transactionLink } from "../parts.js";
 
 const REASONS = {
@@ -21,10 +23,11 @@ export function transaction(page) {
     const title = tx.type === "coinbase" ? "Coinbase" : "Transfer";
     page.show(
       `${title} ${tx.txid.slice(0, 8)}`,
-      heading(title, place(tx), pending && h("span", { class: "quiet" }, expectation(pending))),
+      heading(title, chainStatus(tx), pending && h("span", { class: "quiet" }, expectation(pending))),
       tx.type === "dropped" && dropped(tx),
       pending && status.development && dropping(tx.txid),
       payment(tx),
+      tx.shared && policyCard(tx.shared),
       card("Details", sources(`tx/${tx.txid}`, `transaction-${tx.txid.slice(0, 8)}.bin`), details(tx, pending)),
       bytesOf(tx),
     );
@@ -33,7 +36,7 @@ export function transaction(page) {
   page.on("tx", refresh);
 }
 
-/** The transfer in the mempool, null if it was mined meanwhile. */
+/** Returns the transfer's mempool entry, or null if it has been mined meanwhile. */
 async function waiting(page, txid) {
   try {
     return await page.get(`mempool/${txid}`);
@@ -43,13 +46,13 @@ async function waiting(page, txid) {
   }
 }
 
-/** When a pending transfer may be mined. */
+/** Describes when a pending transfer will probably be mined. */
 function expectation({ projectedblock: block, seconds }) {
   if (block === null) return "not in the next blocks";
   return `${block > 1 ? `probably ${number(block)} blocks away` : "probably in the next block"}, in about ${duration(Math.ceil(seconds))}`;
 }
 
-function place({ confirmations }) {
+function chainStatus({ confirmations }) {
   if (confirmations < 0) return badge("not in the chain", "bad");
   return confirmations > 0 ? badge(count(confirmations, "confirmation"), "good") : badge("waiting in the mempool", "warn");
 }
@@ -62,14 +65,14 @@ function dropped(tx) {
   );
 }
 
-const empty = () => h("p", { class: "empty hint" }, "No other transfer has taken its place. It may come back if somebody sends it again.");
+const empty = () => h("p", { class: "empty hint" }, "No other transfer has replaced it. It may come back if somebody sends it again.");
 
 function payment(tx) {
   return h(
     "section",
     { class: "card payment", "aria-label": "Payment" },
     h("p", { class: "amount" }, sum(tx.amount), h("span", { class: "unit" }, " coins")),
-    h("div", null, h("span", { class: "quiet" }, "from"), tx.type === "coinbase" ? badge("the coinbase", "good") : accountLink(tx.sender)),
+    h("div", null, h("span", { class: "quiet" }, "from"), tx.type === "coinbase" ? badge("coinbase", "good") : accountLink(tx.sender), tx.shared && multisigBadge(tx.shared)),
     h("div", null, h("span", { class: "quiet" }, "to"), accountLink(tx.recipient)),
   );
 }
@@ -83,37 +86,16 @@ function details(tx, pending) {
     );
   }
   if (pending) entries.push(["Arrived", since(pending.time)]);
-  if (tx.type === "coinbase") return facts([...entries, ["Extra", memo(tx.extra)], ["Size", bytes(tx.size)]]);
+  if (tx.type === "coinbase") return facts([...entries, ["Extra", wholeMemo(tx.extra)], ["Size", bytes(tx.size)]]);
   return facts([
     ...entries,
     ["Fee", h("span", { class: "pair" }, `${coins(tx.fee)} coins`, h("span", { class: "quiet" }, `${quantity((tx.fee * 1000) / tx.size)} units per kB`))],
-    ["Sequence", number(tx.sequence)],
-    ["Memo", tx.memo ? memo(tx.memo) : h("span", { class: "quiet" }, "none")],
+    ["Sequence (nonce)", number(tx.sequence)],
+    ["Memo", tx.memo ? wholeMemo(tx.memo) : h("span", { class: "quiet" }, "none")],
     ["Size", bytes(tx.size)],
-    ...(tx.shared ? shared(tx.shared) : [["Signature", long(tx.signature, { copy: true })]]),
+    !tx.shared && ["Signature", long(tx.signature, { copy: true })],
+    tx.shared?.secret && ["Hash lock preimage", long(tx.shared.secret, { copy: true })],
   ]);
-}
-
-/** Who has signed for a shared account, and by which of its ways. */
-function shared({ ways, way, signers, secret }) {
-  const { needed, members, from_height: height, from_time: time } = ways[way - 1];
-  const open = height === undefined ? time === undefined ? null : `, open since ${date(time).textContent}` : `, open since block ${number(height)}`;
-  return [
-    ["Shared account", `way ${number(way)} of ${number(ways.length)}: ${number(needed)} of ${count(members.length, "member")}${open ?? ""}`],
-    ["Signed by", h("span", { class: "pair" }, signers.map((address) => accountLink(address)))],
-    ...(secret ? [["Secret", long(secret, { copy: true })]] : []),
-  ];
-}
-
-/** Untrusted bytes: as text if all of it is printable, and in hex. */
-function memo(hex) {
-  const text = memoText(hex);
-  const size = count(hex.length / 2, "byte");
-  if (text === null) return h("span", { class: "memo hex" }, hex, h("span", { class: "quiet" }, ` ${size}`));
-  return [
-    h("span", { class: "memo", dir: "auto" }, text),
-    h("details", { class: "also" }, h("summary", null, `${size} in hex`), h("span", { class: "hex" }, hex)),
-  ];
 }
 
 function bytesOf(tx) {

@@ -1,0 +1,63 @@
+"""The explorer never presents a sample as the whole."""
+
+from __future__ import annotations
+
+from pychain.chain.address import encode_address
+from pychain.wallet.keys import dev_key
+from tests.api.node import SPEC, ApiNode, address
+from tests.integration.explorer import multisig
+from tests.integration.explorer.browser import SMALL_PHONE, Browser
+
+
+def test_one_busy_block_on_a_quiet_chain_is_in_the_charts_and_the_latest_transfers(
+    node: ApiNode, browser: Browser
+) -> None:
+    node.generate(401)
+    txids = [node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5)) for _ in range(11)]
+    (busy,) = node.generate(1)
+    browser.open()
+    browser.until(lambda: browser.texts(f".node[data-key='{busy}'] text") == ["11"])
+    node.generate(200)
+    browser.open()
+    keys = "return [...document.querySelectorAll('#latest-transfers li')].map(each => each.dataset.key)"
+    browser.until(lambda: browser.js(keys) == txids[:2:-1])
+    browser.go("/charts")
+    browser.says("Blocks 1 to 602.")
+    browser.says("dotted: their maximum")
+    labels = browser.texts("section:nth-of-type(2) .chart text")
+    assert max(float(label) for label in labels if label.replace(".", "").isdecimal() and float(label) < 50) >= 12
+
+
+def test_a_multisig_account_shows_its_whole_policy_once_it_has_paid(node: ApiNode, browser: Browser) -> None:
+    account = encode_address(SPEC.hrp, multisig.POLICY.account)
+    members = sorted(address(key) for key in (*multisig.MEMBERS, multisig.HEIR))
+    node.call("dev_fund", account, 1_000_000)
+    browser.view(SMALL_PHONE)
+    browser.open(f"/account/{account}")
+    browser.says("History")
+    assert "multisig" not in browser.text
+    txid = node.call("sendrawtransaction", multisig.spend(SPEC.genesis_hash, 5, 1_000))
+    browser.says("multisig, 2 spending paths")
+    node.call("generatetoaddress", 300, account)  # The rewards push the transfer far back in the history.
+    for route in (f"/account/{account}", f"/tx/{txid}"):
+        browser.open(route)
+        browser.until(lambda: sorted(browser.texts(".member .long")) == members)
+        for text in ("2 of 3 members must sign", "timelock", "2033", "hash lock"):
+            assert text in browser.text
+        assert browser.overflow <= 0
+    assert sorted(browser.texts(".member:has(.badge) .long")) == sorted(map(address, multisig.MEMBERS[:2]))
+
+
+def test_a_mining_node_says_so(node: ApiNode, browser: Browser) -> None:
+    node.call("dev_automine", 1_000)
+    browser.open()
+    browser.says("automatic blocks: every 16 min 40 s")
+    node.call("dev_automine", "off")
+    browser.open()
+    browser.says("only on request")
+    node.call("setmining", address(dev_key(0)))
+    try:
+        browser.open()
+        browser.says("this node mines")
+    finally:
+        node.call("setmining", None)
