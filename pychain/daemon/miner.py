@@ -34,10 +34,10 @@ class Miner:
         self.template: BlockTemplate | None = None
         """The template being mined, or None."""
 
-    def start(self, template: BlockTemplate, recipient: bytes) -> None:
-        """Mine on this template, paying to a 32-byte key, in place of any earlier one."""
+    def start(self, template: BlockTemplate, recipient: bytes, load: float = 1.0) -> None:
+        """Mine on this template in place of any earlier one, paying to a 32-byte key, at the share `load` of a core."""
         self.template = template
-        self._search.start(_TemplateJob(template, recipient, self._clock, self._found))
+        self._search.start(_TemplateJob(template, recipient, self._clock, self._found), load)
 
     def stop(self) -> None:
         """Stop mining until the next template."""

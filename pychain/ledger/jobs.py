@@ -123,10 +123,12 @@ class StartMining(Struct, frozen=True):
     """Effect: mine on this template instead of any earlier one, and pass back `BlockMined` if a block is found.
 
     recipient: the public key that the coinbase pays.
+    load: the share of the time in which to search.
     """
 
     template: BlockTemplate
     recipient: bytes
+    load: float = 1.0
 
 
 class StopMining(Struct, frozen=True):

@@ -1,7 +1,7 @@
 """Mining: when to mine, and on which template. The search itself is done by the runtime.
 
 A template's transfers are selected in slices, one per turn. On dev networks the search for a block may have to wait
-until it is due (`Pace`).
+until it is due (`Pace`). On private networks the search may rest part of the time, or wait for a peer (`Effort`).
 """
 
 from __future__ import annotations
@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from pychain.base.entropy import Random, exponential
-from pychain.base.time import NS, Now, seconds
+from pychain.base.time import NS, Now, earliest, seconds
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.consensus.upgrades import rules_at
+from pychain.ledger.effort import Effort
 from pychain.ledger.entry import EntryBranch
 from pychain.ledger.events import Notice
 from pychain.ledger.jobs import Refused, Reply, StartMining, StopMining
@@ -44,11 +45,14 @@ class Mining:
         recipient: bytes | None,
         *,
         refreshes: bool = True,
+        effort: Effort | None = None,
     ) -> None:
         """Set up mining to `recipient`, or only templates for external miners if it is None.
 
         refreshes: whether the miner gets a new template when the mempool changes, and not only at a new tip.
+        effort: how hard to search. Default: all the time.
         """
+        self.effort = effort or Effort(ledger.tree.rulebook.spec.spacing_s)
         self._refreshes = refreshes
         self._ledger = ledger
         self._tree = ledger.tree
@@ -88,17 +92,28 @@ class Mining:
     @property
     def is_active(self) -> bool:
         """Whether this node mines now, or waits until its next block is due."""
-        return self.recipient is not None and (self._mining_on is not None or self._now_ns < self._pace.due_ns)
+        is_pacing = self._now_ns < self._pace.due_ns and not self.effort.needs_peer
+        return self.recipient is not None and (self._mining_on is not None or is_pacing)
 
     def is_wanted(self, now: Now) -> bool:
-        """Whether this node is set to mine, or an external miner has recently requested a template."""
+        """Whether this node is set to mine and may do so, or an external miner has recently requested a template."""
         is_asked = self._last_request_ns is not None and now.mono_ns < self._last_request_ns + WANTED_NS
-        return self.recipient is not None or is_asked
+        return (self.recipient is not None and not self.effort.needs_peer) or is_asked
 
     def start(self, now: Now) -> None:
         """Begin to mine, if a recipient is configured. Called when the node starts."""
         self._pace.on_tip_change(now)
+        if self.effort.needs_peer:
+            self.set_has_peer(False)
         self._wake(0)
+
+    def set_has_peer(self, has_peer: bool) -> None:
+        """Start or pause the search in this turn, because the node has got its first peer or lost its last one."""
+        self.effort.has_peer = has_peer
+        if self.recipient is not None:
+            text = "mining: a peer is connected" if has_peer else "mining waits for a peer (--mine-alone would not)"
+            self._outbox.publish(Notice("info", text))
+            self._wake(0)
 
     def request_template(self, request_id: int) -> None:
         """Queue a request for a template on the working tip. It is answered once the transfers are selected."""
@@ -144,6 +159,7 @@ class Mining:
 
     def pause(self) -> None:
         """Stop mining until a later turn starts it again."""
+        self.effort.on_pause()
         if self._mining_on is not None:
             self._mining_on = None
             self._outbox.emit(StopMining())
@@ -192,7 +208,8 @@ class Mining:
             self._is_selecting = False
             self.pause()
             return
-        searches = self.recipient is not None and not self._ledger.is_behind() and self._pace.is_due(now)
+        may_search = self.recipient is not None and not self.effort.needs_peer
+        searches = may_search and not self._ledger.is_behind() and self._pace.is_due(now)
         if not searches:
             self.pause()
         outdated = searches and self._is_outdated(now)
@@ -217,8 +234,10 @@ class Mining:
             self._start_search(self._new_selection(()), revision=None, now=now)
 
     def _is_outdated(self, now: Now) -> bool:
-        """Whether the template being mined is missing, on an old tip, or due for a refresh of its transfers."""
+        """Whether the template being mined is missing, on an old tip, or due for new transfers or a higher load."""
         if self._mining_on is None or self._mining_on[0] is not self._tree.tip or self._mining_on[1] is None:
+            return True
+        if self.effort.full_load_ns is not None and now.mono_ns >= self.effort.full_load_ns:
             return True
         return self._has_newer_transfers(self._mining_on[1]) and now.mono_ns >= self._template_made_ns + REFRESH_NS
 
@@ -242,7 +261,7 @@ class Mining:
             self.pause()
             return
         self._mining_on = (self._tree.tip, revision)
-        self._outbox.emit(StartMining(template, self.recipient))
+        self._outbox.emit(StartMining(template, self.recipient, self.effort.on_search(self._tree.tip, now)))
 
     def deadline(self) -> int | None:
         """Returns the monotonic time at which `poll` must run next, or None if it need not."""
@@ -257,11 +276,8 @@ class Mining:
         # Mining is paused, for example during a sync or for the clock, so check regularly whether it can resume.
         if self._mining_on is None:
             return self._now_ns + REFRESH_NS
-        return (
-            self._template_made_ns + REFRESH_NS
-            if self._mining_on[1] is None or self._has_newer_transfers(self._mining_on[1])
-            else None
-        )
+        is_stale = self._mining_on[1] is None or self._has_newer_transfers(self._mining_on[1])
+        return earliest(self._template_made_ns + REFRESH_NS if is_stale else None, self.effort.full_load_ns)
 
 
 def _refusal_for_clock(template: BlockTemplate) -> Refused:

@@ -3,6 +3,8 @@
 No two threads hash the same header, because each takes its own unit of work with its own coinbase. A thread scans the
 32-bit nonces in slices, trying several header versions for each nonce. Each slice gets a fresh timestamp. A new job
 stops all running slices at once.
+
+At a load below 1, a thread rests after each slice, in proportion to the CPU time that the slice took.
 """
 
 from __future__ import annotations
@@ -123,11 +125,16 @@ class SearchThreads:
         self._meter = HashMeter()
         self._changed = threading.Condition()
         self._job: Job | None = None
+        self._load = 1.0
         self._closed = False
         self._running: list[threading.Thread] = []
 
-    def start(self, job: Job) -> None:
-        """Replace the current job by `job`, and start the threads if they are not running."""
+    def start(self, job: Job, load: float = 1.0) -> None:
+        """Replace the current job by `job`, and start the threads if they are not running.
+
+        load: the share of a core that each thread uses.
+        """
+        self._load = load
         # After a pause, restart the measurement, so that the idle time does not lower the hash rate.
         if self._job is None:
             self._meter.begin(time.monotonic_ns())
@@ -201,11 +208,12 @@ class SearchThreads:
     def _scan(self, job: Job, slice_nonces: int) -> int:
         """Search all nonces of one new unit of work in slices, until they run out or the job is stopped.
 
-        Returns the slice size to use next, adapted to take about `SLICE_NS`.
+        Returns the slice size to use next, adapted so that a slice and its rest take about `SLICE_NS`.
         """
         work, versions = job.work(), job.versions
         start = 0
         while start < NONCES and not job.stop.is_set():
+            load, began_cpu_ns = self._load, time.thread_time_ns()
             header = work.header()
             began_ns = time.monotonic_ns()
             count = min(slice_nonces, NONCES - start)
@@ -214,13 +222,24 @@ class SearchThreads:
             self._meter.add(hashes, ended_ns)
             if hit is None:
                 start += count
-                slice_nonces = _next_slice(hashes // len(versions), ended_ns - began_ns, slice_nonces)
+                slice_nonces = _next_slice(hashes // len(versions), int((ended_ns - began_ns) / load), slice_nonces)
             else:
                 nonce, version = hit
                 work.found(header, nonce, version)
                 # The search ends at its first solution, so the rest of the slice has not been searched yet.
                 start = nonce + 1
+            if load < 1:
+                # CPU time counts, and not elapsed time, because on a busy machine the thread has waited enough.
+                self._rest(began_ns + int((time.thread_time_ns() - began_cpu_ns) / load))
         return slice_nonces
+
+    def _rest(self, until_ns: int) -> None:
+        """Sleep until the monotonic time `until_ns`, unless the pool is closed or set to full load.
+
+        A new job does not end the rest, because frequent jobs would then raise the load.
+        """
+        with self._changed:
+            self._changed.wait_for(lambda: self._closed or self._load >= 1, (until_ns - time.monotonic_ns()) / NS)
 
 
 def _next_slice(nonces: int, took_ns: int, before: int) -> int:

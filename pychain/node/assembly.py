@@ -9,6 +9,7 @@ from __future__ import annotations
 from pychain.base.deadlines import Deadlines
 from pychain.base.entropy import Entropy, Random
 from pychain.base.time import Now, seconds
+from pychain.ledger.effort import Effort
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mining import Mining, Pace
 from pychain.ledger.store import Store
@@ -43,6 +44,7 @@ from pychain.p2p.network_warnings import NetworkWarnings
 from pychain.p2p.own_transfers import OwnAnnouncer
 from pychain.p2p.peers import Peers
 from pychain.p2p.ping import PingManager
+from pychain.p2p.presence import PeerPresence
 from pychain.p2p.protocol import ChannelSelector, PeerProtocol
 from pychain.p2p.relay import RelayManager
 from pychain.p2p.requests import RequestTracker
@@ -133,6 +135,9 @@ class Parts:
             self.outbox.publish(Notice("info", f"the public address of this node is {Endpoint(address, peer_id)}"))
         if self.announcer is not None:
             self.announcer.refresh(now)
+
+    def _on_peer_presence(self, has_peer: bool) -> None:
+        self.mining.set_has_peer(has_peer)
 
     def _is_mining_wanted(self, now: Now) -> bool:
         return self.mining.is_wanted(now)
@@ -241,6 +246,8 @@ class Parts:
             self.adoption,
             *others,
         ]
+        if not config.mine_alone:
+            managers.append(PeerPresence(self._on_peer_presence))
         self.bridge: GossipBridge | None = None
         if config.libp2p is not None:
             self.bridge = self._make_bridge(config.libp2p)
@@ -265,7 +272,8 @@ class Parts:
         """Create mining, the stored tables, the seeds, the request handlers and the queries."""
         config, ledger, peers, outbox = self._config, self.ledger, self.peers, self.outbox
         pace = Pace(config.rulebook.spec, config.mine_interval_s, self._random())
-        self.mining = Mining(ledger, pace, config.mine_to, refreshes=config.refreshes_template)
+        effort = Effort(config.rulebook.spec.spacing_s, config.mine_load, mines_alone=config.mine_alone)
+        self.mining = Mining(ledger, pace, config.mine_to, refreshes=config.refreshes_template, effort=effort)
         self.tables = Tables(
             ledger,
             {"bans": self.misbehaviour, "anchors": self.slots.anchors},

@@ -72,6 +72,8 @@ class NodeConfig:
     mine_to: the public key to mine to from the start, or None for no mining.
     mine_interval_s: on dev networks, the mean seconds between blocks that are mined here. 0 means no pacing. None means
         one second if the difficulty is fixed.
+    mine_load: the share of the time in which the miner searches, until a block is late.
+    mine_alone: whether the miner searches while the node has no peer.
     refreshes_template: whether the miner gets a new template when the mempool changes, and not only at a new tip. A
         runtime that knows when it will find a block requests a template then instead.
     mempool: the limits and the relay fee of the mempool.
@@ -106,3 +108,5 @@ class NodeConfig:
     defences: Defences = ALL_DEFENCES
     external: tuple[NetAddress, ...] = ()
     codec: Codec = STANDARD
+    mine_load: float = 1.0
+    mine_alone: bool = True

@@ -322,6 +322,11 @@ class Queries:
         return self._mining.interval_s
 
     @property
+    def mine_load(self) -> float:
+        """The share of the time in which the miner searches, until a block is late."""
+        return self._mining.effort.load
+
+    @property
     def is_mining(self) -> bool:
         """Whether this node mines now, or waits until its next block is due."""
         return self._mining.is_active

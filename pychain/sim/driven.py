@@ -243,11 +243,11 @@ class DrivenHost(Host):
                     **{field.name: getattr(template, field.name) for field in fields(template)}
                 )
                 template = replace(template, time=time)
-            super()._start_mining(StartMining(template, self._work.recipient))
+            super()._start_mining(StartMining(template, self._work.recipient, effect.load))
 
     def _on_template(self, answer: Answer) -> None:
         if self._offered is not None and isinstance(answer, BlockTemplate):
-            self._start_mining(StartMining(answer, self._offered.recipient))
+            self._start_mining(StartMining(answer, self._offered.recipient, self._offered.load))
 
     def _stop_mining(self, effect: StopMining) -> None:
         self._offered = None

@@ -574,7 +574,7 @@ class Host:
         """
         self._set_template(effect.template)
         self._mining = effect
-        target, rate = effect.template.target, self.hash_rate
+        target, rate = effect.template.target, self.hash_rate * effect.load
         search = _NonceSearch(target, rate)
         if search == self._search:
             return
@@ -596,7 +596,7 @@ class Host:
     def _on_template(self, answer: Answer) -> None:
         """Switch the running search to the template in an answer to `GetTemplate`."""
         if self._mining is not None and isinstance(answer, BlockTemplate):
-            self._start_mining(StartMining(answer, self._mining.recipient))
+            self._start_mining(StartMining(answer, self._mining.recipient, self._mining.load))
 
     def _finish_search(self, search: _NonceSearch) -> None:
         """Produce the block of a search whose drawn time has come, unless the search is stale."""

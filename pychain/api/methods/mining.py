@@ -69,6 +69,7 @@ class MiningInfo(Struct, kw_only=True):
     interval: Annotated[
         float | None, Meta(description="mean seconds between this node's blocks, if a dev network paces them")
     ]
+    load: Annotated[float, Meta(description="the share of the time in which each mining thread searches")]
     miningaddress: Address | UnsetType = UNSET
     currentblocktx: Count | UnsetType = UNSET
 
@@ -122,6 +123,7 @@ def getmininginfo(context: Context) -> MiningInfo:
         threads=miner.threads,
         hashespersec=miner.hash_rate(),
         interval=queries.mine_interval_s,
+        load=queries.mine_load,
         miningaddress=UNSET if recipient is None else encode_address(queries.spec.hrp, recipient),
         currentblocktx=UNSET if template is None else len(template.transfers),
     )

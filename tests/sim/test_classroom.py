@@ -1,0 +1,77 @@
+"""A network of `pychain network create` in virtual time: laptops that come, go and are switched off at night."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from pychain.chain.spec import parse_spec
+from pychain.consensus.rulebook import Rulebook
+from pychain.daemon.new_network import new_network
+from pychain.node.config import NodeConfig
+from pychain.sim.host import Host
+from pychain.sim.world import World
+from pychain.wallet.keys import dev_key
+
+HASH_RATE = 200.0
+"""The hashes per second of one core. It is low, because simulated blocks have a real proof of work."""
+LESSON_S = 600
+DUE = 60
+"""The blocks that are due in a lesson."""
+
+
+def classroom(laptops: int, seed: int = 1) -> tuple[World, list[Host]]:
+    """Returns a started world whose first host is the administrator's. The others connect to it."""
+    spec = parse_spec(new_network("class", hash_rate=HASH_RATE).spec_text)
+    rules = Rulebook(replace(spec, genesis_time=1_800_000_000, start_time=1_800_000_000, allocations=()))
+    world = World(rules, seed)
+    for number in range(laptops):
+        config = NodeConfig(rules, mine_load=spec.mine_load, mine_alone=number == 0)
+        peers = ["laptop0"] if number else []
+        world.add(f"laptop{number}", peers, mine_to=dev_key(0).public_key, hash_rate=HASH_RATE, config=config)
+    world.start()
+    return world, list(world.hosts.values())
+
+
+def blocks_in(world: World, host: Host, duration_s: float) -> int:
+    before = host.node.queries.tip.height
+    world.run_for(duration_s)
+    return host.node.queries.tip.height - before
+
+
+def test_one_miner_finds_the_due_blocks() -> None:
+    world, (admin,) = classroom(1)
+    assert DUE / 2 <= blocks_in(world, admin, LESSON_S) <= DUE * 2
+
+
+def test_a_member_mines_only_while_it_has_a_peer() -> None:
+    world, (admin, laptop) = classroom(2)
+    world.run_for(5)
+    assert laptop.node.queries.is_mining
+    admin.stop()
+    world.run_for(1)
+    assert not laptop.node.queries.is_mining
+    assert blocks_in(world, laptop, 3600) == 0
+    assert laptop.node.queries.warnings() == []
+    admin.start()
+    world.run_until(lambda: laptop.node.queries.is_mining, 3600)
+
+
+@pytest.mark.parametrize("laptops", [pytest.param(30, marks=pytest.mark.wide), 8])
+def test_the_chain_keeps_its_pace_when_a_class_comes_and_goes(laptops: int) -> None:
+    world, hosts = classroom(laptops)
+    admin = hosts[0]
+    assert blocks_in(world, admin, LESSON_S) <= 2.5 * DUE
+
+    for host in hosts:
+        host.stop()
+    world.run_for(16 * 3600)
+    for host in hosts:
+        host.start()
+    assert DUE / 2 <= blocks_in(world, admin, LESSON_S) <= 1.5 * DUE
+
+    for host in hosts[1:]:
+        host.stop()
+    # At a tenth of a core, the last miner would find DUE / laptops blocks.
+    assert blocks_in(world, admin, LESSON_S) >= 3 * DUE / laptops
