@@ -75,6 +75,7 @@ class Connection(asyncio.Protocol):
         self._parser.set_dangerous_leniencies(lenient_data_after_close=True, lenient_optional_cr_before_lf=True)
         self._transport: asyncio.Transport = cast(asyncio.Transport, None)
         self._remote = ""
+        self._local = ""
         self._queue: deque[Request] = deque()
         self._current: Request | None = None
         self._task: asyncio.Task[None] | None = None
@@ -114,6 +115,7 @@ class Connection(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
         remote = str((transport.get_extra_info("peername") or ("",))[0])
         self._remote = "" if remote.startswith("127.") or remote == "::1" else remote
+        self._local = str((transport.get_extra_info("sockname") or ("",))[0])
         self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         self.incomplete_since = self._owner.tick
         if not self._owner.acquire_slot(self):
@@ -254,7 +256,7 @@ class Connection(asyncio.Protocol):
             host, self._target = split_target(self._target)
             if host is not None and self._headers.get(b"host") != b"":
                 self._headers[b"host"] = host
-        request = Request(method, self._target, self._headers, self._remote, self, keep_alive)
+        request = Request(method, self._target, self._headers, self._remote, self, keep_alive, local=self._local)
         route = self._owner.app.route(request)
         limit = route.body_limit
         request.route = route

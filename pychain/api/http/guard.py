@@ -1,7 +1,8 @@
 """Access control by the Host header, and by user name and password.
 
 A malicious page can make a browser send requests to this server under the page's own host name (DNS rebinding). The
-page cannot forge the Host header, so we reject every Host that is neither loopback nor configured.
+page cannot forge the Host header, so we reject every Host that is neither loopback nor configured. The IP
+address on which the request arrived is allowed too, because rebinding needs a name.
 """
 
 from __future__ import annotations
@@ -39,40 +40,58 @@ class HostGuard:
         self._wildcard_suffixes = tuple(each.removeprefix("*") for each in self._allowed if each.startswith("*."))
         self._known: dict[bytes, None] = {}
 
-    def allows(self, host: bytes) -> bool:
-        """Returns True if the Host header, a name or address with an optional port (RFC 9110, 7.2), is allowed."""
+    def allows(self, host: bytes, local: str = "") -> bool:
+        """Returns True if the Host header, a name or address with an optional port (RFC 9110, 7.2), is allowed.
+
+        local: the IP address on which the request arrived.
+        """
         if host in self._known:
             return True
-        if len(host) > MAX_HOST_BYTES or not self._check_uncached(host):
+        name = _parse_host_header(host)
+        if name is None:
             return False
+        if not self._is_always_allowed(name):
+            # This answer is not cached, because it holds only for connections to the same address.
+            return _is_same_address(name, local)
         if len(self._known) < 64:  # Clients repeat a few names, so a small cache is enough.
             self._known[host] = None
         return True
 
-    def _check_uncached(self, host: bytes) -> bool:
-        """Parse a Host header. Returns True if it is well-formed and names loopback or an allowed host."""
-        try:
-            text = host.decode("ascii").lower()
-        except UnicodeDecodeError:
-            return False
-        if text.startswith("["):
-            name, bracket, port = text[1:].partition("]")
-            if not bracket or (port and not port.startswith(":")):
-                return False
-        elif text.count(":") > 1:  # an IPv6 address without its brackets, as bitcoin-cli sends it
-            name, port = text, ""
-        else:
-            name, _, port = text.partition(":")
-        if not all(character in "0123456789:" for character in port):
-            return False
-        # A trailing dot only marks a DNS name as fully qualified, so `localhost.` is the same host as `localhost`.
-        name = name.rstrip(".")
+    def _is_always_allowed(self, name: str) -> bool:
+        """Returns True if a host is loopback or was configured."""
         if name in self._allowed or name in _LOOPBACK_NAMES or name.endswith(self._wildcard_suffixes):
             return True
         try:
             return ip_address(name).is_loopback
         except ValueError:
             return False
+
+
+def _parse_host_header(host: bytes) -> str | None:
+    """Returns the name or address in a Host header, in lower case and without the port, or None if it is malformed."""
+    if len(host) > MAX_HOST_BYTES or not host.isascii():
+        return None
+    text = host.decode().lower()
+    if text.startswith("["):
+        name, bracket, port = text[1:].partition("]")
+        if not bracket or (port and not port.startswith(":")):
+            return None
+    elif text.count(":") > 1:  # an IPv6 address without its brackets, as bitcoin-cli sends it
+        name, port = text, ""
+    else:
+        name, _, port = text.partition(":")
+    if not all(character in "0123456789:" for character in port):
+        return None
+    # A trailing dot only marks a DNS name as fully qualified, so `localhost.` is the same host as `localhost`.
+    return name.rstrip(".")
+
+
+def _is_same_address(name: str, local: str) -> bool:
+    """Returns True if `name` is the IP address `local` in any spelling. The zone of an IPv6 address is ignored."""
+    try:
+        return ip_address(name.partition("%")[0]) == ip_address(local.partition("%")[0])
+    except ValueError:
+        return False
 
 
 def _extract_host(text: str) -> str:

@@ -32,6 +32,7 @@ class Request(Struct, gc=False):
     remote: the client's IP address, or an empty string for loopback.
     keep_alive: True if another request may follow on the connection.
     route: the handler, once the application has chosen it.
+    local: the IP address on which the request arrived.
     """
 
     method: bytes
@@ -42,6 +43,7 @@ class Request(Struct, gc=False):
     keep_alive: bool = True
     body: bytes = b""
     route: Route | None = None
+    local: str = ""
 
     def matches_etag(self, tag: bytes) -> bool:
         """Returns True if If-None-Match is `*` or lists the ETag `tag`, weak or strong (RFC 9110, 13.1.2)."""

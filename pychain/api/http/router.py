@@ -30,7 +30,7 @@ class Router(Routes):
         self._auth = auth
         self._limiter = limiter
         self._open_reads = open_reads
-        self._cached_routes: dict[tuple[bytes | None, ...], Route] = {}
+        self._cached_routes: dict[tuple[str | bytes | None, ...], Route] = {}
         """Caches the routes of accepted local calls, keyed by all checked parts of the head.
 
         As in `BasicAuth`, lookup times leak nothing about a password.
@@ -43,7 +43,7 @@ class Router(Routes):
             return self._check(request)
         header = request.headers.get
         content_type = header(b"content-type")
-        head = (request.target, header(b"host"), header(b"authorization"), content_type)
+        head = (request.local, request.target, header(b"host"), header(b"authorization"), content_type)
         route = self._cached_routes.get(head)
         if route is None:
             route = self._check(request)
@@ -57,7 +57,7 @@ class Router(Routes):
         """Run all access checks on a request. Returns its route, or a route that sends the first error."""
         headers = request.headers
         host = headers.get(b"host", b"")
-        if not self._hosts.allows(host):
+        if not self._hosts.allows(host, request.local):
             return _fixed_route(_host_not_allowed(host) if host else _NO_HOST)
         if request.remote and not self._limiter.allows(request.remote):
             return _fixed_route(_TOO_MANY)
@@ -73,7 +73,9 @@ def _host_not_allowed(host: bytes) -> Response:
     """Build the 403 response for a Host that is not allowed. The untrusted value is shortened and escaped."""
     shown = ascii(host[:MAX_HOST_BYTES].decode("latin-1"))
     return text_response(
-        HTTPStatus.FORBIDDEN, f"Host {shown} is not allowed. Add its name to api_allowed_hosts in pychain.toml."
+        HTTPStatus.FORBIDDEN,
+        f"Host {shown} is not allowed. Start the node with --api-allowed-host and this name, "
+        "or add the name to api_allowed_hosts in pychain.toml.",
     )
 
 
