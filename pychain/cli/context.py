@@ -14,13 +14,15 @@ import click
 
 from pychain import __version__
 from pychain.base.errors import ConfigError
+from pychain.base.networks import PACKAGED_NETWORKS
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
     from pychain.chain.spec import ChainSpec
-    from pychain.client import Client, Endpoint
+    from pychain.client import Client, Endpoint, UnreachableError
     from pychain.daemon.settings import Settings
+    from pychain.system.networks import Location
     from pychain.wallet.keystore import Keystore
 
 T = TypeVar("T")
@@ -75,12 +77,11 @@ class Context:
     @cached_property
     def settings(self) -> Settings:
         """The node's settings. Without --network, a node running in the data directory determines the network."""
-        from pychain.chain.spec import PACKAGED_NETWORKS
         from pychain.client.endpoint import network_of
 
         settings = self.load_settings()
         running = network_of(settings.datadir)
-        if "network" in self.options or running not in PACKAGED_NETWORKS or running == settings.options.network:
+        if "network" in self.options or running not in PACKAGED_NETWORKS or running == settings.spec.name:
             return settings
         return self.load_settings({"network": running})
 
@@ -88,9 +89,28 @@ class Context:
     def spec(self) -> ChainSpec:
         return self.settings.spec
 
+    @cached_property
+    def location(self) -> Location:
+        """The network's name and data directory. Unlike `settings`, this loads no chain code, and so is quick."""
+        from pychain.system.networks import locate
+
+        return locate(*[self.options.get(name) for name in ("network", "datadir", "config")])
+
     @property
     def datadir(self) -> Path:
-        return self.settings.datadir
+        return self.location.datadir
+
+    def prefer_dev(self) -> None:
+        """Select the network `dev`, unless an option, PYCHAIN_NETWORK or the data directory names a network."""
+        if self.options.keys() & _NODE_OPTIONS or "PYCHAIN_NETWORK" in os.environ:
+            return
+        from pychain.system.networks import SPEC_FILE, chosen_datadir, data_directory, locate
+
+        datadir = chosen_datadir(None, None)
+        if datadir is None or not (data_directory(datadir, "dev") / SPEC_FILE).is_file():
+            self.options["network"] = "dev"
+            # The user did not choose `dev`, so errors may still suggest other networks.
+            self.location = locate("dev")._replace(is_chosen=datadir is not None)
 
     def require_dev(self, what: str, instead: str) -> None:
         """Raise ConfigError unless this is a development network.
@@ -100,8 +120,7 @@ class Context:
         what: the start of the error message, such as "the faucet is".
         instead: advice for users of other networks.
         """
-        if not self.options.keys() & _NODE_OPTIONS and "PYCHAIN_NETWORK" not in os.environ:
-            self.options["network"] = "dev"
+        self.prefer_dev()
         if not self.spec.dev:
             raise ConfigError(
                 f"{what} for development networks only, and '{self.spec.name}' is not a development network; {instead}"
@@ -112,7 +131,15 @@ class Context:
         """The wallets of the data directory."""
         from pychain.wallet.keystore import Keystore
 
-        return Keystore(self.datadir / "wallets")
+        return Keystore(self.datadir / "wallets", self._find_wallet_elsewhere)
+
+    def _find_wallet_elsewhere(self, name: str) -> str | None:
+        """Returns advice to add --network if the user chose no network, and another one has the wallet `name`."""
+        from pychain.system.networks import other_networks
+        from pychain.wallet.keystore import Keystore
+
+        others = other_networks(self.location, lambda datadir: name in Keystore(datadir / "wallets").names())
+        return f"on '{self.location.name}', but there is one {_suggest_networks(others)}" if others else None
 
     def query_node(self, question: Callable[[Client], Awaitable[T]]) -> T:
         """Run `question` with a client of the data directory's node, and return its result.
@@ -157,7 +184,8 @@ class Context:
         except RefusedError:
             return
         except ClientError as error:
-            raise UnreachableError(f"no node runs in {self.datadir}; `pychain node` starts one ({error})") from None
+            text = f"no node runs in {self.datadir}; `pychain node` starts one ({error})"
+            raise self._find_node_elsewhere() or UnreachableError(text) from None
 
     def outdated_node_warning(self) -> str | None:
         """Returns advice to restart the node if it runs an older version than this command, otherwise None."""
@@ -171,24 +199,32 @@ class Context:
 
         Raises UnreachableError if no node runs there, and ConfigError if the node is not on the requested network.
         """
-        from pychain.chain.spec import PACKAGED_NETWORKS
         from pychain.client import UnreachableError, endpoint_of
         from pychain.client.endpoint import network_of
 
-        running = network_of(self.datadir)
-        if "network" in self.options and running not in (None, self.spec.name):
-            raise ConfigError(f"the node in {self.datadir} is on '{running}', not on '{self.spec.name}'")
+        name, running = self.location.name, network_of(self.datadir)
+        if "network" in self.options and running not in (None, name):
+            raise ConfigError(f"the node in {self.datadir} is on '{running}', not on '{name}'")
         try:
             return replace(endpoint_of(self.datadir), operator=True)
-        except UnreachableError:
-            # The user may have forgotten --network, so check the default directories of the other networks.
-            others = [name for name in PACKAGED_NETWORKS if network_of(self.datadir.parent / name) == name]
-            if self.options.keys() & _NODE_OPTIONS or not others:
-                raise
-            found = " and ".join(f"'{name}'" for name in others)
-            raise UnreachableError(
-                f"no node runs on '{self.spec.name}', but one runs on {found}; add --network {others[0]}"
-            ) from None
+        except UnreachableError as error:
+            raise self._find_node_elsewhere() or error from None
+
+    def _find_node_elsewhere(self) -> UnreachableError | None:
+        """Returns an error that advises to add --network if the user chose no network, and another one has a node."""
+        from pychain.client import UnreachableError
+        from pychain.daemon.datadir import is_in_use
+        from pychain.system.networks import other_networks
+
+        others = other_networks(self.location, is_in_use)
+        if not others:
+            return None
+        return UnreachableError(f"no node runs on '{self.location.name}', but one runs {_suggest_networks(others)}")
+
+
+def _suggest_networks(names: list[str]) -> str:
+    """Returns a text such as "on 'office' and 'lab'; add --network office"."""
+    return "on " + " and ".join(f"'{name}'" for name in names) + f"; add --network {names[0]}"
 
 
 _UNKNOWN_CALLS = {-32601, -32602}
@@ -227,12 +263,12 @@ def _common_option(*names: str, **settings: Any) -> Callable[[Command], Command]
 
 
 def _complete_networks(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Complete a packaged network's name in the shell, or a file name if no network matches."""
+    """Complete a network's name in the shell, or a file name if no network matches."""
     from click.shell_completion import CompletionItem
 
-    from pychain.chain.spec import PACKAGED_NETWORKS
+    from pychain.system.networks import known_networks
 
-    names = [CompletionItem(name) for name in PACKAGED_NETWORKS if name.startswith(incomplete)]
+    names = [CompletionItem(name) for name in known_networks() if name.startswith(incomplete)]
     return names or [CompletionItem(incomplete, type="file")]
 
 
@@ -251,7 +287,7 @@ _COMMON = (
     _common_option(
         "--network",
         metavar="NAME|FILE",
-        help="Network: main, test, race, dev, or the path of a chain spec.",
+        help="Network: main, test, race, dev, a private network's name, or a chain spec's path.",
         shell_complete=_complete_networks,
     ),
     _common_option(

@@ -36,7 +36,7 @@ def command(context: Context, count: int, to: str | None) -> None:
         pychain mine
         pychain mine 10 --to dpyc1...
     """
-    context.require_dev("blocks on demand are", "use `pychain node --mine` or `pychain rpc setmining ADDRESS`")
+    context.require_dev("blocks on demand are", "use `pychain node --mine`, with --mine-load to limit its CPU time")
     if to is None:
         recipient = default_mining_address(context.spec, context.keystore)
     else:

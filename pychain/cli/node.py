@@ -20,10 +20,11 @@ _OWN_WALLET = "\0"
 
 _SECTIONS = {
     "Options": "network datadir mine connect p2p_port api_port",
-    "Mining": "threads mine_interval_s stratum_port stratum_host",
+    "Mining": "threads mine_load mine_alone mine_interval_s stratum_port stratum_host",
     "Peers": "connect_only listen external map_port mdns proxy plain libp2p bootstrap relay relay_server",
     "Storage": "prune_mb cache_mb",
-    "Programs that work with the node": "api_host api_faults blocknotify walletnotify watch json",
+    "Programs that work with the node": "api_host api_allowed_hosts api_open_reads api_faults "
+    "blocknotify walletnotify watch json",
 }
 """The options in each section of the help. All other options are listed under "The process"."""
 
@@ -52,6 +53,17 @@ class _SectionedCommand(click.Command):
     help="Mine to ADDRESS (default: the wallet 'default', on dev networks the first funded key).",
 )
 @click.option("--threads", type=int, metavar="N", help="Mining threads (default: 1); 0 only serves work to miners.")
+@click.option(
+    "--mine-load",
+    type=float,
+    metavar="SHARE",
+    help="Share of the time in which each thread mines, 0.01 to 1 (default: from the chain spec, or 1).",
+)
+@click.option(
+    "--mine-alone/--no-mine-alone",
+    default=None,
+    help="Mine while no peer is connected (default: on, except for invited members of a closed network).",
+)
 @click.option(
     "--prune-mb", type=int, metavar="N", help="Prune blocks to about N MB, keeping the last 288 (default: off)."
 )
@@ -93,6 +105,18 @@ class _SectionedCommand(click.Command):
 @click.option("--api-port", type=int, metavar="PORT", help="API port; 0 picks a free port.")
 @click.option("--api-host", metavar="HOST", help="Address that the API listens on (default: 127.0.0.1).")
 @click.option(
+    "--api-allowed-host",
+    "api_allowed_hosts",
+    multiple=True,
+    metavar="HOST",
+    help="A host name by which other machines reach the API; may be repeated.",
+)
+@click.option(
+    "--api-open-reads/--no-api-open-reads",
+    default=None,
+    help="Serve the explorer, REST, events and metrics without a password.",
+)
+@click.option(
     "--api-faults",
     metavar="FAULTS",
     help="On dev networks: inject API faults, such as rpc_errors=0.1,latency_ms=50,drop_connections=0.05.",
@@ -124,7 +148,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
     """
     from pychain.daemon.daemon import run
 
-    for name in ("connect", "bootstrap", "relay", "listen", "external", "watch"):
+    for name in ("connect", "bootstrap", "relay", "listen", "external", "watch", "api_allowed_hosts"):
         # An option that was not given becomes None, so that it does not override the configuration file.
         flags[name] = list(flags[name]) or None
     if flags["mine"] == _OWN_WALLET:

@@ -43,7 +43,7 @@ from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.supervisor import Supervisor
 from pychain.daemon.transport import Transport
 from pychain.daemon.watchdog import LoopWatchdog
-from pychain.daemon.web import ApiServer
+from pychain.daemon.web import ApiServer, remote_url
 from pychain.daemon.workers import default_verifiers
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import PeerId
@@ -272,6 +272,9 @@ class Daemon:
         """Start the node, its listeners and its API, and then write `ready.json`."""
         for name in unknown_variables():
             _log.warning("%s is set, but is not a setting of a node", name)
+        # The store has accepted the spec by now, so a spec of another chain never replaces the copy.
+        if self._settings.spec_text is not None:
+            self._directory.keep_spec(self._settings.spec_text)
         # The loaded header index lives as long as the node. Scanning it in every full collection would stall the loop.
         gc.freeze()
         self._events.listen(EventLog().log)
@@ -388,8 +391,8 @@ class Daemon:
                 self._transport.dial(endpoint, from_listener=from_listener, as_listener=as_listener)
             case Resolve(name, port):
                 self._start_lookup(name, port)
-            case StartMining(template, recipient):
-                self._miner.start(template, recipient)
+            case StartMining(template, recipient, load):
+                self._miner.start(template, recipient, load)
             case StopMining():
                 self._miner.stop()
             case _:
@@ -419,6 +422,7 @@ class Daemon:
             node_id=machine.node_id,
             p2p=wildcard_to_loopback(self._bound[0]).host_port if self._bound else "",
             api=f"http://{_local_host_port(self._api_listener)}",
+            api_remote=remote_url(self._api_listener),
             stratum=None if self._stratum_listener is None else _local_host_port(self._stratum_listener),
             multiaddrs=tuple([str(Endpoint(each, PeerId(machine.node_id))) for each in (*external, *listening)]),
         )
@@ -450,6 +454,8 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
         external=tuple([each if each.port else NetAddress(each.host, bound[0].port) for each in settings.external]),
         mine_to=settings.mine_to,
         mine_interval_s=settings.options.mine_interval_s,
+        mine_load=settings.mine_load,
+        mine_alone=settings.mine_alone,
         mempool=settings.mempool,
     )
 

@@ -3,6 +3,7 @@
 | file | content | present |
 |---|---|---|
 | `.lock` | locked with `flock`; holds the pid, for error messages | always |
+| `spec.toml` | a copy of the chain spec, by which commands know the network | unless the network is packaged |
 | `ready.json` | where the node listens, see `Ready` | while the node serves |
 | `.cookie` | `__cookie__:<secret>`, the API password of local programs, mode 0600 | while the node runs |
 
@@ -14,12 +15,16 @@ from __future__ import annotations
 import fcntl
 import os
 import stat
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
 from pychain.base.errors import ConfigError, PychainError
+from pychain.base.networks import MAX_SPEC_BYTES
 from pychain.system.files import atomic_replace, make_directory, open_internal
+from pychain.system.networks import SPEC_FILE
+from pychain.system.reading import read_text
 
 _LOCK = ".lock"
 _READY = "ready.json"
@@ -45,6 +50,7 @@ class Ready(msgspec.Struct, frozen=True):
     genesis: the genesis hash in display order.
     p2p, stratum: `host:port`, as reached from this machine.
     api: the API's URL.
+    api_remote: the API's URL for other machines, or None if they cannot reach it.
     multiaddrs: the addresses at which peers can connect, each with this node's peer id.
     """
 
@@ -58,6 +64,7 @@ class Ready(msgspec.Struct, frozen=True):
     stratum: str | None = None
     libp2p: str | None = None
     multiaddrs: tuple[str, ...] = ()
+    api_remote: str | None = None
 
 
 class DataDirectory:
@@ -83,6 +90,13 @@ class DataDirectory:
     def write_ready_file(self, ready: Ready) -> None:
         """Write `ready.json` atomically."""
         self._write(_READY, msgspec.json.encode(ready) + b"\n", private=False)
+
+    def keep_spec(self, text: str) -> None:
+        """Write `spec.toml`, unless it has this text already."""
+        with suppress(ConfigError):  # a missing or damaged copy is replaced
+            if read_text(self.path / SPEC_FILE, MAX_SPEC_BYTES) == text:
+                return
+        self._write(SPEC_FILE, text.encode(), private=False)
 
     def close(self) -> None:
         """Delete `ready.json` and `.cookie`, and release the lock."""

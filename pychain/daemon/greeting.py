@@ -20,6 +20,8 @@ def startup_lines(ready: Ready, datadir: Path) -> Iterator[str]:
     """Yield the startup log lines, which list the node's addresses, data directory and log file."""
     yield f"node {ready.node_id} on '{ready.network}' is ready ({native.kernel})"
     yield f"explorer and API: {ready.api}/"
+    if ready.api_remote is not None:
+        yield f"explorer from other machines: {ready.api_remote}"
     for address in ready.multiaddrs or ("nothing: this node accepts no connections",):
         yield f"peers connect to {address}"
     if ready.stratum is not None:

@@ -125,6 +125,8 @@ class LiveView:
         """Return the dashboard rows with the explorer, Stratum and P2P addresses and the log file."""
         machine = self._context.process
         places: list[Fact] = [("explorer", self._ready.api)]
+        if self._ready.api_remote is not None:
+            places.append(("remote", self._ready.api_remote))
         if machine.stratum is not None:
             miners = len(machine.stratum.sessions)
             places.append(("Stratum", f"{self._ready.stratum}, {miners} connected"))

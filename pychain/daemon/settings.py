@@ -16,27 +16,33 @@ import msgspec
 
 from pychain.api.http.guard import Credential, parse_credential
 from pychain.base.errors import ConfigError, DecodeError
-from pychain.base.input import clean_pasted, explain_value_error, parse_toml, strip_invisible
+from pychain.base.input import clean_pasted, explain_value_error, strip_invisible
 from pychain.base.time import NS
 from pychain.chain.address import decode_address
-from pychain.chain.spec import MAX_SPEC_BYTES, PACKAGED_NETWORKS, ChainSpec, packaged_spec, parse_spec
+from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, MineLoad, packaged_spec, parse_spec
 from pychain.consensus.fork_choice import FORK_CHOICE_RULES
 from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.rulebook import Rulebook
-from pychain.daemon.closed import is_closed
+from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.ledger.mempool import DEFAULT_MAX_BYTES, MempoolLimits, network_limits
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import PING_INTERVAL_NS
 from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
-from pychain.system.reading import NoFileError, prefix_errors, read_text, user_directory
+from pychain.system.networks import (
+    CONFIG_FILE,
+    Location,
+    UnnamedSpecError,
+    find_network,
+    is_spec_path,
+    locate,
+    read_config,
+    resolve_relative_path,
+)
+from pychain.system.reading import prefix_errors
 
 if TYPE_CHECKING:
     from pychain.system.proxy import Proxy
 
-APP_NAME = "pychain"
-CONFIG_FILE = "pychain.toml"
-MAX_CONFIG_BYTES = 1_000_000
-"""A larger file is refused before it is parsed."""
 ENVIRONMENT_PREFIX = "PYCHAIN_"
 OTHER_VARIABLES = frozenset({"PYCHAIN_CONFIG", "PYCHAIN_KERNEL", "PYCHAIN_PASSWORD"})
 """PYCHAIN_ variables that are valid, although they are not node settings."""
@@ -65,7 +71,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """
 
     network: Text = "main"
-    """The network to join: `main`, `test`, `race`, `dev`, or the path of a chain spec file."""
+    """The network to join: `main`, `test`, `race`, `dev`, the name of one of your private networks, or the path of a
+    chain spec file.
+
+    If the data directory has a `spec.toml`, that network is the default.
+    """
     plugins: Texts = []
     """Python files that define custom rules named in the chain spec, as `FILE.py` or `FILE.py:NAME`.
 
@@ -91,7 +101,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     api_allowed_hosts: Texts = []
     """Host names or IP addresses, in addition to loopback, that API requests may have in their Host header.
 
-    Set this to use the API from another machine.
+    The IP address on which a request arrives is always allowed, so this is needed only for names and behind NAT.
     """
     api_users: Texts = []
     """API users in addition to the cookie file, each as `name:salt$hmac`.
@@ -160,6 +170,17 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     The average number of seconds between blocks mined through this node, including by external miners. 0 means no
     delay. Default: 1 if the difficulty is fixed, otherwise 0.
     """
+    mine_load: MineLoad | None = None
+    """The share of the time in which each mining thread searches, from 0.01 to 1.
+
+    After three block times on the same tip, the threads search without rest until the tip changes. Default: `mine_load`
+    under `[node]` in the chain spec, or else 1.
+    """
+    mine_alone: bool | None = None
+    """Let the mining threads search while the node has no peer.
+
+    Default: false on a closed network's nodes that do not hold the network key, and true everywhere else.
+    """
     threads: Annotated[int, msgspec.Meta(ge=0, le=MAX_THREADS)] = 1
     """The number of mining threads.
 
@@ -222,6 +243,8 @@ class Settings:
 
     options: Options
     spec: ChainSpec
+    spec_text: str | None
+    """The text of the chain spec, or None for a packaged network."""
     datadir: Path
     listen: tuple[str, ...]
     p2p_port: int
@@ -235,6 +258,8 @@ class Settings:
     """The configured public addresses. Port 0 stands for the port on which the node listens."""
     proxy: Proxy | None
     mine_to: bytes | None
+    mine_load: float
+    mine_alone: bool
     watched: tuple[bytes, ...]
     mempool: MempoolLimits
     api_users: Mapping[str, Credential]
@@ -274,21 +299,10 @@ def load_settings(
     chosen = {**variables, **given}
     if config is None and environ.get("PYCHAIN_CONFIG"):
         config = Path(environ["PYCHAIN_CONFIG"])
-    with _errors_name_variables(variables):
-        if config is not None:
-            return resolve(Options(**{**_from_file(config, required=True), **chosen}))
-        # The file is in the data directory, which itself depends on the settings. So resolve once without the file to
-        # find the directory, and again with it.
-        settings = resolve(Options(**chosen))
-        config_dir = settings.datadir
-        if written := _from_file(config_dir / CONFIG_FILE, required=False):
-            settings = resolve(Options(**{**written, **chosen}))
-    # The file was found through the data directory, so it cannot name a different one.
-    if settings.datadir != config_dir:
-        raise ConfigError(
-            f"{config_dir / CONFIG_FILE} sets another data directory, {settings.datadir}: use --datadir to select it"
-        )
-    return settings
+    with _errors_name_variables(variables), _explain_unnamed_spec():
+        location = locate(chosen.get("network"), chosen.get("datadir"), config, {})
+        written = _from_file(config or location.datadir / CONFIG_FILE, required=config is not None)
+        return resolve(Options(**{"network": location.name, **written, **chosen}), location)
 
 
 def unknown_variables(environ: Mapping[str, str] = os.environ) -> list[str]:
@@ -297,12 +311,15 @@ def unknown_variables(environ: Mapping[str, str] = os.environ) -> list[str]:
     return sorted(name for name in environ if name.startswith(ENVIRONMENT_PREFIX) and name not in known)
 
 
-def resolve(options: Options) -> Settings:
+def resolve(options: Options, location: Location | None = None) -> Settings:
     """Load the chain spec, validate the options against it and each other, and fill in its defaults.
+
+    location: the network that the options select, if the caller has found it already.
 
     Raises ConfigError for the first invalid option.
     """
-    spec = load_spec(options.network)
+    location = location or find_network(options.network, options.datadir)
+    spec = _parse_spec_at(location)
     _check_features(options, spec)
     proxy = None if options.proxy is None else _parse_proxy(options.proxy)
     connect, relayed = _parse_manual_peers(options.connect, spec)
@@ -314,11 +331,11 @@ def resolve(options: Options) -> Settings:
     _check_libp2p(options, spec, has_relayed_peers=bool(relayed))
     listen = _listen_hosts(options, spec)
     _check_allowed_hosts(options.api_allowed_hosts)
-    datadir = _resolve_datadir(options.datadir, spec.name)
     return Settings(
         options=options,
         spec=spec,
-        datadir=datadir,
+        spec_text=location.spec_text,
+        datadir=location.datadir,
         listen=listen,
         p2p_port=spec.p2p_port if options.p2p_port is None else options.p2p_port,
         api_port=spec.api_port if options.api_port is None else options.api_port,
@@ -330,8 +347,10 @@ def resolve(options: Options) -> Settings:
         external=tuple(_parse_external(text) for text in options.external),
         proxy=proxy,
         mine_to=None if options.mine is None else _parse_account("mine", spec, options.mine),
+        mine_load=spec.mine_load if options.mine_load is None else options.mine_load,
+        mine_alone=_mines_alone(options, location.datadir),
         watched=tuple(_parse_account("watch", spec, address) for address in options.watch),
-        mempool=_mempool_limits(options, spec, datadir),
+        mempool=_mempool_limits(options, spec, location.datadir),
         api_users=_parse_users(options.api_users),
     )
 
@@ -339,7 +358,10 @@ def resolve(options: Options) -> Settings:
 def _check_features(options: Options, spec: ChainSpec) -> None:
     """Raise ConfigError if a feature is enabled that the network does not allow, or that is configured wrongly."""
     if options.mine_interval_s and not spec.dev:
-        raise ConfigError(f"mine_interval_s is only for dev networks, and '{spec.name}' is not one")
+        raise ConfigError(
+            f"mine_interval_s is only for dev networks, and '{spec.name}' is not one; "
+            "use --mine, and --mine-load to limit the CPU time"
+        )
     if (options.walletnotify is not None) != bool(options.watch):
         raise ConfigError("set both walletnotify (the command) and watch (the addresses), or neither")
     if options.plain and not spec.plain:
@@ -398,6 +420,17 @@ def _listen_hosts(options: Options, spec: ChainSpec) -> tuple[str, ...]:
     return hosts
 
 
+def _mines_alone(options: Options, datadir: Path) -> bool:
+    """Return whether the node mines without peers.
+
+    By default a member of a closed network does not, because a laptop that mined at home all night would undo the
+    network's latest blocks in the morning. The administrator's node does, so that a new network can start.
+    """
+    if options.mine_alone is not None:
+        return options.mine_alone
+    return not is_closed(datadir) or holds_network_key(datadir)
+
+
 def _check_allowed_hosts(hosts: Iterable[str]) -> None:
     """Raise ConfigError if one entry of `api_allowed_hosts` lists several hosts, because it would never match."""
     for host in hosts:
@@ -436,12 +469,29 @@ def _check_origins(origins: Iterable[str], spec: ChainSpec) -> None:
 
 
 def load_spec(network: str) -> ChainSpec:
-    """Load the chain spec of a packaged network, or from a file if `network` looks like a path."""
-    if network in PACKAGED_NETWORKS or not ("/" in network or network.endswith(".toml")):
+    """Load the chain spec of a network, given by its name or by the path of a file."""
+    if network in PACKAGED_NETWORKS:  # these need no home directory
         return packaged_spec(network)
-    text = read_text(Path(network), MAX_SPEC_BYTES)
-    with prefix_errors(network):
-        return parse_spec(text)
+    with _explain_unnamed_spec():
+        return _parse_spec_at(find_network(network, os.curdir if is_spec_path(network) else None))
+
+
+def _parse_spec_at(location: Location) -> ChainSpec:
+    if location.spec_text is None:
+        return packaged_spec(location.name)
+    with prefix_errors(str(location.spec_file)):
+        return parse_spec(location.spec_text)
+
+
+@contextmanager
+def _explain_unnamed_spec() -> Iterator[None]:
+    """Replace an UnnamedSpecError by the full parser's error, which lists all that is missing from the file."""
+    try:
+        yield
+    except UnnamedSpecError as error:
+        with prefix_errors(error.file):
+            parse_spec(error.text)
+        raise
 
 
 # --- sources of values
@@ -483,31 +533,13 @@ def _errors_name_variables(names: Container[str]) -> Iterator[None]:
 
 def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
     """Read and type-check the options in a TOML file. A missing file is an error only if it is `required`."""
-    try:
-        table = parse_toml(read_text(path, MAX_CONFIG_BYTES))
-    except NoFileError:
-        if required:
-            raise
-        return {}
-    except DecodeError as error:
-        raise ConfigError(f"{path}: {error}") from None
+    table = read_config(path, required=required)
     values = {name: _convert(name, value, f"{path}: {name}", strict=True) for name, value in table.items()}
     if "network" in values:
-        values["network"] = _resolve_relative_path(path, values["network"])
+        values["network"] = resolve_relative_path(path, values["network"])
     if "plugins" in values:
-        values["plugins"] = [_resolve_relative_path(path, each) for each in values["plugins"]]
+        values["plugins"] = [resolve_relative_path(path, each) for each in values["plugins"]]
     return values
-
-
-def _resolve_relative_path(config: Path, named: str) -> str:
-    """Resolve a `FILE` or `FILE:NAME` value from the configuration file `config`.
-
-    If the file is not in the working directory but is next to `config`, returns that path. Otherwise returns the value
-    unchanged.
-    """
-    file = named.partition(":")[0]
-    is_there = "." in file and not os.path.exists(file) and (config.parent / file).is_file()
-    return str(config.parent / named) if is_there else named
 
 
 def _convert(name: str, value: object, label: str, *, strict: bool) -> Any:
@@ -529,16 +561,6 @@ def _variable_name(name: str) -> str:
 
 
 # --- parsers of single values
-
-
-def _resolve_datadir(chosen: str | None, network: str) -> Path:
-    """Return the absolute path of the chosen data directory, or the network's default one."""
-    if chosen is None:
-        return user_directory(APP_NAME, "--datadir") / network
-    try:
-        return Path(chosen).expanduser().absolute()
-    except (RuntimeError, ValueError, OSError) as error:
-        raise ConfigError(f"datadir {chosen!r} is not a path: {error}") from None
 
 
 def _parse_users(lines: list[str]) -> dict[str, Credential]:

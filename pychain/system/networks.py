@@ -28,11 +28,12 @@ MAX_CONFIG_BYTES = 1_000_000
 
 
 class UnnamedSpecError(ConfigError):
-    """A spec file has no valid name. The full parser can say more about what is wrong with `file`."""
+    """A spec file has no valid name. The full parser can say more about what is wrong with its `text`."""
 
-    def __init__(self, file: Path, reason: str) -> None:
+    def __init__(self, file: Path, text: str, reason: str) -> None:
         super().__init__(f"{file}: invalid chain spec: {reason}")
         self.file = file
+        self.text = text
 
 
 class Location(NamedTuple):
@@ -62,13 +63,7 @@ def locate(
 
     Raises ConfigError if the network is unknown or a file is invalid.
     """
-    given = {"network": network, "datadir": datadir, "config": config}
-    values = {name: environ.get(f"PYCHAIN_{name.upper()}") or None for name in given}
-    values |= {name: os.fspath(value) for name, value in given.items() if value is not None}
-    chosen = {name: value for name, value in values.items() if value is not None}
-    for name, value in chosen.items():
-        if not value:
-            raise ConfigError(f"--{name} is empty")
+    chosen = _selection_from(environ, network=network, datadir=datadir, config=config)
     if "config" in chosen:
         return find_network(**_selection_in(Path(chosen.pop("config")), required=True) | chosen)
 
@@ -84,6 +79,13 @@ def locate(
     return found._replace(is_chosen=bool(selection))
 
 
+def chosen_datadir(datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ) -> str | None:
+    """Return the setting `datadir` without looking for a network, for commands that set up a new one."""
+    chosen = _selection_from(environ, datadir=datadir, config=config)
+    written = _selection_in(Path(chosen["config"]), required=True) if "config" in chosen else {}
+    return (written | chosen).get("datadir")
+
+
 def find_network(network: str | None = None, datadir: str | None = None) -> Location:
     """Find a network from the values of the settings `network` and `datadir`, where None means "not set".
 
@@ -94,7 +96,7 @@ def find_network(network: str | None = None, datadir: str | None = None) -> Loca
         return _kept_network(directory) or Location(DEFAULT_NETWORK, directory)
     if network in PACKAGED_NETWORKS:
         return Location(network, data_directory(datadir, network))
-    if "/" in network or network.endswith(".toml"):
+    if is_spec_path(network):
         name, text = _read_spec(Path(network))
         return Location(name, data_directory(datadir, name), Path(network), text)
     if re.match(NETWORK_NAME, network):
@@ -106,8 +108,14 @@ def find_network(network: str | None = None, datadir: str | None = None) -> Loca
     known = known_networks()
     raise ConfigError(
         f"network '{network}' is unknown; there are {', '.join(known)}, or a file's path"
-        + (did_you_mean(network, known) or ". To add a network, see `pychain network --help` for `create` and `join`")
+        + (did_you_mean(network, known) or ".")
+        + " To add a network, use 'pychain network create' or 'pychain network join'"
     )
+
+
+def is_spec_path(network: str) -> bool:
+    """Return True if a value of the setting `network` is the path of a chain spec, and not a name."""
+    return "/" in network or network.endswith(".toml")
 
 
 def data_directory(datadir: str | None, name: str) -> Path:
@@ -162,6 +170,17 @@ def resolve_relative_path(config: Path, named: str) -> str:
     return str(config.parent / named) if is_there else named
 
 
+def _selection_from(environ: Mapping[str, str], **given: str | os.PathLike[str] | None) -> dict[str, str]:
+    """Return those of the settings in `given` that have a value there, or else in their environment variable."""
+    selection = {}
+    for name, value in given.items():
+        if value == "":
+            raise ConfigError(f"--{name} is empty")
+        if value := value or environ.get(f"PYCHAIN_{name.upper()}"):
+            selection[name] = os.fspath(value)
+    return selection
+
+
 def _selection_in(config: Path, *, required: bool) -> dict[str, str]:
     """Return the settings `network` and `datadir`, as far as a configuration file has them."""
     table = read_config(config, required=required)
@@ -189,7 +208,7 @@ def _read_spec(file: Path) -> tuple[str, str]:
     try:
         name = parse_toml(text).get("name")
     except DecodeError as error:
-        raise UnnamedSpecError(file, str(error)) from None
+        raise UnnamedSpecError(file, text, str(error)) from None
     if not isinstance(name, str) or not re.match(NETWORK_NAME, name):
-        raise UnnamedSpecError(file, "`name` must be 1 to 32 of a-z, 0-9, '_' and '-'")
+        raise UnnamedSpecError(file, text, "`name` must be 1 to 32 of a-z, 0-9, '_' and '-'")
     return name, text

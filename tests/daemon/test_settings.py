@@ -14,15 +14,14 @@ from hypothesis import strategies as st
 from pychain.base.errors import ConfigError
 from pychain.chain.address import encode_address
 from pychain.daemon.settings import (
-    CONFIG_FILE,
     EVERYWHERE,
     LOOPBACK,
-    MAX_CONFIG_BYTES,
     Options,
     load_settings,
     load_spec,
     unknown_variables,
 )
+from pychain.system.networks import CONFIG_FILE, MAX_CONFIG_BYTES
 from pychain.testing.chainspec.network import Network
 
 NAMES = [field.name for field in msgspec.structs.fields(Options)]

@@ -23,8 +23,14 @@ _SUFFIX = ".json"
 class Keystore:
     """The wallets of one data directory, by name."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, find_elsewhere: Callable[[str], str | None] = lambda name: None) -> None:
+        """Use the wallets in `directory`.
+
+        find_elsewhere: given the name of a missing wallet, returns the end of the error message if it has better advice
+            than to create the wallet.
+        """
         self.directory = directory
+        self._find_elsewhere = find_elsewhere
 
     def names(self) -> list[str]:
         """Return the sorted names of all wallets."""
@@ -52,9 +58,8 @@ class Keystore:
             return data, decode(data)
         except FileNotFoundError:
             there_are = f"there are {', '.join(self.names())}" if self.names() else "there is none yet"
-            raise KeystoreError(
-                f"there is no wallet '{name}' ({there_are}); create it with `pychain wallet create {name}`"
-            ) from None
+            advice = self._find_elsewhere(name) or f"({there_are}); create it with `pychain wallet create {name}`"
+            raise KeystoreError(f"there is no wallet '{name}' {advice}") from None
         except KeystoreError as error:
             raise KeystoreError(f"{path}: {error}") from None
 
