@@ -119,6 +119,10 @@ MAX_ADDRS: Final = 1000
 MAX_AGENT: Final = 256
 """Characters of the agent string (Bitcoin's number): it is stored for each peer and printed in logs."""
 
+MAX_APPS: Final = 32
+MAX_APP_NAME: Final = 32
+"""The most applications of a node, each of which is a process, and the longest name of an application."""
+
 MAX_NAMED_VALUES: Final = 32
 MAX_VALUE_NAME: Final = 32
 """The most named values in hello, and the longest name. This leaves room for many versions within hello's frame."""
@@ -294,6 +298,9 @@ TRICKLE_DEV_NS: Final = seconds(0.01)
 
 NO_TRANSACTIONS: Final = 2**64 - 1
 """The fee filter of a peer that wants no transactions at all."""
+
+APP_DIGESTS_INTERVAL_NS: Final = seconds(1)
+"""Minimum time between two `app_digests` sent to one peer. A sync changes the digests with every block."""
 
 FEE_FILTER_INTERVAL_NS: Final = seconds(10)
 """Minimum time between two fee filters sent to one peer."""
@@ -502,6 +509,9 @@ GET_MEMPOOL_RATE: Final = Rate(tokens=1, period_ns=seconds(5), burst=20)
 
 INV_ACK_RATE: Final = Rate(tokens=100, period_ns=seconds(1), burst=200)
 """An honest peer sends one for a thousand announced transactions."""
+
+APP_DIGESTS_RATE: Final = Rate(tokens=2, period_ns=seconds(1), burst=300)
+"""An honest peer sends one in `APP_DIGESTS_INTERVAL_NS`. The burst covers those that pile up while we are paused."""
 
 OBSERVED_RATE: Final = Rate(tokens=1, period_ns=seconds(60), burst=3)
 """An honest peer sends one on each connection."""

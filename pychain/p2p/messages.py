@@ -65,7 +65,8 @@ class MessageType(IntEnum):
     GOODBYE = 17
     PUSH_BLOCKS = 18
     OBSERVED = 19
-    # 20 and 21 are reserved.
+    APP_DIGESTS = 20
+    # 21 is reserved.
     GET_MEMPOOL = 22
     INV_ACK = 23
 
@@ -242,6 +243,20 @@ class Observed(Fields, frozen=True):
     """A multiaddr. The port is that of the connection."""
 
 
+class AppDigest(Fields, frozen=True):
+    """One application in `AppDigests`, with the last block that it has executed and its digest after that block."""
+
+    name: Annotated[str, Meta(max_length=limits.MAX_APP_NAME)]
+    block: Hash
+    digest: Hash
+
+
+class AppDigests(Fields, frozen=True):
+    """Reports the state of all the sender's applications. It replaces the previous report."""
+
+    apps: Annotated[tuple[AppDigest, ...], Meta(max_length=limits.MAX_APPS)]
+
+
 class FeeFilter(Fields, frozen=True):
     """Asks the receiver not to announce transactions below a fee rate (BIP 133's feefilter)."""
 
@@ -288,6 +303,7 @@ Message: TypeAlias = (
     | Goodbye
     | PushBlocks
     | Observed
+    | AppDigests
     | GetMempool
     | InvAck
 )
@@ -312,6 +328,7 @@ _CLASSES: Final[dict[int, type[Fields]]] = {
     MessageType.GOODBYE: Goodbye,
     MessageType.PUSH_BLOCKS: PushBlocks,
     MessageType.OBSERVED: Observed,
+    MessageType.APP_DIGESTS: AppDigests,
     MessageType.GET_MEMPOOL: GetMempool,
     MessageType.INV_ACK: InvAck,
 }

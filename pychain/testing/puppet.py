@@ -42,6 +42,7 @@ TYPES = {
     "goodbye": 17,
     "push_blocks": 18,
     "observed": 19,
+    "app_digests": 20,
     "get_mempool": 22,
     "inv_ack": 23,
 }

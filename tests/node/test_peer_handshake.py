@@ -262,6 +262,7 @@ WELL_FORMED: dict[str, bytes] = {
     "block_txs": puppet.message("block_txs", bytes(32), []),
     "fee_filter": puppet.message("fee_filter", 0),
     "push_blocks": puppet.message("push_blocks", True),
+    "app_digests": puppet.message("app_digests", []),
     "get_mempool": puppet.message("get_mempool"),
     "inv_ack": puppet.message("inv_ack", 1),
     "observed": puppet.message("observed", "/ip4/192.0.2.1/tcp/1"),

@@ -55,6 +55,10 @@ every_message: st.SearchStrategy[Message] = st.one_of(
     st.builds(messages.BlockTxs, block=hash32, transactions=st.lists(raws, max_size=3).map(tuple)),
     st.builds(messages.PushBlocks, on=st.booleans()),
     st.builds(messages.GetMempool),
+    st.builds(
+        messages.AppDigests,
+        apps=st.lists(st.builds(messages.AppDigest, st.text(max_size=32), hash32, hash32), max_size=3).map(tuple),
+    ),
     st.builds(messages.InvAck, count=st.integers(0, 2**64 - 1)),
     st.builds(messages.Observed, address=st.text(max_size=128)),
     st.builds(messages.FeeFilter, fee_per_kb=u64),

@@ -48,6 +48,7 @@ EXAMPLES: Final[dict[str, Message]] = {
     "goodbye": messages.Goodbye(GoodbyeCode.SHUTTING_DOWN, "the node is stopping"),
     "push_blocks": messages.PushBlocks(on=True),
     "observed": messages.Observed("/ip4/192.0.2.1/tcp/50000"),
+    "app_digests": messages.AppDigests((messages.AppDigest("ballot", OBJECT, bytes(range(0x60, 0x80))),)),
     "get_mempool": messages.GetMempool(),
     "inv_ack": messages.InvAck(3000),
 }
