@@ -342,7 +342,10 @@ def dump_untyped(value: Any, depth: int = 0) -> Any:
     if dataclasses.is_dataclass(value) and isinstance(value, Record):
         value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, Mapping):
-        return {_dump_name(name): dump_untyped(item, depth + 1) for name, item in value.items()}
+        members = {_dump_name(name): dump_untyped(item, depth + 1) for name, item in value.items()}
+        if len(members) < len(value):
+            raise MismatchError("has a dict with the same key as a str and as an int; use only one of these types")
+        return members
     remedy = "use sorted(...)" if isinstance(value, Iterable) else "use a str, a number, a list, a dict or a Record"
     raise MismatchError(f"contains {quote(value)}; {'use .hex()' if isinstance(value, bytes) else remedy}")
 

@@ -1,0 +1,52 @@
+"""Encoding calls, and reading arguments from text."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from pychain.apps import Record
+from pychain.apps.calls import called_app, encode_call, parse_arguments
+from pychain.apps.errors import ArgumentError, BadCallError
+from tests.apps.chain import BOB, Chain
+
+
+class Point(Record):
+    y: tuple[int, ...]
+    x: str = "é"
+
+
+def test_a_call_is_canonical_json() -> None:
+    memo = encode_call("ballot", "vote", {"poll": "lunch", "option": "soup"})
+    assert memo == b'app:ballot.vote {"option":"soup","poll":"lunch"}'
+    assert encode_call("a", "b", {"p": Point((1,))}) == 'app:a.b {"p":{"x":"é","y":[1]}}'.encode()
+    assert len(encode_call("a", "b", {"p": "x" * 496})) == 512
+
+
+@pytest.mark.parametrize("value", ["x" * 497, b"", {1}, float("nan"), "\ud800", [10**5000]], ids=type)
+def test_what_cannot_be_a_call_is_refused(value: Any) -> None:
+    with pytest.raises(BadCallError, match=r"^bad-call: "):
+        encode_call("a", "b", {"p": value})
+
+
+def test_the_called_application() -> None:
+    chain = Chain("depot")
+    transfers = chain.transfer(b"app:a_1.?"), chain.transfer(b"app:a.b {}", to=BOB), chain.transfer(b"app:A.b {}")
+    assert [called_app(each) for each in transfers] == ["a_1", None, None]
+
+
+def test_texts_are_taken_as_they_are_and_other_values_as_json() -> None:
+    schema = Chain("depot").executor.definition.schemas()["actions"]["note"]
+    texts = [("topic", "[1]"), ("page", "7"), ("text", '"a"')]
+    assert parse_arguments(schema, texts) == {"topic": "[1]", "page": 7, "text": "a"}
+    for wrong, words in (
+        (texts[1:], "topic is missing"),
+        (texts * 2, "topic is given twice"),
+        ([("pag", "1")], "did you mean 'page'"),
+        ([("page", "seven")], "page must be JSON"),
+        ([("page", "[" * 100_000)], "page must be JSON"),
+        ([("text", '"\udc80"')], "text must be JSON"),
+    ):
+        with pytest.raises(ArgumentError, match=words):
+            parse_arguments(schema, wrong)

@@ -1,0 +1,95 @@
+"""A table, compared with a dictionary across calls, rollbacks and blocks."""
+
+from __future__ import annotations
+
+import json
+from random import Random
+from typing import Any
+
+import pytest
+
+from tests.apps.chain import Chain, sample
+from tests.apps.reference import key_bytes
+
+BODY = """
+row: Table[str, int]
+rows: Table[tuple[int, str], int]
+rows_2: Table[str, int]
+
+@action
+def run(self, tx, code: str, keep: bool):
+    self.row["z"] = self.rows_2[""] = 1
+    result = eval(code, {"t": self.rows})
+    require(keep, "rolled back")
+    return result
+"""
+
+
+class Model(dict[tuple[int, str], int]):
+    """A dictionary in the order of its encoded keys."""
+
+    def __iter__(self) -> Any:
+        return iter(sorted(super().__iter__(), key=lambda key: key_bytes("rows", *key)))
+
+    def __reversed__(self) -> Any:
+        return reversed([*self])
+
+    def items(self, *prefix: Any, reverse: bool = False, limit: int | None = None) -> Any:
+        return [(key, self[key]) for key in (reversed(self) if reverse else self) if key[: len(prefix)] == prefix][
+            :limit
+        ]
+
+    def popitem(self) -> Any:
+        return next((key, self.pop(key)) for key in self)
+
+
+def draw_code(random: Random) -> str:
+    key = random.choice((-(2**63), -1, 0, 255, 256, 2**63 - 1)), random.choice(("", "a", "ab", "é"))
+    options = f"reverse={random.random() < 0.5}, limit={random.choice((None, 0, 1, 3))}"
+    writes = [f"t.update({{{key}: {random.randrange(3)}}})", f"t.setdefault({key}, 7)"] * 3
+    deletes = [f"t.pop({key}, None)", "t.popitem() if t else None", "t.clear() if len(t) > 12 else None"]
+    reads = [f"t.items(*{key[: random.randrange(3)]}, {options})"] * 3 + [f"t.get({key})", f"{key} in t"]
+    return random.choice([*writes, *deletes, *reads, "len(t)", "list(t)", "list(reversed(t))"])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_table_behaves_like_a_sorted_dictionary(seed: int) -> None:
+    random, chain, states = Random(seed), Chain(sample(BODY)), [Model()]
+    for _ in range(60):
+        model, calls, expected = Model(states[-1]), [], []
+        for _ in range(random.randrange(12)):
+            code, keep = f"[{draw_code(random)}, {draw_code(random)}]", random.random() < 0.7
+            result = eval(code, {"t": model if keep else Model(model)})
+            calls.append(chain.call("run", code=code, keep=keep))
+            expected.append(("done", json.loads(json.dumps(result))) if keep else ("refused", None))
+        assert [(each.status, json.loads(each.result)) for each in chain.mine(*calls)] == expected
+        states.append(model)
+        if random.random() < 0.2:
+            chain.executor.disconnect()
+            states.pop()
+
+
+def test_a_key_that_no_row_can_have_is_absent() -> None:
+    code = "[t.get((2**63, '')), (0, chr(0)) in t, t.items(0, chr(0xD800)), t.pop((-2**64, ''), 5)]"
+    assert Chain(sample(BODY)).run("run", code=code, keep=True).result == b"[null,false,[],5]"
+
+
+def test_values_come_back_with_their_declared_types() -> None:
+    top = """
+    class Colour(enum.StrEnum):
+        RED = "red"
+    class Box(Record):
+        sizes: tuple[tuple[int, str], ...]
+        def __post_init__(self):
+            require(self.sizes, "a box has sizes")
+    """
+    body = """
+    boxes: Table[str, Box | None]
+    @action
+    def put(self, tx, box: Box):
+        self.boxes[Colour.RED] = replace(box, sizes=(*box.sizes, (2, Colour.RED)))
+        return repr(self.boxes.items())
+    """
+    chain = Chain(sample(body, top))
+    assert chain.run("put", box={"sizes": [[1, ""]]}).result == b"\"[('red', Box(sizes=((1, ''), (2, 'red'))))]\""
+    assert chain.run("put", box={"sizes": []}).reason == "a box has sizes"
