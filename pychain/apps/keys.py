@@ -7,7 +7,6 @@ A key is the table's name, 0x00, and then each of its parts:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from pychain.apps.values import MIN_INT, AddressType, IntType, MismatchError, StrType, TupleType, ValueType, quote
@@ -26,34 +25,43 @@ class KeyFormat:
         parts = fixed or (key_type,)
         if not all(isinstance(part, (StrType, AddressType, IntType)) for part in parts):
             raise MismatchError(f"cannot be {key_type.name}; use str, int, Address or a fixed-length tuple of these")
-        self._dumps: list[Callable[[Any], Any]] = [part.dump for part in parts]
-        self._is_int = [isinstance(part, IntType) for part in parts]
+        self._parts = parts
+        self._is_text = not any(isinstance(part, IntType) for part in parts)
+        self._addresses = [(index, part.is_valid) for index, part in enumerate(parts) if isinstance(part, AddressType)]
 
     def encode(self, key: Any) -> bytes:
         """Returns the bytes of a key. Raises MismatchError if it does not have the declared type."""
-        if not self._is_tuple:
-            part = self._dumps[0](key)
-            encoded: bytes = part.encode() + b"\0" if type(part) is str else (part - MIN_INT).to_bytes(_INT_BYTES)
-            return self._start + encoded
-        if not isinstance(key, tuple) or len(key) != len(self._dumps):
+        parts = key if self._is_tuple else (key,)
+        if not isinstance(parts, tuple) or len(parts) != len(self._parts):
             found = f"a tuple of {len(key)}" if isinstance(key, tuple) else quote(key)
             raise MismatchError(f"must be {self.type.name}, not {found}")
-        return self._encode_parts(key)
+        return (self._is_text and self._encode_texts(parts)) or self._encode_parts(parts)
+
+    def _encode_texts(self, parts: tuple[Any, ...]) -> bytes | None:
+        """Encodes a key without ints in one step, which halves the cost of a read. Returns None if it is invalid."""
+        try:
+            joined = "\0".join(parts).encode()
+        except (TypeError, UnicodeEncodeError):
+            return None
+        for index, is_valid in self._addresses:
+            if not is_valid(parts[index]):
+                return None
+        return self._start + joined + b"\0" if joined.count(0) == len(parts) - 1 else None
 
     def _encode_parts(self, parts: tuple[Any, ...]) -> bytes:
-        encoded, dumps, index = self._start, self._dumps, 0
-        try:
-            for part in parts:
-                plain = dumps[index](part)
-                encoded += plain.encode() + b"\0" if type(plain) is str else (plain - MIN_INT).to_bytes(_INT_BYTES)
-                index += 1  # faster than `enumerate`, and every read and write comes here
-        except MismatchError as error:
-            raise error.inside(f"[{index}]" if self._is_tuple else "") from None
+        """Encodes the first parts of a key, or all of them."""
+        encoded = self._start
+        for index, part in enumerate(parts):
+            try:
+                plain = self._parts[index].dump(part)
+            except MismatchError as error:
+                raise error.inside(f"[{index}]" if self._is_tuple else "") from None
+            encoded += plain.encode() + b"\0" if type(plain) is str else (plain - MIN_INT).to_bytes(_INT_BYTES)
         return encoded
 
     def span(self, prefix: tuple[Any, ...] = ()) -> tuple[bytes, bytes]:
         """Returns `(low, high)` such that `low <= key < high` holds just for the keys that begin with these parts."""
-        if len(prefix) > len(self._dumps):
+        if len(prefix) > len(self._parts):
             raise MismatchError(f"is {self.type.name}, so it cannot begin with {len(prefix)} parts")
         low = self._encode_parts(prefix)
         stem = low.rstrip(b"\xff")  # an int may end in 0xff, which has no successor
@@ -63,7 +71,8 @@ class KeyFormat:
         """Returns the key that has these bytes."""
         parts: list[int | str] = []
         start = len(self._start)
-        for is_int in self._is_int:
+        for declared in self._parts:
+            is_int = isinstance(declared, IntType)
             end = start + _INT_BYTES if is_int else encoded.index(0, start)
             parts.append(int.from_bytes(encoded[start:end]) + MIN_INT if is_int else encoded[start:end].decode())
             start = end if is_int else end + 1

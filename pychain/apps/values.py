@@ -126,6 +126,7 @@ class AddressType(ValueType):
 
     def __init__(self, addresses: Addresses) -> None:
         self._addresses = addresses
+        self.is_valid = addresses.is_valid
 
     def dump(self, value: Any) -> str:
         if type(value) is not str:
@@ -133,7 +134,7 @@ class AddressType(ValueType):
                 raise self._mismatch(value)
             value = str.__str__(value)
         text: str = value
-        if not self._addresses.is_valid(text):
+        if not self.is_valid(text):
             raise InvalidValueError(f"must be an Address, not {quote(text)}: {self._addresses.explain(text)}")
         return text
 

@@ -74,6 +74,14 @@ def test_a_key_that_no_row_can_have_is_absent() -> None:
     assert Chain(sample(BODY)).run("run", code=code, keep=True).result == b"[null,false,[],5]"
 
 
+@pytest.mark.parametrize("key", ["('a',)", "['a', me]", "(1, me)", "('a', 'b')", "('a', me.upper())", "(chr(0), me)"])
+def test_each_part_of_a_written_key_is_checked(key: str) -> None:
+    body = (
+        f"rows: Table[tuple[str, Address], int]\n@action\ndef act(self, tx):\n  me = tx.sender\n  self.rows[{key}] = 1"
+    )
+    assert "table rows: key" in str(Chain(sample(body)).run("act").reason)
+
+
 def test_values_come_back_with_their_declared_types() -> None:
     top = """
     class Colour(enum.StrEnum):

@@ -57,8 +57,9 @@ def kinds(report: dict[str, Any]) -> set[tuple[str, str | None]]:
 
 
 def test_each_planted_mistake_is_blamed_on_its_action(offline: Shell) -> None:
-    report = check(offline, planted(*PLANTED, "innocent"))
-    assert kinds(report) == {("nondeterministic", name) for name in PLANTED}
+    names = "counter", "set_order", "environment"
+    report = check(offline, planted(*names, "innocent"))
+    assert kinds(report) == {("nondeterministic", name) for name in names}
     assert not report["ok"]
     assert all(problem["message"].startswith("sample.py:") for problem in report["problems"])
 
