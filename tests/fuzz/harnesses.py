@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from tests.fuzz import core_examples, libp2p_decoders, peer_decoders, relay_decoders, service_decoders
+from tests.fuzz import app_decoders, core_examples, libp2p_decoders, peer_decoders, relay_decoders, service_decoders
 
 
 class Harness(NamedTuple):
@@ -37,5 +37,6 @@ HARNESSES = {
     "stratum_miner": Harness(service_decoders.stratum_miner, service_decoders.stratum_miner_examples),
     "http": Harness(service_decoders.http, service_decoders.http_examples),
     "chain_file": Harness(service_decoders.chain_file, service_decoders.chain_file_examples),
+    "app_calls": Harness(app_decoders.calls, app_decoders.call_examples, longest=512),
     "tables": Harness(service_decoders.tables, service_decoders.table_examples),
 }
