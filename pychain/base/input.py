@@ -7,7 +7,6 @@ never guessed.
 from __future__ import annotations
 
 import re
-import tomllib
 import unicodedata
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from typing import Annotated, Any, get_args, get_origin
@@ -48,6 +47,8 @@ def decode_utf8(data: bytes) -> str:
 
 def parse_toml(text: str) -> dict[str, Any]:
     """Parse TOML text. Raises DecodeError with the line number and advice if it is invalid."""
+    import tomllib  # imported late, because a command on a packaged network may read no TOML
+
     _refuse_deep_keys(text)
     try:
         return tomllib.loads(text.removeprefix("\ufeff"))

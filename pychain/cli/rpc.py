@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import sys
-from difflib import get_close_matches
 from typing import Any
 
 import click
@@ -45,6 +44,8 @@ def command(context: Context, method: str, arguments: tuple[str, ...], named: bo
     """
     unknown = next((word for word in arguments if _OPTION.fullmatch(word)), None)
     if unknown is not None:
+        from difflib import get_close_matches  # imported late, because only typos need it
+
         name, here = unknown.partition("=")[0], click.get_current_context()
         known = [each for parameter in here.command.params for each in parameter.opts if each.startswith("--")]
         raise click.NoSuchOption(name, possibilities=get_close_matches(name, known, 1), ctx=here)

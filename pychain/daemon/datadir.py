@@ -26,6 +26,8 @@ from pychain.system.files import atomic_replace, make_directory, open_internal
 from pychain.system.networks import SPEC_FILE
 from pychain.system.reading import read_text
 
+LOG_FILE = "node.log"
+"""Name of the log in a data directory."""
 _LOCK = ".lock"
 _READY = "ready.json"
 _COOKIE = ".cookie"

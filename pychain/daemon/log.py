@@ -18,6 +18,7 @@ from typing import Literal, TextIO, cast
 
 from pychain.base.text import printable
 from pychain.chain.hashes import hash_hex
+from pychain.daemon.datadir import LOG_FILE as LOG_FILE
 from pychain.node.events import (
     BlockRefused,
     Event,
@@ -35,8 +36,6 @@ LogFormat = Literal["text", "json"]
 LEVELS = ("debug", "info", "warning", "error")
 Fields = dict[str, str | int | bool]
 
-LOG_FILE = "node.log"
-"""Name of the log in a data directory."""
 LOG_FILE_BYTES = 10_000_000
 LOG_FILES_KEPT = 3
 """The number of rotated log files that are kept, which limits the log to 40 MB in total."""

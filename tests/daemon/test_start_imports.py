@@ -69,15 +69,16 @@ def test_a_node_that_serves_miners_loads_the_stratum_server(tmp_path: Path) -> N
     assert "pychain.daemon.stratum.server" in json.loads(listing.read_text())
 
 
-def test_a_question_to_a_node_loads_no_loop_and_no_keys(tmp_path: Path) -> None:
+def test_commands_that_only_ask_a_node_load_no_event_loop_no_keys_and_no_chain_code(tmp_path: Path) -> None:
     listing = tmp_path / "modules.json"
-    program = f"import sys\n{TELL.format(path=str(listing))}\nfrom pychain.cli import begin\nbegin()"
+    commands = [["getblockcount"], ["status"], ["mempool"], ["peers", "list"], ["chain", "info"], ["logs"]]
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        command = [sys.executable, "-c", program, "status", "--datadir", str(node.datadir)]
-        subprocess.run(command, capture_output=True, check=True, timeout=60)
-    slow = dict.fromkeys(
-        ["asyncio", "ssl", "logging", "rich", "nacl", "lmdb", "pychain.api.method", "pychain.node"], ""
-    )
+        calls = f"for words in {commands}: assert run([*words, '--datadir', {str(node.datadir)!r}]) == 0, words"
+        program = f"import sys\n{TELL.format(path=str(listing))}\nfrom pychain.cli.main import run\n{calls}"
+        subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, timeout=60)
+    libraries = ["asyncio", "ssl", "logging", "rich", "nacl", "lmdb", "difflib"]
+    own = ["api.method", "chain.spec", "consensus", "daemon.settings", "ledger", "native", "node", "p2p", "wallet"]
+    slow = dict.fromkeys([*libraries, *[f"pychain.{name}" for name in own]], "")
     assert unwanted(json.loads(listing.read_text()), slow) == []
 
 
