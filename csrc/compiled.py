@@ -15,8 +15,9 @@ MODULES = MappingProxyType(
     {
         "base": "deadlines entropy rate rolling",
         "consensus": "contextual",
-        "ledger": "activation arrivals bodies commits eviction headers ledger mempool mempool_indexes mining outbox "
-        "holding outcomes overlay own packed returning template transfers tree orphans",
+        "ledger": "account_queue activation arrivals bodies commits eviction headers ledger mempool mempool_indexes "
+        "mining outbox holding outcomes overlay own packed returning signature_checks template "
+        "transfers tree orphans",
         "node": "assembly block_requests node request_handlers tables",
         "p2p": "address_table addresses announcement_log buckets compact fees framing gossip header_sync inv_window "
         "network_warnings own_transfers peer peers ping protocol relay requests serving slots sources sync timers "

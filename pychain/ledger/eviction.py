@@ -3,6 +3,10 @@
 Only the last transfer of a queue can be evicted, because the later transfers of an account need the earlier ones. That
 transfer is ranked by the fee rate of its chunk, as block templates rank it (`template.chunks_of`). Ranking it by its
 own rate would let one well-paying transfer protect any number of cheap ones before it.
+
+The chunk is the suffix of the queue with the lowest rate. In a long queue, only the suffixes of up to `RANKED_SUFFIX`
+transfers and the whole queue are compared, so ranking takes a bounded time. Because the whole queue counts, a
+well-paying end still cannot protect a queue that pays little on average.
 """
 
 from __future__ import annotations
@@ -11,15 +15,18 @@ import heapq
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from pychain.ledger.pending import Pending, Queue
+from pychain.chain.transaction import TRANSFER_BYTES
+from pychain.ledger.account_queue import AccountQueue
+from pychain.ledger.pending import Pending
 
 MAX_ENTRIES_PER_ACCOUNT = 2
 """The heap is rebuilt when it has this many entries per account, since most of them must be stale."""
 STEP = 4
 """Accounts moved to the new heap with each push, so that no single push is slow."""
 MAX_UNRANKED = 16
-"""Changed queues that are not in the heap yet. Ranking reads the whole queue, so a burst of one account is ranked once.
-"""
+"""`catch_up` leaves this many changed queues out of the heap, so that a burst of one account is ranked once."""
+RANKED_SUFFIX = 64
+"""The longest suffix whose rate is computed. Queues of the default length are ranked exactly."""
 
 _End = tuple[int, bytes, bytes]
 """A heap entry: the fee rate of a queue's last chunk, the txid of its last transfer, and the sender."""
@@ -32,13 +39,22 @@ class Victim(NamedTuple):
     rate: int
 
 
+class _Prefix(NamedTuple):
+    """The first `length` transfers of a queue, with their total fees and bytes."""
+
+    items: list[Pending]
+    length: int
+    fees: int
+    size: int
+
+
 class QueueEnds:
     """A min-heap of the last transfer of each queue, by fee rate.
 
     An entry becomes stale when its queue changes. Stale entries are skipped when they are popped.
     """
 
-    def __init__(self, queues: Mapping[bytes, Queue]) -> None:
+    def __init__(self, queues: Mapping[bytes, AccountQueue]) -> None:
         """`queues` is the mempool's own table, account -> queue."""
         self._queues = queues
         self._heap: list[_End] = []
@@ -53,19 +69,27 @@ class QueueEnds:
     def mark_changed(self, sender: bytes) -> None:
         """Record that an account's queue is new or has changed."""
         self._unranked[sender] = None
-        if len(self._unranked) > MAX_UNRANKED:
-            self._rank_changed()
 
-    def _rank_changed(self) -> None:
-        """Push the last transfer of each changed queue onto the heap. Queues that have become empty are skipped."""
-        senders, self._unranked = self._unranked, {}
-        for sender in senders:
-            if queue := self._queues.get(sender):
-                self._push(queue)
+    def forget(self, sender: bytes) -> None:
+        """Record that an account has no queue any more."""
+        self._unranked.pop(sender, None)
 
-    def _push(self, queue: Queue) -> None:
+    def catch_up(self, added_bytes: int) -> None:
+        """Rank some of the changed queues, so that `cheapest` finds few of them.
+
+        Call this for each new transfer once the mempool is half full. It ranks more than two queues for the size of a
+        smallest transfer, so it has ranked those of both halves by the time the mempool is full.
+        """
+        self._rank_changed(min(len(self._unranked) - MAX_UNRANKED, 1 + 2 * added_bytes // TRANSFER_BYTES))
+
+    def _rank_changed(self, count: int) -> None:
+        """Push the last transfers of `count` changed queues onto the heap."""
+        for _ in range(count):
+            self._push(self._queues[self._unranked.popitem()[0]])
+
+    def _push(self, queue: AccountQueue) -> None:
         """Add a queue's last transfer to the heap, and start or continue a rebuild if many entries are stale."""
-        end = _heap_entry(queue)
+        end = _heap_entry(_whole(queue))
         heapq.heappush(self._heap, end)
         if self._sweep:
             # During a rebuild the entry goes into both heaps, because this account may have been moved already.
@@ -78,8 +102,8 @@ class QueueEnds:
         """Move `STEP` accounts to the new heap, and switch to that heap once all have been moved."""
         for _ in range(min(STEP, len(self._sweep))):
             queue = self._queues.get(self._sweep.pop())
-            if queue:
-                heapq.heappush(self._next, _heap_entry(queue))
+            if queue is not None:
+                heapq.heappush(self._next, _heap_entry(_whole(queue)))
         if not self._sweep:
             self._heap, self._next = self._next, []
 
@@ -90,9 +114,9 @@ class QueueEnds:
         exempt: an account whose transfers stay.
         """
         if excess > 0:
-            self._rank_changed()
+            self._rank_changed(len(self._unranked))
         chosen: list[Victim] = []
-        shortened: dict[bytes, Queue] = {}
+        shortened: dict[bytes, _Prefix] = {}
         popped: list[_End] = []
         # The ends that chosen transfers uncover get their own heap, because the caller may evict nothing after all.
         uncovered: list[_End] = []
@@ -101,19 +125,23 @@ class QueueEnds:
             heap = min(filter(None, (self._heap, uncovered)), key=lambda heap: heap[0])
             end = heapq.heappop(heap)
             rate, _, sender = end
-            queue = shortened.get(sender, self._queues.get(sender, ()))
+            if sender not in self._queues:
+                continue
+            prefix = shortened.get(sender) or _whole(self._queues[sender])
             # Skip a stale entry, whose queue has changed since the entry was pushed.
-            if not queue or _heap_entry(queue) != end:
+            if not prefix.length or _heap_entry(prefix) != end:
                 continue
             if heap is not uncovered:
                 popped.append(end)
             if sender == exempt:
                 continue
-            chosen.append(Victim(queue[-1], rate))
-            excess -= len(queue[-1].transfer.raw)
-            shortened[sender] = queue[:-1]
-            if len(queue) > 1:
-                heapq.heappush(uncovered, _heap_entry(queue[:-1]))
+            last = prefix.items[prefix.length - 1]
+            chosen.append(Victim(last, rate))
+            fee, size = last.transfer.fee, len(last.transfer.raw)
+            excess -= size
+            rest = shortened[sender] = _Prefix(prefix.items, prefix.length - 1, prefix.fees - fee, prefix.size - size)
+            if rest.length:
+                heapq.heappush(uncovered, _heap_entry(rest))
         # This method only chooses, so the valid entries go back. They become stale if the caller evicts their
         # transfers.
         for end in popped:
@@ -121,13 +149,18 @@ class QueueEnds:
         return chosen
 
 
-def _heap_entry(queue: Queue) -> _End:
-    """Returns the heap entry of a queue. The queue's last chunk is its suffix with the lowest fee rate."""
+def _whole(queue: AccountQueue) -> _Prefix:
+    return _Prefix(queue.items, len(queue.items), queue.fees, queue.size)
+
+
+def _heap_entry(prefix: _Prefix) -> _End:
+    """Returns the heap entry of a queue that has only the transfers of `prefix`."""
+    suffix = prefix.items[max(0, prefix.length - RANKED_SUFFIX) : prefix.length]
     fees = size = 0
-    rates = []
-    for pending in reversed(queue):
+    rates = [prefix.fees * 1000 // prefix.size]
+    for pending in reversed(suffix):
         fees += pending.transfer.fee
         size += len(pending.transfer.raw)
         rates.append(fees * 1000 // size)
-    last = queue[-1].transfer
+    last = suffix[-1].transfer
     return min(rates), last.txid, last.sender

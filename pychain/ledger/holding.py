@@ -22,11 +22,10 @@ from pychain.ledger.mempool import Mempool, Policy, PolicyError
 from pychain.ledger.orphans import Waiting, WaitingTransfers
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Outcomes
-from pychain.ledger.own import OwnTransfers
-from pychain.ledger.pending import cost_of
+from pychain.ledger.own import OwnTransfers, PendingReader
 
-EXPIRED_A_TURN: Final = 1_000
-"""Own transfers that expire in one turn: a few milliseconds, including their events."""
+DROPPED_A_TURN: Final = 1_000
+"""Own transfers that expire or are dropped in one turn: a few milliseconds, including their events."""
 _SEQUENCE_STAYS_TAKEN: Final = (Policy.REPLACED, Policy.CONFLICT)
 """Reasons after which the later transfers of an account can still be mined."""
 
@@ -41,7 +40,8 @@ class Holding:
         self._outbox = outbox
         self._outcomes = outcomes
         self.own = OwnTransfers()
-        self.waiting = WaitingTransfers()
+        self.pending = PendingReader(mempool, self.own)
+        self.waiting = WaitingTransfers(self._mempool.limits.max_pending_per_account)
         self._funding_to_check: dict[bytes, None] = {}
         """Accounts whose funding `drop_unfundable` has yet to check."""
 
@@ -61,10 +61,9 @@ class Holding:
         """
         if not self.own.deferred or transfer.txid in self.own.unmined:
             return
-        for deferred in self.own.deferred_of(transfer.sender):
-            if deferred.sequence == transfer.sequence:
-                self._mempool.check_replacement(deferred, transfer)
-                return
+        if deferred := self.own.deferred_at(transfer.sender, transfer.sequence):
+            self._mempool.check_replacement(deferred[0], transfer)
+            return
         # Without deferred transfers the mempool itself keeps the own ones within this limit.
         limit = self._mempool.limits.max_bytes
         is_replacement = transfer.sequence < self._mempool.next_sequence(transfer.sender)
@@ -74,11 +73,9 @@ class Holding:
 
     def on_entered(self, transfer: Transfer, wall_s: int) -> None:
         """Record that a transfer has entered the mempool, and drop any other deferred transfer with its sequence."""
-        if transfer.sender in self.own.deferred:
-            self.own.undefer(transfer)
-            for pending in list(self.own.deferred.get(transfer.sender, {}).values()):
-                if pending.transfer.sequence == transfer.sequence:
-                    self.drop(pending.transfer, Policy.REPLACED, wall_s)
+        self.own.undefer(transfer)
+        for replaced in self.own.deferred_at(transfer.sender, transfer.sequence):
+            self.drop(replaced, Policy.REPLACED, wall_s)
 
     def on_removed(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
         """Handle a transfer that has left the mempool unmined, or could not return to it after a reorganisation.
@@ -103,7 +100,7 @@ class Holding:
         if why in _SEQUENCE_STAYS_TAKEN:
             self.schedule_funding_check(transfer.sender)
         elif transfer.sender in self.own.deferred:
-            dropped += [each for each in self.own.deferred_of(transfer.sender) if each.sequence > transfer.sequence]
+            dropped += self.own.deferred_after(transfer.sender, transfer.sequence)
         for each in dropped:
             if each.txid in self.own.unmined:
                 self.own.drop(each, why.value, wall_s)
@@ -127,19 +124,25 @@ class Holding:
         self.waiting.expire(before_s)
         # The mempool's own expiry is not enough, because it starts again when a transfer returns or the node restarts.
         expired = takewhile(lambda pending: pending.since < before_s, self.own.unmined.values())
-        txids = [pending.transfer.txid for pending, _ in zip(expired, range(EXPIRED_A_TURN), strict=False)]
-        # The newest go first, because withdrawing a transfer also drops the later ones of its account.
-        for txid in reversed(txids):
-            self.withdraw(txid, Policy.EXPIRED, wall_s)
-        return len(txids) < EXPIRED_A_TURN
+        oldest = [pending.transfer for pending, _ in zip(expired, range(DROPPED_A_TURN), strict=False)]
+        # Withdrawing a transfer also drops the later ones of its account, so each account's lowest one is enough.
+        lowest = {each.sender: each for each in sorted(oldest, key=lambda each: each.sequence, reverse=True)}
+        budget = DROPPED_A_TURN
+        for transfer in lowest.values():
+            last = self.pending.last_from(transfer, budget)
+            self.withdraw(last[0].txid, Policy.EXPIRED, wall_s)
+            budget -= len(last)
+            if budget <= 0:
+                return False
+        return len(oldest) < DROPPED_A_TURN
 
     def forget(self) -> None:
         """Drop all held transfers, and forget which transfers were own ones."""
-        for sender in self.own.deferred:
-            for transfer in self.own.deferred_of(sender):
+        for deferred in self.own.deferred.values():
+            for transfer in deferred:
                 self._outbox.publish(TransferDropped(transfer, Policy.DROPPED.value))
         self.own.forget_unmined()
-        self.waiting = WaitingTransfers()
+        self.waiting = WaitingTransfers(self._mempool.limits.max_pending_per_account)
 
     # --- funding
 
@@ -185,12 +188,12 @@ class Holding:
         """
         # Orphans from peers are left out. Their signatures are unchecked, so they may be forged.
         held = [waiting.transfer for waiting in self.waiting.of_sender(sender) if waiting.peer is None]
-        by_sequence = {transfer.sequence: transfer for transfer in held + self.own.deferred_of(sender)}
+        by_sequence = {transfer.sequence: transfer for transfer in held + self.own.deferred.get(sender, [])}
         return [by_sequence[sequence] for sequence in sorted(by_sequence)]
 
     def _held_by_recipient(self) -> dict[bytes, dict[bytes, int]]:
         """Returns the amounts of all held transfers, except payments to oneself, by recipient and txid."""
-        held = [pending.transfer for deferred in self.own.deferred.values() for pending in deferred.values()]
+        held = [transfer for deferred in self.own.deferred.values() for transfer in deferred]
         amounts: dict[bytes, dict[bytes, int]] = defaultdict(dict)
         for transfer in held + [waiting.transfer for waiting in self.waiting.by_txid.values()]:
             if transfer.recipient != transfer.sender:
@@ -200,4 +203,5 @@ class Holding:
     def _possible_balance(self, account: bytes) -> int:
         """Returns the balance that an account would have if the whole mempool were mined."""
         incoming = [pending.transfer.amount for pending in self._mempool.paying(account, len(self._mempool))]
-        return self._accounts.account(account).balance + sum(incoming) - cost_of(self._mempool.queue(account))
+        _, outgoing = self._mempool.totals(account)
+        return self._accounts.account(account).balance + sum(incoming) - outgoing

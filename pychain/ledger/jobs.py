@@ -148,7 +148,7 @@ class Refused(Struct, frozen=True):
     text: str
 
 
-Answer = None | str | bytes | BlockTemplate | Refused
+Answer = None | str | bytes | BlockTemplate | Refused | list[bytes | Refused]
 
 
 class Reply(Struct, frozen=True):

@@ -150,7 +150,7 @@ class Ledger:
         if isinstance(result, BlocksVerified):
             self.bodies.on_verified(result)
         elif isinstance(result, TransfersVerified):
-            self.transfers.on_verified(result.job, result.valid, now)
+            self.transfers.on_verified(result.job, result.valid)
         elif isinstance(result, BlocksRead):
             return self.bodies.on_read(result)
         elif (change := self.commits.on_commit_done(result.job)) is not None:

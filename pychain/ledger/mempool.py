@@ -9,8 +9,12 @@ Invariants of every queue that is not stale:
 So queues do not depend on each other: any prefix of any queue can be mined, in any order among accounts, and there are
 no ancestor packages to track. It also follows that only the last transfer of a queue can be evicted.
 
-A new tip can affect every queue. `rebase` only marks the affected queues as stale, and `rebuild_stale` rebuilds a
-bounded number per turn. `check` and `withdraw` first rebuild the queue that they need.
+A new tip can affect every queue. `rebase` only marks the affected queues as stale, and `rebuild_stale` moves a
+bounded number of transfers per turn, so a long queue can stay stale for several turns. `check` and `withdraw` first
+rebuild the whole queue that they need.
+
+A queue can have 10,000 transfers, so the work of every step depends on the transfers that enter or leave, and not on
+those that stay. The exception is a queue that a block has left without funding, or that is timelocked again.
 
 Every transfer that leaves without being mined is reported through `pop_changes`. All rules here are policy, not
 consensus. Their codes are in `Policy`.
@@ -18,10 +22,9 @@ consensus. Their codes are in `Policy`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from itertools import islice
-from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
@@ -29,10 +32,11 @@ from msgspec import Struct
 from pychain.base.errors import PychainError
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import SHARED_TYPE, TRANSFER_BYTES, SharedTransfer, Transfer
-from pychain.consensus.state import Account, AccountReader
+from pychain.consensus.state import Account, BulkAccountReader
+from pychain.ledger.account_queue import AccountQueue, Unverified
 from pychain.ledger.eviction import QueueEnds, Victim
 from pychain.ledger.mempool_indexes import PackedTxids, Recipients
-from pychain.ledger.pending import Pending, Queue, cost_of, fee_rate
+from pychain.ledger.pending import Pending, Queue, fee_rate
 
 MAX_PENDING_PER_ACCOUNT = 64
 """The default of `max_pending_per_account`. It bounds how much of the pool one funded key can fill cheaply."""
@@ -47,7 +51,7 @@ DEFAULT_EXPIRY_S = 72 * 3600
 LARGEST_TRANSFER_BYTES = 4096
 """No transfer is longer, not even a multisig transfer with the longest condition and memo."""
 UNINDEXED = 500
-"""Up to this many transfers, the eviction and recipient indexes are built only on demand, which takes a millisecond."""
+"""Up to this many transfers, the recipient index is built only on demand, which takes under a millisecond."""
 
 
 class Policy(Enum):
@@ -125,9 +129,6 @@ class Change(NamedTuple):
     why: Policy | None
 
 
-_NOTHING: Mapping[int, Transfer] = MappingProxyType({})
-
-
 def relay_cost(limits: MempoolLimits, size: int) -> int:
     """Returns the minimum relay fee for `size` bytes, rounded up."""
     return -(-limits.relay_fee * size // 1000)
@@ -196,7 +197,7 @@ class Mempool:
     def __init__(
         self,
         limits: MempoolLimits,
-        accounts: AccountReader,
+        accounts: BulkAccountReader,
         next_block_refusal: Callable[[SharedTransfer], PolicyError | None] = lambda transfer: None,
     ) -> None:
         """Create an empty mempool.
@@ -214,18 +215,20 @@ class Mempool:
         self.losses = 0
         """Counts the events that can invalidate a result of `check`: tip changes, and transfers that leave."""
         self._accounts = accounts
-        self._queues: dict[bytes, Queue] = {}
+        self._queues: dict[bytes, AccountQueue] = {}
         self._by_txid: dict[bytes, Pending] = {}
         self._ends = QueueEnds(self._queues)
         self._recipients = Recipients(self._by_txid)
         self._is_indexed = False
-        """Whether `_ends` and `_recipients` are being maintained."""
+        """Whether `_recipients` is being maintained."""
         self._packed = PackedTxids(self._by_txid)
         self.shared: dict[bytes, None] = {}
         """The txids of pending multisig transfers, whose timelocks a reorganisation can put back in force."""
         self._changes: list[Change] = []
         self._stale: dict[bytes, dict[int, Pending]] = {}
         """Accounts to rebuild since the tip moved, with their transfers from disconnected blocks, by sequence."""
+        self._maybe_locked: dict[bytes, None] = {}
+        """The stale multisig accounts whose timelocks must be checked again."""
         self._mined: dict[bytes, None] = {}
         """Txids mined since the queues became stale. These transfers leave without being reported as dropped."""
         self._expiry_backlog: list[bytes] = []
@@ -254,17 +257,31 @@ class Mempool:
         """The concatenated txids of all pending transfers, and of some that have left. Do not modify it."""
         return self._packed.buffer
 
-    def queues(self) -> list[Queue]:
-        """Returns a snapshot of all queues."""
-        return list(self._queues.values())
+    def queues(self) -> Iterator[Queue]:
+        """Returns an iterator over the queues of the accounts that have one now.
+
+        Each queue is copied when the iterator reaches it, so that a large mempool can be read over several turns.
+        """
+        return (tuple(queue.items) for queue in list(self._queues.values()) if queue.items)
 
     def queue(self, sender: bytes) -> Queue:
-        """An account's pending transfers; empty if there are none."""
-        return self._queues.get(sender, ())
+        """Returns a copy of an account's pending transfers; empty if there are none."""
+        queue = self._queues.get(sender)
+        return () if queue is None else tuple(queue.items)
+
+    def at(self, sender: bytes, sequence: int) -> Pending | None:
+        """Returns an account's pending transfer with this sequence, or None."""
+        queue = self._queues.get(sender)
+        return None if queue is None else queue.at(sequence)
+
+    def totals(self, sender: bytes) -> tuple[int, int]:
+        """Returns the number of an account's pending transfers, and the sum of their amounts and fees."""
+        queue = self._queues.get(sender)
+        return (0, 0) if queue is None else (len(queue.items), queue.cost)
 
     def paying(self, recipient: bytes, limit: int) -> list[Pending]:
         """Returns up to `limit` pending transfers to an account, newest first."""
-        self._build_indexes()
+        self._index_recipients()
         return self._recipients.paying(recipient, limit)
 
     def next_sequence(self, sender: bytes) -> int:
@@ -273,26 +290,31 @@ class Mempool:
         For a stale queue, this is the value that will hold once the queue is rebuilt.
         """
         account = self._accounts.account(sender)
-        returning = self._stale.get(sender)
+        queue, returning = self._queue_of(sender, account), self._stale.get(sender)
         if returning is None:
-            return account.sequence + len(self.queue(sender))
-        queue, _ = self._longest_valid_queue(account, self._queue_candidates(sender, returning))
-        return account.sequence + len(queue)
+            return account.sequence + len(queue.items)
+        kept, following, _ = self._plan_queue(sender, account, queue, returning)
+        return account.sequence + kept + len(following)
+
+    def _queue_of(self, sender: bytes, account: Account) -> AccountQueue:
+        """Returns an account's queue, or an empty one that is not stored."""
+        queue = self._queues.get(sender)
+        return AccountQueue(account.sequence) if queue is None else queue
 
     def entry_rate(self) -> int:
         """Returns the lowest fee rate, in base units per 1,000 bytes, at which a smallest transfer is accepted.
 
         This is the relay fee or, while the mempool is full, just above the rate of the transfers it would evict.
         """
-        return self._rate_above(self._cheapest(self.bytes + TRANSFER_BYTES - self.limits.max_bytes))
+        return self._rate_above(self._ends.cheapest(self.bytes + TRANSFER_BYTES - self.limits.max_bytes))
 
     def sufficient_rate(self) -> int:
         """Returns a fee rate at which a transfer of any size and from any account is accepted."""
         excess = self.bytes + LARGEST_TRANSFER_BYTES - self.limits.max_bytes
-        victims = self._cheapest(excess)
+        victims = self._ends.cheapest(excess)
         # A transfer never evicts those of its own account, so the accounts of the victims have to beat others.
         for sender in {victim.pending.transfer.sender: None for victim in victims}:
-            victims += self._cheapest(excess, exempt=sender)
+            victims += self._ends.cheapest(excess, exempt=sender)
         return self._rate_above(victims)
 
     def _rate_above(self, victims: Iterable[Victim]) -> int:
@@ -306,10 +328,11 @@ class Mempool:
 
     # --- admission
 
-    def check(self, transfer: Transfer, coming: Mapping[int, Transfer] = _NOTHING) -> int:
+    def check(self, transfer: Transfer, coming: Unverified | None = None, account: Account | None = None) -> int:
         """Run all admission checks except structure and signature, cheapest first. Raises PolicyError if one fails.
 
-        coming: the sender's transfers whose signatures are being verified, by sequence. They count as pending.
+        coming: the sender's transfers whose signatures are being verified. They count as pending.
+        account: the sender's account at the tip, if the caller has read it together with others.
 
         Returns the index that the transfer would have in its account's queue.
         """
@@ -320,10 +343,11 @@ class Mempool:
         if isinstance(transfer, SharedTransfer) and (refusal := self._next_block_refusal(transfer)):
             raise refusal
         size = len(transfer.raw)
-        due = relay_cost(self.limits, size)
-        if transfer.fee < due:
+        if transfer.fee * 1000 < self.limits.relay_fee * size:
+            due = relay_cost(self.limits, size)
             raise PolicyError(Policy.RELAY_FEE, f"fee {transfer.fee}, at least {due} for {size} bytes")
-        account, queue = self._accounts.account(transfer.sender), self._queues.get(transfer.sender, ())
+        if account is None:
+            account = self._accounts.account(transfer.sender)
         index = transfer.sequence - account.sequence
         if index < 0:
             raise PolicyError(
@@ -331,12 +355,13 @@ class Mempool:
             )
         if index >= (most := self.limits.max_pending_per_account):
             raise PolicyError(Policy.TOO_MANY_PENDING, f"an account may have {most} pending transfers")
-        self._check_funds(transfer, account, queue, coming)
+        queue = self._queues.get(transfer.sender)
+        replaced = queue.items[index].transfer if queue is not None and index < len(queue.items) else None
+        self._check_funds(transfer, account, queue, replaced, coming)
         growth = size
-        # The queue has a transfer with this sequence, so the new one must replace it by fee.
-        if index < len(queue):
-            growth -= len(queue[index].transfer.raw)
-            self.check_replacement(queue[index].transfer, transfer)
+        if replaced is not None:
+            growth -= len(replaced.raw)
+            self.check_replacement(replaced, transfer)
         if self.bytes + growth > self.limits.max_bytes:
             self._check_room(transfer, self.bytes + growth - self.limits.max_bytes)
         return index
@@ -347,30 +372,39 @@ class Mempool:
         index: what `check` returned, when called without `coming`.
         losses: the value of `self.losses` at that time.
         """
+        queue = self._queues.get(transfer.sender)
         return (
             losses == self.losses
-            and index == len(self.queue(transfer.sender))
+            and index == (0 if queue is None else len(queue.items))
             and self.bytes + len(transfer.raw) <= self.limits.max_bytes
         )
 
-    def _check_funds(self, transfer: Transfer, account: Account, queue: Queue, coming: Mapping[int, Transfer]) -> None:
-        """Raise PolicyError if the transfer leaves a sequence gap, or the balance does not cover all pending costs."""
-        cost = transfer.amount + transfer.fee
-        if not coming and transfer.sequence == account.sequence + len(queue):
-            total = cost + cost_of(queue)
-        else:
-            # Costs are keyed by sequence, so that a replacement counts instead of the transfer that it replaces.
-            costs = {account.sequence + index: pending.cost for index, pending in enumerate(queue)}
-            for sequence, other in coming.items():
-                if sequence >= account.sequence:
-                    costs[sequence] = other.amount + other.fee
-            following = account.sequence + len(queue)
-            while following in costs:
-                following += 1
-            if transfer.sequence > following:
-                raise PolicyError(Policy.SEQUENCE_GAP, f"sequence {transfer.sequence}, the next is {following}")
-            costs[transfer.sequence] = cost
-            total = sum(costs.values())
+    def _check_funds(
+        self,
+        transfer: Transfer,
+        account: Account,
+        queue: AccountQueue | None,
+        replaced: Transfer | None,
+        coming: Unverified | None,
+    ) -> None:
+        """Raise PolicyError if the transfer leaves a sequence gap, or the balance does not cover all pending costs.
+
+        replaced: the transfer in the queue that has the same sequence, if there is one.
+        """
+        total, following = transfer.amount + transfer.fee, account.sequence
+        if queue is not None:
+            total += queue.cost
+            following += len(queue.items)
+        if coming is not None:
+            # Both counters only grow, so their sum changes with the tip and with every transfer that enters or leaves.
+            version = self.revision + self.losses
+            extra_cost, following = coming.count_after(self._queue_of(transfer.sender, account), version)
+            total += extra_cost
+            replaced = coming.by_sequence.get(transfer.sequence, replaced)
+        if transfer.sequence > following:
+            raise PolicyError(Policy.SEQUENCE_GAP, f"sequence {transfer.sequence}, the next is {following}")
+        if replaced is not None:
+            total -= replaced.amount + replaced.fee
         # With a relay fee of 0 a transfer can cost nothing, and keys without coins could then fill the mempool.
         if account.balance == 0 and not self.limits.free_transfers:
             raise PolicyError(Policy.UNFUNDED, "the account's confirmed balance is 0")
@@ -392,7 +426,7 @@ class Mempool:
     def _check_room(self, transfer: Transfer, excess: int) -> None:
         """Raise PolicyError unless `excess` bytes can be freed by evicting only transfers with a lower fee rate."""
         # The sender's own queue is exempt, because evicting from it could leave a gap before the new transfer.
-        victims = self._cheapest(excess, exempt=transfer.sender)
+        victims = self._ends.cheapest(excess, exempt=transfer.sender)
         rate = fee_rate(transfer)
         freed = sum(len(victim.pending.transfer.raw) for victim in victims)
         if freed < excess or any(victim.rate >= rate for victim in victims):
@@ -400,40 +434,41 @@ class Mempool:
 
     def add(self, transfer: Transfer, wall_s: int) -> None:
         """Add a transfer that passed `check` and has a valid signature. This may replace or evict other transfers."""
-        queue = self._queues.get(transfer.sender, ())
-        index = transfer.sequence - queue[0].transfer.sequence if queue else 0
+        queue = self._queues.get(transfer.sender)
+        if queue is None:
+            queue = self._queues[transfer.sender] = AccountQueue(transfer.sequence)
         pending = Pending(transfer, wall_s)
-        if index < len(queue):
-            self._unregister(queue[index], Policy.REPLACED)
-            queue = (*queue[:index], pending, *queue[index + 1 :])
-        else:
-            queue += (pending,)
+        replaced = queue.put(pending)
+        if replaced is not None:
+            self._unregister([replaced], Policy.REPLACED)
         self._register(pending)
-        self._set_queue(transfer.sender, queue)
         if self.bytes > self.limits.max_bytes:
             self._evict(exempt=transfer.sender)
 
     # --- leaving
 
     def expire(self, wall_s: int, budget: int) -> bool:
-        """Drop expired transfers from the ends of up to `budget` queues.
+        """Drop expired transfers from the ends of the queues. Each queue and each transfer uses one of `budget`.
 
-        The next call continues with the remaining queues. Returns True once all queues have been checked.
+        The next call continues where this one stopped. Returns True once all queues have been checked.
         """
         if not self._expiry_backlog:
             self._expiry_backlog = list(self._queues)
-        for _ in range(min(budget, len(self._expiry_backlog))):
-            sender = self._expiry_backlog.pop()
-            while (queue := self.queue(sender)) and queue[-1].since + self.limits.expiry_s < wall_s:
-                self._drop_last(queue[-1], Policy.EXPIRED)
+        while self._expiry_backlog and budget > 0:
+            sender = self._expiry_backlog[-1]
+            queue = self._queues.get(sender)
+            if queue is not None and queue.items[-1].since + self.limits.expiry_s < wall_s:
+                self._drop_from(sender, len(queue.items) - 1, Policy.EXPIRED)
+            else:
+                self._expiry_backlog.pop()
+            budget -= 1
         return not self._expiry_backlog
 
     def drop(self, accounts: int) -> None:
         """Drop all pending transfers of up to `accounts` accounts, and all that came from disconnected blocks."""
         self._stale = {sender: {} for sender in self._stale}
         for sender in list(islice(self._queues, accounts)):
-            while queue := self.queue(sender):
-                self._drop_last(queue[-1], Policy.DROPPED)
+            self._drop_from(sender, 0, Policy.DROPPED)
 
     def withdraw(self, txid: bytes, why: Policy = Policy.DROPPED) -> bool:
         """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
@@ -442,8 +477,8 @@ class Mempool:
         # Rebuilding the queue may have removed the transfer, for example because it was mined.
         if pending is None or txid not in self._by_txid:
             return False
-        while txid in self._by_txid:
-            self._drop_last(self.queue(pending.transfer.sender)[-1], why)
+        sender = pending.transfer.sender
+        self._drop_from(sender, pending.transfer.sequence - self._queues[sender].start, why)
         return True
 
     # --- following the chain
@@ -474,7 +509,9 @@ class Mempool:
         """Mark the queues of multisig accounts as stale. Call this when blocks were disconnected, because the height
         and the median time may be lower now."""
         for txid in self.shared:
-            self._stale.setdefault(self._by_txid[txid].transfer.sender, {})
+            sender = self._by_txid[txid].transfer.sender
+            self._stale.setdefault(sender, {})
+            self._maybe_locked[sender] = None
 
     @property
     def is_up_to_date(self) -> bool:
@@ -483,85 +520,117 @@ class Mempool:
 
     def rebuild_stale(self, budget: int) -> None:
         """Rebuild stale queues against the new tip, processing about `budget` transfers at most."""
-        while self._stale and budget > 0:
+        chosen: dict[bytes, dict[int, Pending]] = {}
+        left = budget
+        while self._stale and left > 0:
             sender, returning = self._stale.popitem()
-            budget -= 1 + len(self.queue(sender)) + len(returning)
-            self._rebuild_queue(sender, returning)
+            chosen[sender] = returning
+            queue = self._queues.get(sender)
+            left -= 1 + len(returning) + (0 if queue is None else len(queue.items))
+        if chosen:
+            self._rebuild(chosen, budget)
         if not self._stale:
             self._mined.clear()
-        # Transfers that returned from disconnected blocks may have pushed the mempool over its limit.
-        self._evict()
+            self._maybe_locked.clear()
 
     def _rebuild_if_stale(self, sender: bytes) -> None:
         """Rebuild one account's queue now, if it is stale."""
         returning = self._stale.pop(sender, None)
         if returning is not None:
-            self._rebuild_queue(sender, returning)
-            self._evict()
+            self._rebuild({sender: returning}, self.limits.max_pending_per_account)
 
-    def _rebuild_queue(self, sender: bytes, returning: dict[int, Pending]) -> None:
-        """Rebuild an account's queue from its pending transfers and those in `returning` from disconnected blocks.
+    def _rebuild(self, stale: dict[bytes, dict[int, Pending]], budget: int) -> None:
+        """Rebuild the queues of some accounts that were taken out of `_stale`.
 
-        Transfers that no longer fit are removed, and reported unless they were mined.
+        A queue that must lose more than `budget` transfers at one end loses only that many, and becomes stale again.
         """
-        account, before = self._accounts.account(sender), self.queue(sender)
-        # The fast path is for the usual case, in which the first transfers were mined and the rest is still funded.
-        # Multisig queues are excluded, because their timelocks must be checked again.
-        is_plain = before and not returning and not isinstance(before[0].transfer, SharedTransfer)
-        if is_plain and (used := account.sequence - before[0].transfer.sequence) >= 0:
-            rest = before[used:]
-            if cost_of(rest) <= account.balance:
-                # Their sequences are used. `_unregister` reports a conflict only for those that were not mined
-                # themselves.
-                for pending in before[:used]:
-                    self._unregister(pending, Policy.CONFLICT)
-                self._set_queue(sender, rest)
-                return
-        queue, obstacle = self._longest_valid_queue(account, self._queue_candidates(sender, returning))
-        stays = {pending.transfer.txid for pending in queue}
-        for pending in before:
-            if pending.transfer.txid not in stays:
-                self._unregister(
-                    pending,
-                    _exclusion_reason(pending.transfer.sequence - account.sequence, len(queue), obstacle, self.limits),
-                )
-        for pending in returning.values():
-            if pending.transfer.txid in stays:
-                self._register(pending)
-                self._changes.append(Change(pending.transfer, None))
-            elif pending.transfer.txid not in self._mined:
-                why = _exclusion_reason(pending.transfer.sequence - account.sequence, len(queue), obstacle, self.limits)
-                self._changes.append(Change(pending.transfer, why))
-        self._set_queue(sender, tuple(queue))
+        accounts = self._accounts.accounts(list(stale))
+        used: list[Pending] = []
+        to_mend: list[tuple[bytes, Account]] = []
+        for (sender, returning), account in zip(stale.items(), accounts, strict=True):
+            queue = self._queue_of(sender, account)
+            if queue.start < account.sequence:
+                used += queue.pop_first(min(account.sequence - queue.start, budget))
+                self._on_shortened(sender, queue)
+            if queue.items and queue.start < account.sequence:
+                self._stale[sender] = returning
+            elif returning or (queue.items and not self._is_valid(sender, account, queue)):
+                to_mend.append((sender, account))
+        # Their sequences are used. `_unregister` reports a conflict only for those that were not mined themselves.
+        self._unregister(used, Policy.CONFLICT)
+        for sender, account in to_mend:
+            self._mend_queue(sender, account, stale[sender], budget)
+        # Transfers that returned from disconnected blocks may have pushed the mempool over its limit.
+        self._evict()
 
-    def _queue_candidates(self, sender: bytes, returning: dict[int, Pending]) -> dict[int, Pending]:
-        """Returns an account's pending transfers merged with `returning`, by sequence.
+    def _is_valid(self, sender: bytes, account: Account, queue: AccountQueue) -> bool:
+        """Whether a whole queue is certainly valid at the tip, as it usually is once its mined transfers have left."""
+        return queue.start == account.sequence and queue.cost <= account.balance and sender not in self._maybe_locked
+
+    def _mend_queue(self, sender: bytes, account: Account, returning: dict[int, Pending], budget: int) -> None:
+        """Remove the transfers that are no longer valid from a queue, and add those of `returning` that are valid.
 
         returning: the account's transfers from disconnected blocks. Each replaces a pending transfer with its sequence.
         """
-        return {pending.transfer.sequence: pending for pending in self.queue(sender)} | returning
+        queue = self._queue_of(sender, account)
+        kept, following, obstacle = self._plan_queue(sender, account, queue, returning)
+        length = kept + len(following)
 
-    def _longest_valid_queue(self, account: Account, offered: Mapping[int, Pending]) -> tuple[list[Pending], Policy]:
-        """Returns the longest valid queue that can be built from `offered`, and the reason why it ends there."""
-        queue: list[Pending] = []
-        left = account.balance
-        while len(queue) < self.limits.max_pending_per_account:
-            pending = offered.get(account.sequence + len(queue))
+        def reason(pending: Pending) -> Policy:
+            return _exclusion_reason(pending.transfer.sequence - account.sequence, length, obstacle, self.limits)
+
+        # The transfers behind the valid ones leave from the end, so that the queue never has a gap between two turns.
+        staying = max(0, account.sequence + length - queue.start)
+        for pending in queue.pop_from(max(staying, len(queue.items) - budget)):
+            self._unregister([pending], reason(pending))
+        self._on_shortened(sender, queue)
+        if len(queue.items) > staying:
+            self._stale[sender] = returning
+            return
+        if not returning:
+            return
+        if not kept:
+            self._unregister([each for each in queue.items if each.transfer.sequence in returning], Policy.CONFLICT)
+            queue.restart(account.sequence)
+        for pending in following:
+            queue.put(pending)
+        if queue.items:
+            self._queues[sender] = queue
+        for pending in returning.values():
+            if queue.at(pending.transfer.sequence) is pending:
+                self._register(pending)
+                self._changes.append(Change(pending.transfer, None))
+            elif pending.transfer.txid not in self._mined:
+                self._changes.append(Change(pending.transfer, reason(pending)))
+
+    def _plan_queue(
+        self, sender: bytes, account: Account, queue: AccountQueue, returning: Mapping[int, Pending]
+    ) -> tuple[int, list[Pending], Policy]:
+        """Find the longest valid queue that can be built from a stale queue and the transfers in `returning`.
+
+        Returns how many transfers of the stale queue stay without a new check (all or none), the transfers that follow
+        them, and the reason why the valid queue ends there.
+        """
+        is_kept = self._is_valid(sender, account, queue) and not any(map(queue.at, returning))
+        kept, left = (len(queue.items), account.balance - queue.cost) if is_kept else (0, account.balance)
+        following: list[Pending] = []
+        for sequence in range(account.sequence + kept, account.sequence + self.limits.max_pending_per_account):
+            pending = returning.get(sequence) or queue.at(sequence)
             if pending is None:
-                return queue, Policy.SEQUENCE_GAP
+                return kept, following, Policy.SEQUENCE_GAP
             transfer = pending.transfer
             if isinstance(transfer, SharedTransfer) and (refusal := self._next_block_refusal(transfer)):
-                return queue, refusal.policy
-            if pending.cost > left:
-                return queue, Policy.UNFUNDED
-            left -= pending.cost
-            queue.append(pending)
-        return queue, Policy.TOO_MANY_PENDING
+                return kept, following, refusal.policy
+            left -= transfer.amount + transfer.fee
+            if left < 0:
+                return kept, following, Policy.UNFUNDED
+            following.append(pending)
+        return kept, following, Policy.TOO_MANY_PENDING
 
-    # --- the queues and their ends
+    # --- the totals and indexes
 
     def _register(self, pending: Pending) -> None:
-        """Add a transfer to the totals and indexes. The caller updates its queue."""
+        """Add a transfer that has entered its queue to the totals and indexes."""
         transfer = pending.transfer
         self.revision += 1
         self.bytes += len(transfer.raw)
@@ -570,63 +639,59 @@ class Mempool:
         if transfer.raw[0] == SHARED_TYPE:
             self.shared[transfer.txid] = None
         self._packed.add(transfer.txid)
+        self._ends.mark_changed(transfer.sender)
+        # Most mempools never fill up, so the queues are ranked for eviction only while the second half fills.
+        if 2 * self.bytes > self.limits.max_bytes:
+            self._ends.catch_up(len(transfer.raw))
         if self._is_indexed:
             self._recipients.add(pending)
-        # The mempool has become too large to build the indexes within one turn later, so start maintaining them now.
+        # The mempool has become too large to build the index within one turn later, so start maintaining it now.
         elif len(self._by_txid) > UNINDEXED:
-            self._build_indexes()
+            self._index_recipients()
 
-    def _build_indexes(self) -> None:
-        """Build the eviction and recipient indexes, unless they exist. They are maintained from then on."""
+    def _index_recipients(self) -> None:
+        """Build the recipient index, unless it exists. It is maintained from then on."""
         if not self._is_indexed:
             self._is_indexed = True
-            for sender in self._queues:
-                self._ends.mark_changed(sender)
             for pending in self._by_txid.values():
                 self._recipients.add(pending)
 
-    def _cheapest(self, excess: int, exempt: bytes | None = None) -> list[Victim]:
-        """Returns the cheapest transfers whose eviction frees `excess` bytes, except those of the account `exempt`."""
-        if excess > 0:
-            self._build_indexes()
-        return self._ends.cheapest(excess, exempt)
-
-    def _unregister(self, pending: Pending, why: Policy) -> None:
-        """Remove a transfer from the totals and indexes, and report it unless it was mined.
-
-        The caller updates its queue.
-        """
-        self.revision += 1
-        self.losses += 1
-        self.bytes -= len(pending.transfer.raw)
-        self.fees -= pending.transfer.fee
-        del self._by_txid[pending.transfer.txid]
-        self.shared.pop(pending.transfer.txid, None)
+    def _unregister(self, removed: Sequence[Pending], why: Policy) -> None:
+        """Remove transfers that have left their queues from the totals and indexes, and report the unmined ones."""
+        self.revision += len(removed)
+        self.losses += len(removed)
+        for pending in removed:
+            transfer = pending.transfer
+            self.bytes -= len(transfer.raw)
+            self.fees -= transfer.fee
+            del self._by_txid[transfer.txid]
+            if self.shared:
+                self.shared.pop(transfer.txid, None)
+            if transfer.txid not in self._mined:
+                self._changes.append(Change(transfer, why))
         if self._is_indexed:
-            self._recipients.sweep()
-        if pending.transfer.txid not in self._mined:
-            self._changes.append(Change(pending.transfer, why))
+            self._recipients.sweep(len(removed))
 
-    def _set_queue(self, sender: bytes, queue: Queue) -> None:
-        """Store an account's new queue and update the eviction index. An empty queue removes the account."""
-        if not queue:
-            self._queues.pop(sender, None)
-            return
-        self._queues[sender] = queue
-        if self._is_indexed:
+    def _on_shortened(self, sender: bytes, queue: AccountQueue) -> None:
+        """Update the eviction index for a queue that has lost transfers. An empty queue removes the account."""
+        if queue.items:
             self._ends.mark_changed(sender)
+        else:
+            self._queues.pop(sender, None)
+            self._ends.forget(sender)
 
-    def _drop_last(self, pending: Pending, why: Policy) -> None:
-        """Remove a transfer that is the last of its queue."""
-        sender = pending.transfer.sender
-        self._unregister(pending, why)
-        self._set_queue(sender, self._queues[sender][:-1])
+    def _drop_from(self, sender: bytes, index: int, why: Policy) -> None:
+        """Remove the transfers from `index` to the end of an account's queue."""
+        queue = self._queues[sender]
+        self._unregister(queue.pop_from(index), why)
+        self._on_shortened(sender, queue)
 
     def _evict(self, exempt: bytes | None = None) -> None:
         """Evict the cheapest transfers, except those of the account `exempt`, until the mempool is within its limit."""
         if self.bytes > self.limits.max_bytes:
-            for victim in self._cheapest(self.bytes - self.limits.max_bytes, exempt):
-                self._drop_last(victim.pending, Policy.FULL)
+            for victim in self._ends.cheapest(self.bytes - self.limits.max_bytes, exempt):
+                sender = victim.pending.transfer.sender
+                self._drop_from(sender, len(self._queues[sender].items) - 1, Policy.FULL)
 
 
 def _exclusion_reason(index: int, length: int, obstacle: Policy, limits: MempoolLimits) -> Policy:

@@ -44,10 +44,14 @@ class Recipients:
         ids.append(transfer.txid)
         self._size += 1
 
-    def sweep(self) -> None:
-        """Remove the stale txids from one list, if there are too many overall. Call this when a transfer has left."""
-        if self._size <= SLACK * len(self._by_txid) + _SPARE:
-            return
+    def sweep(self, count: int = 1) -> None:
+        """Sweep up to `count` lists while there are too many stale txids. Call it when `count` transfers have left."""
+        while count > 0 and self._size > SLACK * len(self._by_txid) + _SPARE:
+            count -= 1
+            self._sweep_next_list()
+
+    def _sweep_next_list(self) -> None:
+        """Remove the stale txids from one list. The lists take turns."""
         if not self._to_sweep:
             self._to_sweep = list(self._lists)
         number = self._to_sweep.pop()

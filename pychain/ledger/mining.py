@@ -128,10 +128,11 @@ class Mining:
         """
         tip, revision = self._tree.tip, self._mempool.revision
         made = self._selection is not None and self._selection.is_complete
-        if self._selection is None or self._selected[0] is not tip or (made and self._selected[1] != revision):
-            # Stale queues may have transfers that are invalid on the new tip.
-            if not self._mempool.is_up_to_date:
-                return None
+        is_outdated = self._selected[0] is not tip or (made and self._selected[1] != revision)
+        # Stale queues may have transfers that are invalid on the tip, and a selection reads the queues as it advances.
+        if (is_outdated or not made) and not self._mempool.is_up_to_date:
+            return None
+        if self._selection is None or is_outdated:
             self._selection = self._new_selection(self._mempool.queues())
             self._selected = (tip, revision)
         return self._selection if self._selection.advance(TRANSFERS_A_TURN) else None

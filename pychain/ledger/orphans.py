@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from pychain.chain.header import Header
 from pychain.chain.transaction import Transfer
-from pychain.ledger.mempool import Policy
+from pychain.ledger.mempool import MAX_PENDING_PER_ACCOUNT, Policy
 
 MAX_WAITING_TRANSFERS = 2_000
 """The limit for all accounts together. It is under 2 MB with the longest memos, and 6 MB with multisig conditions."""
@@ -44,7 +44,11 @@ class WaitingTransfers:
     bounded number in all, or one peer could fill the pool.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, max_pending_per_account: int = MAX_PENDING_PER_ACCOUNT) -> None:
+        # Both limits grow with long queues, so that one whole queue can arrive in any order.
+        extra = max(0, max_pending_per_account - MAX_WAITING_PER_PEER)
+        self._max_per_peer = MAX_WAITING_PER_PEER + extra
+        self._max_waiting = MAX_WAITING_TRANSFERS + extra
         self._by_sender: dict[bytes, dict[int, list[Waiting]]] = {}
         self._by_peer: dict[int | None, dict[bytes, Waiting]] = {}
         self.by_txid: dict[bytes, Waiting] = {}
@@ -60,6 +64,10 @@ class WaitingTransfers:
     def of_sender(self, sender: bytes) -> list[Waiting]:
         """The waiting transfers of an account, in no particular order."""
         return [waiting for competing in self._by_sender.get(sender, {}).values() for waiting in competing]
+
+    def has(self, sender: bytes, sequence: int) -> bool:
+        """Whether a transfer with this sender and sequence is waiting."""
+        return sequence in self._by_sender.get(sender, ())
 
     def has_gap(self, peer: int) -> bool:
         """Whether a transfer from this peer waits for an earlier transfer of its account."""
@@ -77,8 +85,8 @@ class WaitingTransfers:
         crowded = self._by_peer.setdefault(peer, {})
         crowded[transfer.txid] = self.by_txid[transfer.txid] = waiting
         # A peer over its own limit loses its oldest transfer. Transfers without a peer have only the overall limit.
-        if peer is None or len(crowded) <= MAX_WAITING_PER_PEER:
-            if len(self.by_txid) <= MAX_WAITING_TRANSFERS:
+        if peer is None or len(crowded) <= self._max_per_peer:
+            if len(self.by_txid) <= self._max_waiting:
                 return None
             # The source with the most transfers makes room, so a crowd of forgers cannot evict an honest peer's few.
             crowded = max(self._by_peer.values(), key=len)
@@ -93,10 +101,9 @@ class WaitingTransfers:
             self.remove(waiting)
         return ready
 
-    def pop_up_to(self, sender: bytes, last: int) -> list[Waiting]:
-        """Remove and return the sender's transfers with sequences up to `last`, the lowest first."""
-        sequences = sorted([sequence for sequence in self._by_sender.get(sender, {}) if sequence <= last])
-        return [waiting for sequence in sequences for waiting in self.pop(sender, sequence)]
+    def sequences_up_to(self, sender: bytes, last: int) -> list[int]:
+        """Returns the sequences of the sender's waiting transfers up to `last`, the lowest first."""
+        return sorted([sequence for sequence in self._by_sender.get(sender, {}) if sequence <= last])
 
     def expire(self, before_s: int) -> None:
         """Forget the transfers that began to wait before this wall second."""

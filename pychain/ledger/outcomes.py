@@ -98,21 +98,32 @@ class TipChange(Struct, frozen=True):
     touched: Collection[bytes]
 
 
-class Candidate(Struct):
-    """A transfer offered to the mempool: from a peer, from a request, or (both None) from our own disk or a
+class Submission(Struct, frozen=True, gc=False):
+    """A raw transfer from the API.
+
+    request, position: the id of its request, and its index among the transfers of that request.
+    is_new: whether it must be refused if a transfer with its sender and sequence is pending.
+    """
+
+    raw: bytes
+    request: int
+    position: int
+    is_new: bool
+
+
+class Candidate(Struct, gc=False):
+    """A transfer offered to the mempool: from a peer, from the API, or (both None) from our own disk or a
     disconnected block.
 
     is_own: whether it was submitted to this node, now or earlier.
-    is_new: whether it must be refused if a transfer with its sender and sequence is pending.
     waiting_since: the wall second at which it began to wait outside the mempool, None if it has not.
     queue_index, losses: arguments of `Mempool.is_check_current`.
     """
 
     transfer: Transfer
     peer: int | None
-    request: int | None = None
+    submission: Submission | None = None
     is_own: bool = False
-    is_new: bool = False
     waiting_since: int | None = None
     queue_index: int = 0
     losses: int = -1
@@ -124,7 +135,7 @@ class Refusal(Struct, frozen=True):
     txid: bytes
     error: RuleError | PolicyError
     peer: int | None
-    request: int | None
+    submission: Submission | None
     waits: bool = False
 
     @property

@@ -15,6 +15,8 @@ This module only tracks the states. `node.own_table` stores them.
 from __future__ import annotations
 
 from array import array
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -47,6 +49,10 @@ class MinedIn(Struct, frozen=True):
     positions: array[int]
 
 
+def _sequence_of(transfer: Transfer) -> int:
+    return transfer.sequence
+
+
 class OwnTransfers:
     """The states of all own transfers. Others read the tables, and change them only through the methods."""
 
@@ -54,8 +60,8 @@ class OwnTransfers:
         self.unmined: dict[bytes, Pending] = {}
         """Transfers in the mempool and deferred ones, by txid, the oldest first."""
         self.unmined_bytes = 0
-        self.deferred: dict[bytes, dict[bytes, Pending]] = {}
-        """The unmined transfers that are not in the mempool, by sender and txid."""
+        self.deferred: dict[bytes, list[Transfer]] = {}
+        """The unmined transfers that are not in the mempool, by sender, in the order of their sequences."""
         self.obstacles: dict[bytes, Policy] = {}
         """For accounts with deferred transfers, why the mempool last refused the first of them."""
         self.mined: dict[bytes, MinedIn] = {}
@@ -75,21 +81,33 @@ class OwnTransfers:
 
     def defer(self, transfer: Transfer) -> None:
         """Record that an unmined transfer is not in the mempool."""
-        self.deferred.setdefault(transfer.sender, {})[transfer.txid] = self.unmined[transfer.txid]
+        if not self.is_deferred(transfer):
+            insort(self.deferred.setdefault(transfer.sender, []), transfer, key=_sequence_of)
 
     def undefer(self, transfer: Transfer) -> None:
         """Remove a transfer from the deferred ones, if it is among them. It is still tracked as unmined."""
-        deferred = self.deferred.get(transfer.sender)
-        if deferred is not None:
-            deferred.pop(transfer.txid, None)
+        if self.is_deferred(transfer):
+            deferred = self.deferred[transfer.sender]
+            del deferred[deferred.index(transfer, bisect_left(deferred, transfer.sequence, key=_sequence_of))]
             if not deferred:
                 del self.deferred[transfer.sender]
                 self.obstacles.pop(transfer.sender, None)
 
-    def deferred_of(self, sender: bytes) -> list[Transfer]:
-        """The deferred transfers of an account, in the order of their sequences."""
-        transfers = [pending.transfer for pending in self.deferred.get(sender, {}).values()]
-        return sorted(transfers, key=lambda transfer: transfer.sequence)
+    def is_deferred(self, transfer: Transfer) -> bool:
+        return transfer in self.deferred_at(transfer.sender, transfer.sequence)
+
+    def deferred_at(self, sender: bytes, sequence: int) -> list[Transfer]:
+        """Returns an account's deferred transfers with this sequence. There is rarely more than one."""
+        deferred = self.deferred.get(sender)
+        if deferred is None:
+            return []
+        first = bisect_left(deferred, sequence, key=_sequence_of)
+        return deferred[first : bisect_right(deferred, sequence, first, key=_sequence_of)]
+
+    def deferred_after(self, sender: bytes, sequence: int) -> list[Transfer]:
+        """Returns an account's deferred transfers with higher sequences than this one, in order."""
+        deferred = self.deferred.get(sender, [])
+        return deferred[bisect_right(deferred, sequence, key=_sequence_of) :]
 
     def drop(self, transfer: Transfer, reason: str, wall_s: int) -> None:
         """Record a transfer as dropped, with the reason."""
@@ -113,7 +131,8 @@ class OwnTransfers:
         pending = self.unmined.pop(txid, None)
         if pending is not None:
             self.unmined_bytes -= len(pending.transfer.raw)
-            self.undefer(pending.transfer)
+            if self.deferred:
+                self.undefer(pending.transfer)
 
     # --- following the chain
 
@@ -129,19 +148,19 @@ class OwnTransfers:
             assert block.coinbase is not None
             height = block.coinbase.height
             if block.count > 1 and (self.unmined or self.dropped):
-                for position, txid in enumerate(block.txid_list()):
-                    # Peers may mine a transfer that this node has dropped.
-                    if txid in self.unmined or txid in self.dropped:
-                        self.mark_mined(txid, block.hash, height, position)
+                txids = block.txid_list()
+                # Peers may mine a transfer that this node has dropped.
+                own = {txid: at for at, txid in enumerate(txids) if txid in self.unmined or txid in self.dropped}
+                self.mark_mined(own, block.hash, height)
         for block_hash in [key for key, mined in self.mined.items() if height - mined.height >= KEPT_BLOCKS]:
             del self.mined[block_hash]
 
-    def mark_mined(self, txid: bytes, block_hash: bytes, height: int, position: int) -> None:
-        """Record that a transfer is in a block of the active chain."""
-        self._remove(txid)
-        if block_hash not in self.mined:
-            self.mined[block_hash] = MinedIn(height, array("I"))
-        self.mined[block_hash].positions.append(position)
+    def mark_mined(self, positions: Mapping[bytes, int], block_hash: bytes, height: int) -> None:
+        """Record that transfers are in a block of the active chain. `positions` has their positions by txid."""
+        for txid in positions:
+            self._remove(txid)
+        if positions:
+            self.mined.setdefault(block_hash, MinedIn(height, array("I"))).positions.extend(positions.values())
 
     def defer_disconnected(self, block: Block, wall_s: int) -> None:
         """Defer the own transfers of a block that has left the active chain."""
@@ -181,10 +200,30 @@ class PendingReader:
         deferred = self._own.deferred.get(sender)
         if deferred is None:
             return queue
-        by_txid = deferred | {pending.transfer.txid: pending for pending in queue}
-        return tuple(sorted(by_txid.values(), key=lambda pending: pending.transfer.sequence))
+        outside = [self._own.unmined[each.txid] for each in deferred if each.txid not in self._mempool]
+        return tuple(sorted([*outside, *queue], key=lambda pending: pending.transfer.sequence))
+
+    def at(self, sender: bytes, sequence: int) -> Transfer | None:
+        """Returns an account's pending transfer with this sequence, or None."""
+        pending = self._mempool.at(sender, sequence)
+        return next(iter(self._own.deferred_at(sender, sequence)), None) if pending is None else pending.transfer
+
+    def totals(self, sender: bytes) -> tuple[int, int]:
+        """Returns the number of an account's pending transfers, and the sum of their amounts and fees."""
+        count, cost = self._mempool.totals(sender)
+        outside = [each for each in self._own.deferred.get(sender, ()) if each.txid not in self._mempool]
+        return count + len(outside), cost + sum([each.amount + each.fee for each in outside])
+
+    def last_from(self, transfer: Transfer, limit: int) -> list[Transfer]:
+        """Returns the last `limit` of the pending transfers that are dropped with this one, which counts among them.
+
+        Dropping the first of the result drops just these, so a long queue can be dropped in several turns.
+        """
+        last = [pending.transfer for pending in self.queue(transfer.sender)[-limit:]]
+        later = [each for each in last if each.sequence > transfer.sequence]
+        return later if len(later) == limit else [transfer, *later]
 
     def next_sequence(self, sender: bytes) -> int:
         """Returns the sequence that follows all pending transfers of an account, deferred ones included."""
-        deferred = self._own.deferred.get(sender, {}).values()
-        return max([self._mempool.next_sequence(sender), *[pending.transfer.sequence + 1 for pending in deferred]])
+        deferred = self._own.deferred.get(sender)
+        return max(self._mempool.next_sequence(sender), deferred[-1].sequence + 1 if deferred else 0)

@@ -25,17 +25,9 @@ class Pending(msgspec.Struct, frozen=True, gc=False):
 
 
 Queue = tuple[Pending, ...]
-"""An account's pending transfers in sequence order. Immutable: a change makes a new one."""
+"""A snapshot of an account's pending transfers, in sequence order."""
 
 
 def fee_rate(transfer: Transfer) -> int:
     """Returns a transfer's fee rate in base units per 1,000 bytes, rounded down."""
     return transfer.fee * 1000 // len(transfer.raw)
-
-
-def cost_of(queue: Queue) -> int:
-    """Returns the sum of the amounts and fees of a queue's transfers."""
-    cost = 0
-    for pending in queue:
-        cost += pending.transfer.amount + pending.transfer.fee
-    return cost

@@ -5,45 +5,42 @@
                                  v │ at a new tip, or when the predecessor arrives
                                 held
 
-The cheap checks come first. Signatures come last, and are verified outside the event loop. They accumulate while
-earlier jobs run, so a flood is verified in large batches and a single transfer at once. `sequence` is the account's
-nonce: an account's transfers are numbered from 0 without gaps.
+Transfers move through these steps in lists, with one read of their accounts and one signature job for a list. The cheap
+checks come first. Signatures come last, and are verified outside the event loop (`signature_checks`). `sequence` is the
+account's nonce: an account's transfers are numbered from 0 without gaps.
 
 Invariants:
 
 - No transfer enters the mempool without a verified signature.
 - A transfer whose signature is being verified counts as pending, so a burst from one account is admitted together.
 - Until then it may be a forgery, so it must not get another transfer of that account onto the list of rejects.
-- At most one transfer per account and sequence is being verified. The others wait as contenders.
-- Job results are applied in the order of the jobs, so an account's transfers are admitted in order.
-- The chain has priority: arrivals wait until the tip is the best block, and all work per turn is bounded.
+- The chain has priority, and all work per turn is bounded. Nothing is admitted while a queue of the mempool is stale,
+  and transfers from peers also wait until the tip is the best block.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from itertools import chain
-from types import MappingProxyType
+from collections.abc import Callable, Container, Iterable, Sequence
 
 from pychain.base.deadlines import Deadlines
 from pychain.base.rolling import RollingSet
 from pychain.base.time import NS, Now
 from pychain.chain.block import Block
-from pychain.chain.transaction import SharedTransfer, Transfer
+from pychain.chain.transaction import Transfer
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import ReadTransfer
-from pychain.consensus.state import BulkAccountReader
+from pychain.consensus.state import Account, BulkAccountReader
 from pychain.consensus.structure import reject_if_inactive
 from pychain.ledger.arrivals import Arrivals
 from pychain.ledger.events import TransferAccepted
 from pychain.ledger.holding import Holding
-from pychain.ledger.jobs import VerifyTransfers
 from pychain.ledger.mempool import Mempool, Policy, PolicyError
 from pychain.ledger.orphans import Waiting
 from pychain.ledger.outbox import Outbox
-from pychain.ledger.outcomes import Arrival, Candidate, Outcomes, Refusal, TipChange
+from pychain.ledger.outcomes import Arrival, Candidate, Outcomes, Refusal, Submission, TipChange
 from pychain.ledger.returning import Returning
+from pychain.ledger.signature_checks import MAX_CONTENDERS, SignatureChecks
 from pychain.ledger.store import Store
 from pychain.ledger.tree import BlockTree
 
@@ -54,20 +51,6 @@ Up to twice as many are kept, which is under 3 MB.
 """
 ARRIVED_A_TURN = 250
 """Raw transfers processed in one turn, about 3 ms of Python."""
-BATCH = 256
-"""Signatures checked by one job: enough for the batch verifier to be nearly at full speed, few enough that processing
-the results is a short turn."""
-MAX_JOBS = 2
-"""Concurrent jobs: one that is being checked, and one in the queue, so that no thread waits for the event loop. Later
-signatures go into the next job."""
-WORTH_A_SECOND_JOB = 64
-"""A second job starts only with this many transfers, because the cost per signature falls up to about this batch size.
-"""
-MAX_UNCHECKED = 4 * BATCH
-"""Arrivals are not processed while this many signatures are queued or being verified."""
-MAX_CONTENDERS = 8
-"""Transfers of one account and sequence that wait for the signature check of another one; a peer that sends a forged
-transfer is disconnected."""
 REBUILT_A_TURN = 1_000
 """Pending transfers processed in one turn after the tip moved, a few ms of Python including their events."""
 REBUILT_WITH_TIP = 100
@@ -75,10 +58,8 @@ REBUILT_WITH_TIP = 100
 for that turn.
 """
 EXPIRY_INTERVAL_NS = 60 * NS
-EXPIRY_A_TURN = 5_000
-"""The number of accounts that are checked for expired transfers in one turn."""
-
-_NOTHING: Mapping[int, Transfer] = MappingProxyType({})
+EXPIRY_A_TURN = 1_000
+"""The number of accounts that are checked for expired transfers, or transfers that expire, in one turn."""
 
 
 class TransferIntake:
@@ -113,8 +94,11 @@ class TransferIntake:
         self._outcomes = outcomes
         self._wake = deadlines.add(self)
         self._arrived = Arrivals()
+        self._submitted: deque[Submission] = deque()
+        self._checks = SignatureChecks(outbox)
         self._holding = Holding(mempool, accounts, outbox, outcomes)
         self.own = self._holding.own
+        self.pending = self._holding.pending
         self.adopted: Container[bytes] = ()
         """Txids that become own transfers when they are loaded from disk.
 
@@ -124,19 +108,8 @@ class TransferIntake:
         """Accounts whose held transfers the mempool may accept now, the next one last."""
         self._rejected: RollingSet[bytes] | None = None
         """Txids rejected since the last tip change. None if there are none, which is the usual case."""
-        self._jobs: dict[int, list[Candidate]] = {}
-        self._verdicts: dict[int, Sequence[bool]] = {}
-        """Results of jobs that ended before an earlier job."""
-        self._checking: dict[bytes, int] = {}
-        """The number of signatures of each transfer that is queued for verification or being verified, by txid."""
-        self._unchecked = 0
-        """The sum of the values of `_checking`."""
-        self._unverified_by_sender: dict[bytes, dict[int, Transfer]] = {}
-        """Transfers whose signatures are being checked: account -> sequence -> transfer."""
-        self._contenders: dict[tuple[bytes, int], list[Candidate]] = {}
-        """Transfers that wait for the signature check of another one with their account and sequence."""
-        self._batch: deque[Candidate] = deque()
-        """Transfers for the next jobs."""
+        self._unblocked: deque[tuple[bytes, int]] = deque()
+        """The senders and sequences of the orphans to retry, because their predecessor or a new tip has arrived."""
         self._returning = Returning()
         self._is_catching_up = False
         """Whether the mempool did not match the tip after the last turn."""
@@ -149,16 +122,13 @@ class TransferIntake:
 
     def select_unknown_txids(self, txids: Iterable[bytes]) -> list[bytes]:
         """Returns the txids worth requesting: those that are not pending, held, being verified or recently rejected."""
-        unknown = []
-        for txid in txids:
-            if txid in self._pending or txid in self._checking or txid in self._holding.waiting.by_txid:
-                continue
-            # The sender of a dropped own transfer may have paid in another way, so a peer must not bring it back.
-            if txid in self.own.unmined or txid in self.own.dropped:
-                continue
-            if self._rejected is None or txid not in self._rejected:
-                unknown.append(txid)
-        return unknown
+        pending, checking, waiting = self._pending, self._checks.by_txid, self._holding.waiting.by_txid
+        unknown = [txid for txid in txids if txid not in pending and txid not in checking and txid not in waiting]
+        # The sender of a dropped own transfer may have paid in another way, so a peer must not bring it back.
+        if self.own.unmined or self.own.dropped:
+            unknown = [txid for txid in unknown if txid not in self.own.unmined and txid not in self.own.dropped]
+        rejected = self._rejected
+        return unknown if rejected is None else [txid for txid in unknown if txid not in rejected]
 
     def has_gap(self, peer: int) -> bool:
         """Whether a transfer from this peer waits for an earlier transfer of its account."""
@@ -199,38 +169,52 @@ class TransferIntake:
 
         They were loaded from disk, come from disconnected blocks, wait to return, or are being verified.
         """
-        transfers = [candidate.transfer for candidate in self._unverified_candidates()]
+        transfers = [candidate.transfer for candidate in self._checks.candidates()]
         transfers += [waiting.transfer for waiting in self._holding.waiting.by_txid.values() if waiting.peer is None]
         return [*self._arrived.without_peer(), *self._returning.raws(), *(transfer.raw for transfer in transfers)]
 
     def requests(self) -> list[int]:
-        """Returns the ids of the API requests whose transfers wait for signature verification."""
-        return [candidate.request for candidate in self._unverified_candidates() if candidate.request is not None]
+        """Returns the ids of the API requests with undecided transfers. An id appears once for each of them."""
+        submissions = [*self._submitted, *[candidate.submission for candidate in self._checks.candidates()]]
+        return [submission.request for submission in submissions if submission is not None]
 
-    def _unverified_candidates(self) -> Iterator[Candidate]:
-        """Returns the candidates that are being verified, are queued for that, or wait as contenders."""
-        return chain(*self._jobs.values(), self._batch, *self._contenders.values())
-
-    def offer(self, raw: bytes, request: int, now: Now, *, is_new: bool = False) -> None:
-        """Start admitting a transfer from the API at once.
-
-        The result appears in the outcomes under the id `request`. See `Candidate` for `is_new`.
-        """
+    def offer(self, submissions: Iterable[Submission]) -> None:
+        """Queue transfers from the API for the next turn. The result of each appears in the outcomes."""
         self._is_busy = True
-        (read,) = self._read((raw,))
-        self._process_parsed(read, None, request, now, is_new=is_new)
+        self._submitted += submissions
 
-    def _process_parsed(
-        self, read: ReadTransfer, peer: int | None, request: int | None, now: Now, *, is_new: bool = False
-    ) -> None:
-        """Refuse a transfer that failed to parse, or start admitting it. Its source is a peer, a request or neither."""
-        txid, transfer = read
-        if isinstance(transfer, RuleError):
-            self._remember_rejection(txid)
-            self._outcomes.refused.append(Refusal(txid, self._parse_error(transfer), peer, request))
-        else:
-            is_own = request is not None or (peer is None and txid in self.adopted)
-            self._start_admission(Candidate(transfer, peer, request, is_own, is_new), now)
+    # --- from raw bytes to the signature check
+
+    def _process_submissions(self, now: Now) -> None:
+        """Parse and check a bounded number of transfers from the API."""
+        submissions = [self._submitted.popleft() for _ in range(min(len(self._submitted), ARRIVED_A_TURN))]
+        candidates = []
+        parsed = self._read([submission.raw for submission in submissions])
+        for submission, (txid, transfer) in zip(submissions, parsed, strict=True):
+            if isinstance(transfer, RuleError):
+                self._refuse_malformed(txid, transfer, None, submission)
+            else:
+                candidates.append(Candidate(transfer, None, submission, is_own=True))
+        self._start_admission(candidates, now)
+
+    def _process_arrivals(self, now: Now) -> None:
+        """Parse and check a bounded number of transfers from peers and from our disk."""
+        for peer, raws in self._arrived.pop_batches(ARRIVED_A_TURN):
+            transfers = dict(self._read(raws))
+            if peer is not None:
+                self._outcomes.arrivals.append(Arrival(peer, transfers))
+            candidates = []
+            for txid in self.select_unknown_txids(transfers):
+                transfer = transfers[txid]
+                if isinstance(transfer, RuleError):
+                    self._refuse_malformed(txid, transfer, peer, None)
+                else:
+                    candidates.append(Candidate(transfer, peer, is_own=peer is None and txid in self.adopted))
+            self._start_admission(candidates, now)
+
+    def _refuse_malformed(self, txid: bytes, error: RuleError, peer: int | None, submission: Submission | None) -> None:
+        self._remember_rejection(txid)
+        self._outcomes.refused.append(Refusal(txid, self._parse_error(error), peer, submission))
 
     def _parse_error(self, error: RuleError) -> RuleError:
         """Returns the error to report for a malformed transfer.
@@ -247,100 +231,80 @@ class TransferIntake:
         ((_, transfer),) = self._read((raw,))
         if isinstance(transfer, RuleError):
             raise self._parse_error(transfer)
-        if transfer.txid in self.own.deferred.get(transfer.sender, ()):
+        if self.own.is_deferred(transfer):
             raise PolicyError(Policy.KNOWN, "this node keeps it until the mempool can accept it")
-        self._check(transfer, is_own=True)
+        self._check(Candidate(transfer, None, is_own=True), None)
         return transfer
 
-    def _check(self, transfer: Transfer, is_own: bool) -> int:
-        """Run all checks except the signature's. Returns the transfer's index in its queue, or raises PolicyError."""
-        if transfer.txid in self._checking:
+    def _read_senders(self, candidates: Sequence[Candidate]) -> dict[bytes, Account]:
+        """Read the accounts of the candidates' senders together."""
+        senders = list({candidate.transfer.sender: None for candidate in candidates})
+        return dict(zip(senders, self._accounts.accounts(senders), strict=True)) if senders else {}
+
+    def _start_admission(self, candidates: Sequence[Candidate], now: Now) -> None:
+        """Run the policy checks on transfers in order, and refuse each, admit it, or queue it for verification."""
+        accounts, orphans = self._read_senders(candidates), self._holding.waiting.by_txid
+        for candidate in candidates:
+            transfer = candidate.transfer
+            try:
+                self._check(candidate, accounts[transfer.sender])
+            except PolicyError as error:
+                self._refuse(candidate, error, now)
+                continue
+            if transfer.sender not in self._checks.by_sender:
+                # Only a check that did not count on unverified transfers may be reused by `_admit_verified`.
+                candidate.losses = self.mempool.losses
+                if transfer.txid in self._verified:
+                    self._add(candidate, now)
+                    continue
+            if not self._checks.add(candidate):
+                self._refuse_contender(candidate, now)
+            elif orphans:  # this transfer now counts as pending, which may close the gap before an orphan
+                self._unblock_successor(transfer)
+
+    def _check(self, candidate: Candidate, account: Account | None) -> None:
+        """Run all checks except the signature's. Raises PolicyError if one fails."""
+        transfer = candidate.transfer
+        if candidate.submission is not None and candidate.submission.is_new:
+            self._check_new(transfer)
+        if transfer.txid in self._checks.by_txid:
             raise PolicyError(Policy.KNOWN, "its signature is being checked")
-        index = self.mempool.check(transfer, self._unverified_by_sender.get(transfer.sender, _NOTHING))
-        if is_own:
+        candidate.queue_index = self.mempool.check(transfer, self._checks.by_sender.get(transfer.sender), account)
+        if candidate.is_own:
             self._holding.check_submission(transfer)
-        return index
 
     def _check_new(self, transfer: Transfer) -> None:
-        """Raise PolicyError if this transfer, or another one with its sender and sequence, is pending."""
-        sender, sequence = transfer.sender, transfer.sequence
-        is_queued = self._accounts.account(sender).sequence <= sequence < self.mempool.next_sequence(sender)
-        is_deferred = any(each.sequence == sequence for each in self.own.deferred_of(sender))
-        if is_queued or is_deferred or transfer.txid in self._checking:
-            raise PolicyError(Policy.SEQUENCE_PENDING, f"a transfer with sequence {sequence} is pending already")
+        """Raise PolicyError if this transfer, or another one with its sender and sequence, is pending.
 
-    def _begin_check(self, transfer: Transfer) -> None:
-        """Count a transfer's signatures as waiting for verification."""
-        count = transfer.parts.signers.bit_count() if isinstance(transfer, SharedTransfer) else 1
-        self._checking[transfer.txid] = count
-        self._unchecked += count
+        Another transfer that is being verified does not count yet, because it may be a forgery.
+        """
+        if self.pending.at(transfer.sender, transfer.sequence) is not None or transfer.txid in self._checks.by_txid:
+            text = f"a transfer with sequence {transfer.sequence} is pending already"
+            raise PolicyError(Policy.SEQUENCE_PENDING, text)
 
-    def _end_check(self, transfer: Transfer) -> None:
-        """Stop counting a transfer's signatures as waiting for verification."""
-        self._unchecked -= self._checking.pop(transfer.txid)
+    def _refuse_contender(self, candidate: Candidate, now: Now) -> None:
+        """Refuse a transfer because too many others wait behind the unverified one with its sender and sequence."""
+        is_new = candidate.submission is not None and candidate.submission.is_new
+        text = f"{MAX_CONTENDERS} others with its sequence wait for a signature check"
+        self._refuse(candidate, PolicyError(Policy.SEQUENCE_PENDING if is_new else Policy.CONFLICT, text), now)
+        if candidate.peer is not None:
+            self._outcomes.missed.append(candidate.peer)
 
-    def _start_admission(self, candidate: Candidate, now: Now) -> None:
-        """Run the policy checks on a transfer, and then refuse it, admit it, or queue it for signature verification."""
-        transfer = candidate.transfer
-        coming = self._unverified_by_sender.get(transfer.sender)
-        try:
-            if candidate.is_new:
-                self._check_new(transfer)
-            candidate.queue_index = self._check(transfer, candidate.is_own)
-        except PolicyError as error:
-            self._refuse(candidate, error, now)
-            return
-        if coming is None:
-            # Only a check that did not count on unverified transfers may be reused by `_admit`.
-            candidate.losses = self.mempool.losses
-            if transfer.txid in self._verified:
-                self._add(candidate, now)
+    def _unblock_successor(self, transfer: Transfer) -> None:
+        """Schedule the orphans that waited for this transfer, if there are any."""
+        if self._holding.waiting.has(transfer.sender, transfer.sequence + 1):
+            self._unblocked.append((transfer.sender, transfer.sequence + 1))
+            self._is_busy = True
+
+    def _retry_unblocked(self, now: Now) -> None:
+        """Run the admission again for a bounded number of unblocked orphans. Each of them may unblock the next."""
+        for _ in range(ARRIVED_A_TURN):
+            if not self._unblocked:
                 return
-            self._unverified_by_sender[transfer.sender] = {transfer.sequence: transfer}
-        elif transfer.sequence in coming:
-            # The transfer that is being verified may be a forgery, so this one waits for the result.
-            self._queue_contender(candidate, now)
-            return
-        else:
-            coming[transfer.sequence] = transfer
-        self._begin_check(transfer)
-        self._batch.append(candidate)
-        # This transfer now counts as pending, which may close the gap before an orphan.
-        self._retry_orphans(transfer.sender, transfer.sequence + 1, now)
-
-    def _queue_contender(self, candidate: Candidate, now: Now) -> None:
-        """Queue a transfer behind the unverified one with its sender and sequence, or refuse it if too many wait."""
-        transfer = candidate.transfer
-        contenders = self._contenders.setdefault((transfer.sender, transfer.sequence), [])
-        if len(contenders) < MAX_CONTENDERS:
-            self._begin_check(transfer)
-            contenders.append(candidate)
-        else:
-            text = f"{MAX_CONTENDERS} others with its sequence wait for a signature check"
-            self._refuse(
-                candidate, PolicyError(Policy.SEQUENCE_PENDING if candidate.is_new else Policy.CONFLICT, text), now
-            )
-            if candidate.peer is not None:
-                self._outcomes.missed.append(candidate.peer)
-
-    def _retry_contenders(self, transfer: Transfer, now: Now) -> None:
-        """Process the transfers that waited for the verification of `transfer`, which has their sender and sequence."""
-        contenders = self._contenders.pop((transfer.sender, transfer.sequence), ())
-        for candidate in contenders:
-            self._end_check(candidate.transfer)
-        for candidate in contenders:
-            self._start_admission(candidate, now)
-
-    def _retry_orphans(self, sender: bytes, sequence: int, now: Now) -> None:
-        """Process the sender's orphans with this sequence, because their predecessor has arrived."""
-        if self._holding.waiting.by_txid:
-            self._retry_held(self._holding.waiting.pop(sender, sequence), now)
-
-    def _retry_held(self, transfers: Iterable[Waiting], now: Now) -> None:
-        """Run the admission again for transfers from the orphan pool, except own transfers that were dropped."""
-        for waiting in transfers:
-            if waiting.transfer.txid not in self.own.dropped:
-                self._start_admission(Candidate(waiting.transfer, waiting.peer, waiting_since=waiting.since), now)
+            held = self._holding.waiting.pop(*self._unblocked.popleft())
+            # A dropped own transfer must not return, because its sender may have paid in another way since.
+            held = [each for each in held if each.transfer.txid not in self.own.dropped]
+            self._start_admission([Candidate(each.transfer, each.peer, waiting_since=each.since) for each in held], now)
 
     def _refuse(self, candidate: Candidate, error: PolicyError, now: Now) -> None:
         """Handle a transfer that failed a policy check: hold it if it may become valid, and report the refusal.
@@ -349,7 +313,7 @@ class TransferIntake:
         """
         transfer, policy = candidate.transfer, error.policy
         if policy is Policy.SEQUENCE_PENDING:  # the transfer itself may be fine, so nothing is remembered about it
-            self._outcomes.refused.append(Refusal(transfer.txid, error, None, candidate.request))
+            self._outcomes.refused.append(Refusal(transfer.txid, error, None, candidate.submission))
             return
         is_deferred = transfer.txid in self.own.unmined and policy is not Policy.SEQUENCE_USED
         if candidate.is_own and (transfer.txid in self._pending or is_deferred):
@@ -361,70 +325,51 @@ class TransferIntake:
         if policy is Policy.SEQUENCE_USED and candidate.peer is None and candidate.waiting_since is not None:
             self._holding.schedule_funding_check(transfer.recipient)
         # A submitted transfer never waits: its sender gets the reason, and must be able to rely on the refusal.
-        waits = policy.is_temporary and candidate.request is None
+        waits = policy.is_temporary and candidate.submission is None
         if waits:
             since = now.wall_s if candidate.waiting_since is None else candidate.waiting_since
             self._holding.add_orphan(Waiting(transfer, candidate.peer, policy, since))
             self._wake(self._next_expiry_ns)
-        elif policy is Policy.SEQUENCE_GAP and (deferred := self.own.deferred_of(transfer.sender)):
+        elif policy is Policy.SEQUENCE_GAP and (deferred := self.own.deferred.get(transfer.sender)):
             kept = f"this node keeps sequence {deferred[0].sequence} until the mempool can accept it"
             error = PolicyError(policy, f"{error.detail}; {kept}. Send this transfer after that one")
-        elif (
-            not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._unverified_by_sender
-        ):
+        elif not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._checks.by_sender:
             # Only if no transfer of this account is being verified, because a forged one may have caused the refusal.
             self._remember_rejection(transfer.txid)
-        self._outcomes.refused.append(Refusal(transfer.txid, error, candidate.peer, candidate.request, waits))
+        self._outcomes.refused.append(Refusal(transfer.txid, error, candidate.peer, candidate.submission, waits))
 
-    def _start_checks(self) -> None:
-        """Emit verification jobs for the queued transfers, keeping at most `MAX_JOBS` in progress."""
-        while len(self._batch) >= (WORTH_A_SECOND_JOB if self._jobs else 1) and len(self._jobs) < MAX_JOBS:
-            # A job is limited by its signatures, not its transfers, because a multisig transfer has several.
-            candidates, signatures = [self._batch.popleft()], 0
-            while self._batch and (signatures := signatures + self._checking[candidates[-1].transfer.txid]) < BATCH:
-                candidates.append(self._batch.popleft())
-            job = self._outbox.new_job()
-            self._jobs[job] = candidates
-            self._outbox.emit(VerifyTransfers(job, tuple([candidate.transfer for candidate in candidates])))
+    # --- from the signature check into the mempool
 
-    # --- results
-
-    def on_verified(self, job: int, valid: Sequence[bool], now: Now) -> None:
-        """Process the result of a signature job.
-
-        Results are applied in the order in which the jobs were started, so that an account's transfers stay in order.
-        """
+    def on_verified(self, job: int, valid: Sequence[bool]) -> None:
+        """Store the result of a signature job for the next turn."""
         self._is_busy = True
-        self._verdicts[job] = valid
-        while self._jobs and (first := next(iter(self._jobs))) in self._verdicts:
-            self._apply_verdicts(self._jobs.pop(first), self._verdicts.pop(first), now)
-        self._handle_changes(now)
+        self._checks.on_verified(job, valid)
 
-    def _apply_verdicts(self, candidates: Sequence[Candidate], valid: Sequence[bool], now: Now) -> None:
-        """Admit the transfers whose signatures are valid, and refuse the others."""
-        for candidate, is_valid in zip(candidates, valid, strict=True):
-            transfer = candidate.transfer
-            self._end_check(transfer)
-            mine = self._unverified_by_sender[transfer.sender]
-            del mine[transfer.sequence]
-            if not mine:
-                del self._unverified_by_sender[transfer.sender]
+    def _apply_results(self, now: Now) -> None:
+        """Admit the transfers whose signatures have been found valid, and refuse the others."""
+        results = self._checks.pop_results()
+        if not results:
+            return
+        accounts = self._read_senders([each for each, _ in results if each.losses != self.mempool.losses])
+        for candidate, is_valid in results:
+            contenders = self._checks.finish(candidate.transfer)
             if is_valid:
-                self._admit(candidate, now)
+                self._admit_verified(candidate, accounts.get(candidate.transfer.sender), now)
             else:
                 self._refuse(candidate, PolicyError(Policy.SIGNATURE, "the signature is invalid"), now)
-            if self._contenders:
-                self._retry_contenders(transfer, now)
+            if contenders:
+                self._start_admission(contenders, now)
+        self._handle_changes(now)
 
-    def _admit(self, candidate: Candidate, now: Now) -> None:
+    def _admit_verified(self, candidate: Candidate, account: Account | None, now: Now) -> None:
         """Add a transfer with a verified signature to the mempool, or refuse it if it no longer passes the checks."""
         transfer = candidate.transfer
         try:
             # The tip or the mempool may have changed while the signature was being verified.
             if not self.mempool.is_check_current(transfer, candidate.queue_index, candidate.losses):
-                if candidate.is_new:
+                if candidate.submission is not None and candidate.submission.is_new:
                     self._check_new(transfer)
-                self.mempool.check(transfer)
+                self.mempool.check(transfer, None, account)
             if candidate.is_own:
                 self._holding.check_submission(transfer)
         except PolicyError as error:
@@ -440,17 +385,19 @@ class TransferIntake:
         self._on_entered(candidate, now)
 
     def _on_entered(self, candidate: Candidate, now: Now) -> None:
-        """Report a transfer that has entered the mempool, and retry the held transfers that waited for it."""
+        """Report a transfer that has entered the mempool, and schedule the held transfers that waited for it."""
         transfer = candidate.transfer
         self._outcomes.mempool_changed = True
-        self._wake(self._next_expiry_ns)
         self._outbox.publish(TransferAccepted(transfer))
         self._outcomes.accepted.append(candidate)
-        self._holding.on_entered(transfer, now.wall_s)
-        if not candidate.is_own and transfer.sender in self.own.deferred:  # it may have closed a gap before them
-            self._to_offer_again[transfer.sender] = None
-            self._is_catching_up = True
-        self._retry_orphans(transfer.sender, transfer.sequence + 1, now)
+        if transfer.sender in self.own.deferred:
+            self._holding.on_entered(transfer, now.wall_s)
+            # A transfer from elsewhere may have closed a gap before the deferred ones.
+            if not candidate.is_own and transfer.sender in self.own.deferred:
+                self._to_offer_again[transfer.sender] = None
+                self._is_catching_up = True
+        if self._holding.waiting.by_txid:
+            self._unblock_successor(transfer)
 
     def _handle_changes(self, now: Now) -> None:
         """Report the transfers that left the mempool or returned to it, and hold those that may become valid again."""
@@ -478,18 +425,25 @@ class TransferIntake:
         self.offer_held()
 
     def _offer_again(self, now: Now) -> None:
-        """Offer the held transfers of some accounts to the mempool."""
+        """Offer a bounded number of held transfers to the mempool."""
         budget = ARRIVED_A_TURN
         while self._to_offer_again and budget > 0:
             sender, _ = self._to_offer_again.popitem()
-            budget -= 1 + self._offer_deferred(sender, now)
-            self._retry_held(self._holding.waiting.pop_up_to(sender, self.mempool.next_sequence(sender)), now)
+            tried = self._offer_deferred(sender, now)
+            sequences = self._holding.waiting.sequences_up_to(sender, self.mempool.next_sequence(sender))
+            self._unblocked += [(sender, sequence) for sequence in sequences]
+            budget -= 1 + tried + len(sequences)
+            if tried == ARRIVED_A_TURN:  # the account may have more of them
+                self._to_offer_again[sender] = None
 
     def _offer_deferred(self, sender: bytes, now: Now) -> int:
-        """Move an account's deferred transfers to the mempool as far as it accepts them. Returns how many it tried."""
-        deferred = self.own.deferred_of(sender)
-        for tried, transfer in enumerate(deferred, 1):
-            if transfer.txid not in self.own.deferred.get(sender, ()):
+        """Move an account's first deferred transfers to the mempool, up to the first that must go on waiting.
+
+        Returns how many were moved or resolved, at most `ARRIVED_A_TURN`.
+        """
+        deferred = self.own.deferred.get(sender, [])[:ARRIVED_A_TURN]
+        for tried, transfer in enumerate(deferred):
+            if not self.own.is_deferred(transfer):
                 continue
             try:
                 self.mempool.check(transfer)
@@ -520,7 +474,7 @@ class TransferIntake:
         else:  # the log of own transfers does not say which were mined, so this is usual after a crash
             entry = self._tree.get(location.block_hash)
             assert entry is not None
-            self.own.mark_mined(transfer.txid, entry.hash, entry.height, location.position)
+            self.own.mark_mined({transfer.txid: location.position}, entry.hash, entry.height)
 
     def _mined_txids_if_needed(self, connected: Sequence[Block]) -> list[bytes]:
         """Returns the txids of the connected blocks, or an empty list if the mempool has nothing to match them with."""
@@ -534,7 +488,7 @@ class TransferIntake:
         return self._is_busy or bool(self._outcomes.tips)
 
     def work(self, now: Now, is_at_best: bool, is_durable: bool) -> None:
-        """Do one turn: update the mempool for a new tip, process arrivals, and start signature jobs.
+        """Do one turn: update the mempool for a new tip, admit transfers, and start signature jobs.
 
         is_at_best: whether the tip is the best block. Arrivals wait until it is.
         is_durable: whether everything is on disk. Transfers of disconnected blocks wait for this as well.
@@ -543,21 +497,34 @@ class TransferIntake:
         self._handle_changes(now)  # before a new tip: a transfer that was evicted may be in its block
         if self._outcomes.tips or self._is_catching_up:
             self._catch_up_with_tip(now)
-        if is_at_best:
-            self._process_arrivals(now)
-        self._handle_changes(now)
+        # A check would rebuild its stale queue at once, which takes too long for one turn if the queue is long.
+        if self.mempool.is_up_to_date:
+            self._admit(now)
         if self.matches_tip:
             self._holding.drop_unfundable(now.wall_s)
-        if self._batch:
-            self._start_checks()
-        self._is_busy = bool(self._is_catching_up or self._batch or self._arrived)
+        self._checks.start_jobs()
+        if self._outcomes.mempool_changed:
+            self._wake(self._next_expiry_ns)
+        self._is_busy = bool(self._is_catching_up or self._submitted or self._arrived or self._unblocked)
+
+    def _admit(self, now: Now) -> None:
+        """Apply the results of signature jobs, and start the admission of a bounded number of further transfers."""
+        self._apply_results(now)
+        # Callers of the API do not wait for room, so that a flood from peers cannot hold them up.
+        if self._submitted:
+            self._process_submissions(now)
+        if self._unblocked and self._checks.has_room:
+            self._retry_unblocked(now)
+        if self._arrived and self._is_at_best and self._checks.has_room:
+            self._process_arrivals(now)
+        self._handle_changes(now)
 
     def _catch_up_with_tip(self, now: Now) -> None:
         """Do one bounded step of bringing the mempool in line with the tip."""
         for change in self._outcomes.tips:
             self._apply_tip_change(change, now)
         is_at_rest = self._is_at_best and self._is_durable
-        if is_at_rest and self._returning:
+        if is_at_rest and self._returning and self.mempool.is_up_to_date:
             self._return_disconnected(now)
         self.mempool.rebuild_stale(REBUILT_WITH_TIP if self._is_at_best and self._outcomes.tips else REBUILT_A_TURN)
         self._handle_changes(now)
@@ -571,9 +538,11 @@ class TransferIntake:
         """Whether there is work that can be done now, without waiting for a result."""
         if not self._is_busy:
             return False
-        may_process = self._arrived and self._unchecked < MAX_UNCHECKED
-        may_return = (self._returning or self._to_offer_again) and self._is_durable
-        return (self._is_at_best and bool(may_process or may_return)) or not self.mempool.is_up_to_date
+        if self._submitted or not self.mempool.is_up_to_date:
+            return True
+        may_process = (self._unblocked or (self._arrived and self._is_at_best)) and self._checks.has_room
+        may_return = (self._returning or self._to_offer_again) and self._is_at_best and self._is_durable
+        return bool(may_process or may_return)
 
     @property
     def matches_tip(self) -> bool:
@@ -616,14 +585,3 @@ class TransferIntake:
         self.mempool.rebase((), [each for each in returned if each.txid not in self.own.dropped], (), now.wall_s)
         for transfer in lost:
             self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)
-
-    def _process_arrivals(self, now: Now) -> None:
-        """Parse and check a bounded number of queued transfers, unless too many signatures wait for verification."""
-        if self._unchecked >= MAX_UNCHECKED:
-            return
-        for peer, raws in self._arrived.pop_batches(ARRIVED_A_TURN):
-            transfers = dict(self._read(raws))
-            if peer is not None:
-                self._outcomes.arrivals.append(Arrival(peer, transfers))
-            for txid in self.select_unknown_txids(transfers):
-                self._process_parsed((txid, transfers[txid]), peer, None, now)

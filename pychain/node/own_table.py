@@ -159,7 +159,7 @@ class OwnTable:
             location = self._ledger.store.transaction(txid)
             entry = None if location is None else self._ledger.tree.get(location.block_hash)
             if location is not None and entry is not None:
-                self._own.mark_mined(txid, entry.hash, entry.height, location.position)
+                self._own.mark_mined({txid: location.position}, entry.hash, entry.height)
 
     def _read_back_disconnected(self, now: Now) -> None:
         """Defer the own transfers that the checkpoint lists as mined in blocks that are no longer on the active chain.

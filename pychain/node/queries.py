@@ -20,7 +20,7 @@ from pychain.ledger.entry import median_time
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool import MempoolReader
 from pychain.ledger.mining import Mining
-from pychain.ledger.own import DroppedTransfer, PendingReader
+from pychain.ledger.own import DroppedTransfer
 from pychain.ledger.store import Status, TransactionPlace
 from pychain.ledger.tree import Entry
 from pychain.libp2p.multiaddr import Multiaddr
@@ -95,7 +95,7 @@ class Queries:
         self._relays = relays
         self._peers = peers
         self.mempool: MempoolReader = ledger.mempool
-        self.pending = PendingReader(ledger.mempool, ledger.transfers.own)
+        self.pending = ledger.transfers.pending
         """The mempool, together with the transfers that were submitted here and cannot be in the mempool at the moment.
         """
 

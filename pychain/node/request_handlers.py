@@ -10,7 +10,7 @@ from pychain.consensus.rules import RuleError
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool import Policy, PolicyError
 from pychain.ledger.mining import Mining
-from pychain.ledger.outcomes import Outcomes
+from pychain.ledger.outcomes import Outcomes, Submission
 from pychain.node.block_requests import BlockRequests
 from pychain.node.effects import Reply
 from pychain.node.libp2p.relays import Relays
@@ -39,6 +39,7 @@ from pychain.node.requests import (
     SubmitBlock,
     SubmitHeader,
     SubmitTransfer,
+    SubmitTransfers,
     TestTransfer,
     TryPeer,
 )
@@ -78,6 +79,8 @@ class RequestHandlers:
         self._misbehaviour = misbehaviour
         self._ping = ping
         self._peers = peers
+        self._lists: dict[int, tuple[int, dict[int, bytes | Refused]]] = {}
+        """For each open `SubmitTransfers`, the number of its transfers and their answers so far, by position."""
         self._handlers: dict[type[Request], Callable[[int, Any, Now], None]] = {
             SubmitBlock: blocks.submit,
             LoadBlocks: blocks.load,
@@ -88,6 +91,7 @@ class RequestHandlers:
             ForgetBlocks: self._forget_blocks,
             SubmitHeader: blocks.submit_header,
             SubmitTransfer: self._submit_transfer,
+            SubmitTransfers: self._submit_transfers,
             TestTransfer: self._test_transfer,
             DropTransfers: self._drop_transfers,
             DropTransfer: self._drop_transfer,
@@ -116,11 +120,11 @@ class RequestHandlers:
         """Answer the requests for blocks and transfers that were decided in this turn."""
         self._blocks.answer_checked(outcomes)
         for refusal in outcomes.refused:
-            if refusal.request is not None:
-                self._reply(refusal.request, to_refused(refusal.error))
+            if refusal.submission is not None:
+                self._answer_submission(refusal.submission, to_refused(refusal.error))
         for accepted in outcomes.accepted:
-            if accepted.request is not None:
-                self._reply(accepted.request, accepted.transfer.txid)
+            if accepted.submission is not None:
+                self._answer_submission(accepted.submission, accepted.transfer.txid)
 
     def close(self, outcomes: Outcomes) -> None:
         """Answer all requests that still wait, because the node has stopped.
@@ -130,8 +134,10 @@ class RequestHandlers:
         """
         self._blocks.answer_checked(outcomes)
         self._blocks.answer_durable()
-        decided = [each.request for each in outcomes.refused] + [each.request for each in outcomes.accepted]
-        for request_id in (*decided, *self._blocks.waiting(), *self._transfers.requests()):
+        submissions = [each.submission for each in outcomes.refused] + [each.submission for each in outcomes.accepted]
+        decided = [each.request for each in submissions if each is not None]
+        # A request with several transfers appears several times, and must be answered once.
+        for request_id in dict.fromkeys((*decided, *self._blocks.waiting(), *self._transfers.requests())):
             if request_id is not None:
                 self.refuse(request_id)
 
@@ -151,7 +157,24 @@ class RequestHandlers:
     # --- transfers
 
     def _submit_transfer(self, request_id: int, request: SubmitTransfer, now: Now) -> None:
-        self._transfers.offer(request.raw, request_id, now, is_new=request.is_new)
+        self._transfers.offer([Submission(request.raw, request_id, 0, request.is_new)])
+
+    def _submit_transfers(self, request_id: int, request: SubmitTransfers, now: Now) -> None:
+        transfers = request.transfers
+        self._lists[request_id] = len(transfers), {}
+        self._transfers.offer([Submission(each.raw, request_id, at, each.is_new) for at, each in enumerate(transfers)])
+
+    def _answer_submission(self, submission: Submission, answer: bytes | Refused) -> None:
+        """Record the answer to one transfer, and reply to its request if that was the last one."""
+        request_id = submission.request
+        if request_id not in self._lists:
+            self._reply(request_id, answer)
+            return
+        count, answers = self._lists[request_id]
+        answers[submission.position] = answer
+        if len(answers) == count:
+            del self._lists[request_id]
+            self._reply(request_id, [answers[position] for position in range(count)])
 
     def _test_transfer(self, request_id: int, request: TestTransfer, now: Now) -> None:
         try:

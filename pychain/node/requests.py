@@ -54,6 +54,15 @@ class SubmitTransfer(Struct, frozen=True):
     is_new: bool = False
 
 
+class SubmitTransfers(Struct, frozen=True):
+    """Submit one or more transfers in order, so that they share a signature batch and a write to the disk.
+
+    Answer: a list with the answer to each `SubmitTransfer`, or one `Refused` for all if the node is stopping.
+    """
+
+    transfers: tuple[SubmitTransfer, ...]
+
+
 class TestTransfer(Struct, frozen=True):
     """Check whether `SubmitTransfer` would accept a transfer; nothing changes. Answer: its txid, or `Refused`."""
 
@@ -188,6 +197,7 @@ Request = (
     | LoadBlocks
     | AwaitRest
     | SubmitTransfer
+    | SubmitTransfers
     | TestTransfer
     | GetTemplate
     | SetMining

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from hashlib import sha256
@@ -45,38 +45,41 @@ def cost(transfer: Transfer) -> int:
 
 
 class Chain:
-    """Accounts, and a stack of blocks that made them so. It is an `AccountReader`."""
+    """Accounts, and a stack of blocks that made them so. It is a `BulkAccountReader`."""
 
     def __init__(self, balances: Mapping[bytes, int]) -> None:
-        self.accounts = {key: Account(balance, 0) for key, balance in balances.items()}
+        self.state = {key: Account(balance, 0) for key, balance in balances.items()}
         self.blocks: list[tuple[tuple[Transfer, ...], dict[bytes, Account]]] = []
         self.reads = 0
 
     def account(self, key: bytes) -> Account:
         self.reads += 1
-        return self.accounts.get(key, ABSENT)
+        return self.state.get(key, ABSENT)
+
+    def accounts(self, keys: Sequence[bytes]) -> list[Account]:
+        return [self.account(key) for key in keys]
 
     def allows(self, transfer: Transfer) -> bool:
-        account = self.accounts.get(transfer.sender, ABSENT)
+        account = self.state.get(transfer.sender, ABSENT)
         return transfer.sequence == account.sequence and cost(transfer) <= account.balance
 
     def connect(self, transfers: Iterable[Transfer]) -> list[Transfer]:
         """Apply a block of those transfers that are valid in turn. Returns them."""
-        before = dict(self.accounts)
+        before = dict(self.state)
         taken = []
         for transfer in transfers:
             if self.allows(transfer):
-                account = self.accounts[transfer.sender]
-                self.accounts[transfer.sender] = Account(account.balance - cost(transfer), account.sequence + 1)
-                recipient = self.accounts.get(transfer.recipient, ABSENT)
-                self.accounts[transfer.recipient] = Account(recipient.balance + transfer.amount, recipient.sequence)
+                account = self.state[transfer.sender]
+                self.state[transfer.sender] = Account(account.balance - cost(transfer), account.sequence + 1)
+                recipient = self.state.get(transfer.recipient, ABSENT)
+                self.state[transfer.recipient] = Account(recipient.balance + transfer.amount, recipient.sequence)
                 taken.append(transfer)
         self.blocks.append((tuple(taken), before))
         return taken
 
     def disconnect(self) -> tuple[Transfer, ...]:
         """Undo the last block; its transfers."""
-        transfers, self.accounts = self.blocks.pop()
+        transfers, self.state = self.blocks.pop()
         return transfers
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pychain.chain.transaction import Transfer
+from pychain.ledger.account_queue import Unverified
 from pychain.ledger.mempool import Mempool, Policy, PolicyError
 from tests.ledger.pool_model import Chain
 
@@ -22,9 +23,16 @@ def take(pool: Mempool, *transfers: Transfer, wall_s: int = 0) -> None:
         pool.add(each, wall_s)
 
 
+def unverified(*transfers: Transfer) -> Unverified:
+    coming = Unverified()
+    for each in transfers:
+        coming.add(each)
+    return coming
+
+
 def refusal(pool: Mempool, new: Transfer, coming: dict[int, Transfer] | None = None) -> Policy:
     with pytest.raises(PolicyError) as caught:
-        pool.check(new, coming or {})
+        pool.check(new, unverified(*coming.values()) if coming else None)
     assert str(caught.value).startswith(f"{caught.value.policy.value}: ")
     return caught.value.policy
 
@@ -32,4 +40,4 @@ def refusal(pool: Mempool, new: Transfer, coming: dict[int, Transfer] | None = N
 def connect(pool: Mempool, chain: Chain, *transfers: Transfer) -> None:
     mined = chain.connect(transfers)
     assert mined == list(transfers)
-    pool.rebase([*chain.accounts], [], [each.txid for each in mined], 0)
+    pool.rebase([*chain.state], [], [each.txid for each in mined], 0)

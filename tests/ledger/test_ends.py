@@ -7,8 +7,9 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pychain.ledger.account_queue import AccountQueue
 from pychain.ledger.eviction import MAX_ENTRIES_PER_ACCOUNT, STEP, QueueEnds, Victim
-from pychain.ledger.pending import Pending, Queue
+from pychain.ledger.pending import Pending
 from tests.ledger.pool_model import Chain, PoolModel, key, transfer
 from tests.support.examples import examples
 
@@ -19,31 +20,34 @@ class Queues:
     def __init__(self, seed: int, accounts: int) -> None:
         self.random = Random(seed)
         self.accounts = [key(number) for number in range(accounts)]
-        self.table: dict[bytes, Queue] = {}
+        self.table: dict[bytes, AccountQueue] = {}
         self.ends = QueueEnds(self.table)
         self.marks = 0
 
     def change(self) -> None:
         """An account's queue grows, loses its end or its head, or ends; its new end is pushed."""
         sender = self.random.choice(self.accounts)
-        before = self.table.get(sender, ())
+        queue = self.table.setdefault(sender, AccountQueue(0))
         kind = self.random.choice(["grow", "grow", "pop", "mined", "gone"])
         if kind == "grow":
             self.marks += 1
-            size = self.random.choice([0, 0, 100])
-            new = transfer(sender, self.marks, self.random.randrange(6) * 100, memo=size, mark=self.marks)
-            after = (*before, Pending(new, 0))
+            size, fee = self.random.choice([0, 0, 100]), self.random.randrange(6) * 100
+            queue.put(Pending(transfer(sender, queue.start + len(queue.items), fee, memo=size, mark=self.marks), 0))
+        elif kind == "mined":
+            queue.pop_first(1)
         else:
-            after = {"pop": before[:-1], "mined": before[1:], "gone": ()}[kind]
-        self.table.pop(sender, None)
-        if after:
-            self.table[sender] = after
+            queue.pop_from(-1 if kind == "pop" else 0)
+        if queue.items:
             self.ends.mark_changed(sender)
+            self.ends.catch_up(155)
+        else:
+            del self.table[sender]
+            self.ends.forget(sender)
 
     def cheapest(self, excess: int, exempt: bytes | None) -> list[Victim]:
         """By the model, which sorts."""
         model = PoolModel(Chain({}), 0, 0, 0)
-        model.queues = {sender: [(each.transfer, 0) for each in queue] for sender, queue in self.table.items()}
+        model.queues = {sender: [(each.transfer, 0) for each in queue.items] for sender, queue in self.table.items()}
         return [Victim(Pending(each, 0), rate) for each, rate in model.victims(excess, exempt).items()]
 
 

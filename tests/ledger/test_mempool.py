@@ -10,7 +10,7 @@ from pychain.chain.transaction import Transfer
 from pychain.consensus.state import Account
 from pychain.ledger.mempool import UNINDEXED, Change, Mempool, MempoolLimits, Policy
 from tests.ledger.pool_model import MAX_PENDING, Chain, cost, key, rate, transfer
-from tests.ledger.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take
+from tests.ledger.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take, unverified
 
 A, B, C, POOR = key(1), key(2), key(3), key(4)
 SIZE = 155
@@ -77,7 +77,7 @@ def test_a_pool_that_fills_during_a_signature_check_judges_again() -> None:
 
 def test_the_window_of_sequences() -> None:
     pool, chain = make_pool()
-    chain.accounts[A] = Account(RICH, 5)
+    chain.state[A] = Account(RICH, 5)
     assert refusal(pool, transfer(A, 4, 1)) is Policy.SEQUENCE_USED
     assert refusal(pool, transfer(A, 6, 1)) is Policy.SEQUENCE_GAP
     take(pool, *[transfer(A, 5 + place, 1) for place in range(MAX_PENDING)])
@@ -111,14 +111,14 @@ def test_an_unfunded_key_sends_nothing_even_for_nothing() -> None:
 
 def test_transfers_whose_signatures_are_being_checked_count_as_pending() -> None:
     pool, chain = make_pool(a=100)
-    chain.accounts[A] = Account(100, 3)
+    chain.state[A] = Account(100, 3)
     take(pool, transfer(A, 3, 10, amount=0))
     coming = {4: transfer(A, 4, 0, amount=50), 5: transfer(A, 5, 0, amount=20)}
-    pool.check(transfer(A, 6, 0, amount=20), coming)
+    pool.check(transfer(A, 6, 0, amount=20), unverified(*coming.values()))
     assert refusal(pool, transfer(A, 6, 0, amount=21), coming) is Policy.UNFUNDED
     assert refusal(pool, transfer(A, 7, 0, amount=0), coming) is Policy.SEQUENCE_GAP
     assert refusal(pool, transfer(A, 6, 0, amount=0), {5: coming[5]}) is Policy.SEQUENCE_GAP
-    pool.check(transfer(A, 4, 0, amount=90), {2: transfer(A, 2, 0, amount=90)})  # mined meanwhile
+    pool.check(transfer(A, 4, 0, amount=90), unverified(transfer(A, 2, 0, amount=90)))  # mined meanwhile
 
 
 def test_costs_are_amounts_and_fees() -> None:
@@ -253,9 +253,9 @@ def test_ends_expire_and_uncover_what_is_before_them() -> None:
 def test_expiry_goes_round_the_accounts() -> None:
     pool, chain = make_pool(expiry_s=100)
     keys = [key(number) for number in range(10, 20)]
-    chain.accounts |= {each: Account(RICH, 0) for each in keys}
+    chain.state |= {each: Account(RICH, 0) for each in keys}
     take(pool, *[transfer(each, 0, 1) for each in keys])
-    assert [pool.expire(101, 4) for _ in range(3)] == [False, False, True]
+    assert [pool.expire(101, 8) for _ in range(3)] == [False, False, True]
     assert len(pool) == 0
     assert pool.expire(101, 4)
 
@@ -264,7 +264,7 @@ def test_expiry_goes_round_the_accounts() -> None:
 
 
 def disconnect(pool: Mempool, chain: Chain) -> None:
-    pool.rebase([*chain.accounts], chain.disconnect(), [], 9)
+    pool.rebase([*chain.state], chain.disconnect(), [], 9)
 
 
 def test_mined_transfers_leave_without_a_report() -> None:
@@ -397,7 +397,7 @@ def test_a_snapshot_of_the_queues_never_changes() -> None:
     pool, chain = make_pool()
     a = [transfer(A, place, 1) for place in range(3)]
     take(pool, *a)
-    snapshot = pool.queues()
+    snapshot = list(pool.queues())
     before = [[each.transfer for each in queue] for queue in snapshot]
     take(pool, transfer(A, 1, 50), transfer(B, 0, 1))
     connect(pool, chain, a[0])

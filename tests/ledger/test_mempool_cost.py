@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.ledger.mempool import Mempool, MempoolLimits
 from tests.ledger.pool_model import Chain, key, transfer
 from tests.ledger.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take
@@ -30,9 +31,7 @@ def test_admission_costs_the_same_in_a_large_pool(full: bool) -> None:
     """Check and add, with an eviction where the pool is full: operations do not grow with the pool."""
 
     def dearest(accounts: int) -> int:
-        pool, _, _ = crowd(accounts, 2)
-        if full:
-            pool.limits = MempoolLimits(pool.bytes, 0)
+        pool, _, _ = crowd(accounts, 2, 2 * accounts * TRANSFER_BYTES if full else 10**9)
         news = [transfer(A, place, 9_999) for place in range(40)]
         return max(operations_of(partial(take, pool, new)) for new in news)
 

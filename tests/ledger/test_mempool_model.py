@@ -126,10 +126,10 @@ class MempoolMachine(RuleBasedStateMachine):
     def time_passes(self, seconds: int, budget: int) -> None:
         self.wall_s += seconds
         self.pool.rebuild_stale(WHOLE)
-        rounds = 1
+        rounds, most = 1, len(SENDERS) + len(self.pool)
         while not self.pool.expire(self.wall_s, budget):
             rounds += 1
-        assert rounds <= len(SENDERS)
+        assert rounds <= most
         self.model.expire(self.wall_s)
 
     # --- blocks
@@ -163,11 +163,11 @@ class MempoolMachine(RuleBasedStateMachine):
     def move(self, depth: int, branch: list[list[Transfer]]) -> None:
         self.pool.rebuild_stale(WHOLE)
         self.changes_account_for_every_difference()
-        before = dict(self.chain.accounts)
+        before = dict(self.chain.state)
         undone = [self.chain.disconnect() for _ in range(depth)]
         returned = [tx for transfers in reversed(undone) for tx in transfers]
         mined = [tx for transfers in branch for tx in self.chain.connect(transfers)]
-        after = self.chain.accounts
+        after = self.chain.state
         touched = [key for key in {**before, **after} if before.get(key) != after.get(key)]
         self.known |= {tx.txid: tx for tx in mined}
         done = {tx.txid for tx in mined}
@@ -271,7 +271,7 @@ class HurriedMachine(MempoolMachine):
         returned = [tx for transfers in reversed(undone) for tx in transfers]
         mined = [tx for transfers in branch for tx in self.chain.connect(transfers)]
         self.known |= {tx.txid: tx for tx in mined}
-        self.pool.rebase(list(self.chain.accounts), returned, [tx.txid for tx in mined], self.wall_s)
+        self.pool.rebase(list(self.chain.state), returned, [tx.txid for tx in mined], self.wall_s)
 
     def offer(self, new: Transfer) -> None:
         self.known[new.txid] = new

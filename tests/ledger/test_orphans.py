@@ -123,7 +123,8 @@ def test_waiting_agrees_with_a_list(seed: int) -> None:
                 assert taken(room, sender, sequence) == places
                 kept = [each for each in kept if each not in places]
             case "past":
-                room.pop_up_to(sender, sequence - 1)
+                for earlier in room.sequences_up_to(sender, sequence - 1):
+                    room.pop(sender, earlier)
                 kept = [(other, of) for other, of in kept if other.sender != sender or other.sequence >= sequence]
         assert len(room) == len(kept)
         assert all(other.txid in room.by_txid for other, _ in kept)

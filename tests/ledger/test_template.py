@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from fractions import Fraction
 from functools import lru_cache
 from hashlib import sha256
@@ -289,6 +290,9 @@ class OnChain:
 
     def account(self, key: bytes) -> Account:
         return Account(*self.chain.account(key))
+
+    def accounts(self, keys: Sequence[bytes]) -> list[Account]:
+        return [self.account(key) for key in keys]
 
     def pay(self, payer: int, fee: int, amount: int) -> bool:
         """A payment to the next payer, if the pool takes it."""

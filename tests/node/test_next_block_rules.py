@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from pychain import native
-from pychain.ledger import transfers
+from pychain.ledger import signature_checks
 from pychain.ledger.mempool import MempoolLimits
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, StartMining, VerifyTransfers
@@ -106,7 +106,7 @@ def test_it_is_refused_if_the_tip_goes_back_during_its_signature_check(multisig)
 
 
 def test_each_signature_of_a_multisig_transfer_counts_for_the_size_of_a_job(multisig, monkeypatch):
-    monkeypatch.setattr(transfers, "BATCH", 10)
+    monkeypatch.setattr(signature_checks, "BATCH", 10)
     multisig.connect(multisig.blocks)
     multisig.stage.held_back = (VerifyTransfers,)
     multisig.peer().say("txs", [multisig.spend(sequence) for sequence in range(20)])
